@@ -1,6 +1,6 @@
-"""Which app has which host name, and the refusal of services that would disturb others. Pure.
+"""Tracks which app owns each domain, and rejects services that would conflict. Pure.
 
-The services of one app may share a host name. So may all services that belong to no app.
+The services of one app may share a domain. So may all services that belong to no app.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -21,12 +21,12 @@ def routed_services(view: View) -> list[Routed]:
     """Return the services with labels for the ingress, the oldest first."""
     found = ((service, routes_of(service.spec)) for service in view.services())
     return sorted(
-        (each for each in found if each[1] != NO_ROUTES), key=lambda each: each[0].created_at
+        (entry for entry in found if entry[1] != NO_ROUTES), key=lambda each: each[0].created_at
     )
 
 
 def host_owners(routed: Iterable[Routed]) -> dict[str, ServiceSpec]:
-    """Return the first service that has each host name."""
+    """Return the first service that uses each domain."""
     owners: dict[str, ServiceSpec] = {}
     for service, routes in routed:
         for host in routes.hosts:
@@ -37,28 +37,28 @@ def host_owners(routed: Iterable[Routed]) -> dict[str, ServiceSpec]:
 def taken_hosts(
     owners: Mapping[str, ServiceSpec], spec: ServiceSpec, hosts: Iterable[str]
 ) -> Iterator[str]:
-    """Yield a sentence for each of these host names that another app has."""
+    """Yield an error message for each of these domains that another app owns."""
     for host in hosts:
         owner = owners.get(host, spec)
         if app_of(owner.labels) != app_of(spec.labels):
             app = f" of app {app_of(owner.labels)}" if app_of(owner.labels) else ""
             yield (
-                f"host name {host} belongs to service {owner.name}{app}: remove it there first,"
+                f"domain {host} belongs to service {owner.name}{app}: remove it there first,"
                 " or choose another"
             )
 
 
 def names_for_certificates(view: View) -> list[str]:
-    """Return the host names and wildcards that need certificates; none while it is off."""
+    """Return the domains that need certificates; none while the ingress is off."""
     services = view.services() if proxy_service(view) is not None else ()
     return sorted({name for service in services for name in certificate_names(service.spec)})
 
 
 def check_routes(view: View, spec: ServiceSpec) -> None:
-    """Refuse wrong labels, and host names of other apps.
+    """Reject invalid routing labels, and domains that belong to other apps.
 
-    What the service has already is accepted, so that it can still be scaled. While the ingress
-    is off, `traefik.*` labels are for the user's own Traefik and are not looked at.
+    A service's existing labels are accepted, so that it can still be scaled. While the ingress
+    is off, `traefik.*` labels are for the user's own Traefik and are ignored.
     """
     read = routes_of if proxy_service(view) is not None else _routes_of_domain_label
     routes = read(spec)

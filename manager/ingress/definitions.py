@@ -1,8 +1,8 @@
-"""Resolves the middlewares and backends that routers name, and writes them for Traefik. Pure.
+"""Resolves the middlewares and backends of routers into Traefik's configuration. Pure.
 
-Traefik has one namespace for all. Here each name gets its service's as a suffix, so two apps
-may both have a middleware `auth`. A name means the service's own, else its app's, else that of
-the oldest service that has one: a newcomer changes nothing for others.
+Traefik has one global namespace. Here each name gets its service's name as a suffix, so two
+apps may both have a middleware `auth`. A name resolves to the service's own definition, else
+its app's, else that of the oldest service that has one, so a new service never affects others.
 """
 
 from collections.abc import Sequence
@@ -26,12 +26,12 @@ MAX_CHAINED = 100
 
 
 def qualified(name: str, service: Service) -> str:
-    """Return a name for Traefik, to which `@` means a provider. Services have no dots."""
+    """Return a unique name for Traefik, which reserves `@`. Service names have no dots."""
     return f"{name.replace('@', '%40')}.{service.spec.name}"
 
 
 class Definitions:
-    """The section `http` of Traefik's configuration, while it is being written.
+    """Builds the `http` section of Traefik's configuration.
 
     Methods raise ValueError, with a message for the user, for a name that cannot be used.
 
@@ -53,7 +53,7 @@ class Definitions:
         self.routers: Options = {}
         self.services: Options = {CLOSED: {"loadBalancer": {"passHostHeader": True}}}
         self.middlewares: Options = {
-            # Traefik repeats only requests of which it has sent nothing.
+            # Traefik retries a request only if it has sent none of it.
             RETRY: {"retry": {"attempts": 4, "initialInterval": "100ms"}},
             TO_HTTPS: {"redirectScheme": {"scheme": "https", "permanent": True}},
         }
@@ -79,11 +79,11 @@ class Definitions:
     ) -> list[tuple[Service, Options | None]]:
         every = self._defined.get((kind, name), [])
         return (
-            [each for each in every if each[0] is user]
+            [entry for entry in every if entry[0] is user]
             or [
-                each
-                for each in every
-                if app_of(each[0].spec.labels) == app_of(user.spec.labels)
+                entry
+                for entry in every
+                if app_of(entry[0].spec.labels) == app_of(user.spec.labels)
             ]
             or every
         )
@@ -95,7 +95,7 @@ class Definitions:
             )
         service, options = found[0]
         if options is None:
-            raise ValueError(f"the {kind} {name} of {service.spec.name} has a wrong label")
+            raise ValueError(f"the {kind} {name} of {service.spec.name} has an invalid label")
         return service, options
 
     def backend(self, name: str, user: Service) -> str:
@@ -124,12 +124,12 @@ class Definitions:
         return key
 
     def add_servers(self, backend: str, servers: Sequence[Options]) -> None:
-        by_url = {each["url"]: each for each in (*self.servers(backend), *servers)}
+        by_url = {server["url"]: server for server in (*self.servers(backend), *servers)}
         if by_url:
             self.services[backend]["loadBalancer"]["servers"] = list(by_url.values())
 
     def chain(self, names: Sequence[str], user: Service) -> list[str]:
-        """Add middlewares; return their names for Traefik, with chains spelled out."""
+        """Add middlewares; return their names for Traefik, with chains expanded."""
         found: list[str] = []
         waiting = [(name, user) for name in reversed(names)]
         for _ in range(MAX_CHAINED + 1):
@@ -139,7 +139,7 @@ class Definitions:
             service, options = self._find("middleware", name, user)
             if "chain" in options:
                 members = reversed(options["chain"]["middlewares"])
-                waiting += [(reference(each), service) for each in members]
+                waiting += [(reference(member), service) for member in members]
             else:
                 found.append(qualified(name, service))
                 self.middlewares[found[-1]] = self._resolved(name, service, options)
@@ -155,7 +155,7 @@ class Definitions:
         return options
 
     def _auth_address(self, name: str, user: Service, address: str) -> str:
-        """Lead `http://SERVICE:PORT/...` through Traefik, which is on no network with DNS."""
+        """Route `http://SERVICE:PORT/...` through Traefik, which has no service DNS."""
         url = urlsplit(address)
         if url.scheme not in ("http", "https") or not url.hostname:
             raise ValueError(f"the middleware {name} needs a URL in forwardauth.address")

@@ -1,4 +1,4 @@
-"""Keeps what the hosts that run Traefik are sent, and builds it again only after a change."""
+"""Caches the configuration for nodes that run Traefik, and rebuilds it after a change."""
 
 import hashlib
 from collections.abc import Mapping
@@ -27,7 +27,7 @@ _log = structlog.get_logger(__name__)
 
 
 class IngressDelivery:
-    """Routes, certificates and responses to challenges, as secrets for assignments."""
+    """Delivers routes, certificates and ACME challenges as secrets in assignments."""
 
     def __init__(self, view: View, sealer: Sealer) -> None:
         self._view = view
@@ -41,7 +41,7 @@ class IngressDelivery:
         self._secrets: Mapping[str, Payload] = {}
 
     def note(self, event: Event) -> bool:
-        """Record a change; return whether hosts that run Traefik may have to be told."""
+        """Record a change; return whether the Traefik nodes may need an update."""
         if isinstance(event.object, Certificate | CertificateOrder | IngressSettings):
             self._names = None
         if self._table is None or self._matters(event.before) == self._matters(event.after):
@@ -50,7 +50,7 @@ class IngressDelivery:
         return True
 
     def _matters(self, obj: StoredObject | None) -> object:
-        """Return what the delivery depends on of an object."""
+        """Return the parts of an object that the configuration depends on."""
         match obj:
             case Task() if self._table is not None and obj.service_id in self._table.used:
                 return obj.status.addresses if is_wanted_and_running(obj) else None
@@ -66,7 +66,7 @@ class IngressDelivery:
                 return None
 
     def added_to(self, assignments: Assignments, node: NodeID) -> Assignments:
-        """Return a node's assignments with the delivery, if Traefik runs there or is to."""
+        """Add the configuration to a node's assignments, if it has a Traefik task."""
         tasks = self._view.tasks_of_node(node)
         if not any(is_proxy_spec(task.service_spec) and not task.ended for task in tasks):
             return assignments
@@ -76,7 +76,7 @@ class IngressDelivery:
                 self._build()
             except Exception:  # noqa: BLE001 - the last routes stay, and tasks are still assigned
                 _log.exception("routes of the ingress not built")
-        # The routes come first: they must be in the first message of a set that is split.
+        # The routes come first: they must be in the first message if the set is split.
         return replace(assignments, secrets={**self._secrets, **assignments.secrets})
 
     def _build(self) -> None:
@@ -91,9 +91,9 @@ class IngressDelivery:
                 Payload(id=f"ingress/{hashlib.sha256(data).hexdigest()[:32]}", data=data)
                 for data in map(msgspec.json.encode, delivery.certificates)
             )
-            self._certificates = {each.id: each for each in payloads}
+            self._certificates = {payload.id: payload for payload in payloads}
             for_addresses = (
-                n for n, one in enumerate(delivery.certificates) if _has_address(one)
+                n for n, pair in enumerate(delivery.certificates) if _has_address(pair)
             )
             self._default = next(for_addresses, None)
             self._names, self._challenges = names, dict(delivery.challenges)
@@ -108,9 +108,9 @@ class IngressDelivery:
 
 
 def _has_address(pair: KeyPair) -> bool:
-    """Whether a certificate is for an IP address; clients do not send one as server name."""
+    """Whether a certificate is for an IP address, which clients never send as SNI."""
     return any(
-        isinstance(each.value, x509.SubjectAlternativeName)
-        and each.value.get_values_for_type(x509.IPAddress)
-        for each in x509.load_pem_x509_certificate(pair.chain.encode()).extensions
+        isinstance(extension.value, x509.SubjectAlternativeName)
+        and extension.value.get_values_for_type(x509.IPAddress)
+        for extension in x509.load_pem_x509_certificate(pair.chain.encode()).extensions
     )

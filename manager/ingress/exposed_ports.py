@@ -1,7 +1,7 @@
 """Stores which ports an image exposes, for routes that name no port. Run by the leader.
 
-Managers know no images, so the leader asks an agent about a task's container. With the answer
-in the store, every manager builds the same routes, also right after its start.
+Managers cannot inspect images, so the leader queries an agent about a task's container. With
+the result in the store, every manager builds the same routes, even right after it starts.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ def affects_exposed_ports(event: Event, view: View) -> bool:
 
 
 class ExposedPortsFinder:
-    """Keeps `ExposedPorts` for the services that need them."""
+    """Maintains `ExposedPorts` for the services that need them."""
 
     def __init__(self, memory: Memory, commit: Commit, agents: AgentConnector) -> None:
         self._memory = memory
@@ -55,7 +55,7 @@ class ExposedPortsFinder:
         return _RETRY_SECONDS if self._unanswered else None
 
     async def _changes(self, services: Sequence[Service]) -> list[Change]:
-        stored = {each.id: each for each in self._memory.all_keyed(ExposedPorts)}
+        stored = {record.id: record for record in self._memory.all_keyed(ExposedPorts)}
         changes: list[Change] = []
         for service in services:
             known = stored.pop(ExposedPorts.id_for(service.id), None)

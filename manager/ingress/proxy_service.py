@@ -51,7 +51,7 @@ def proxy_spec(spec: IngressSpec) -> ServiceSpec:
             placement=Placement(constraints=tuple(constraints)),
             restart_policy=RestartPolicy(condition="any", delay=_SECOND),
         ),
-        # On all hosts at once: each old task serves until its successor does.
+        # On all nodes at once: each old task serves until its successor does.
         update_config=UpdateConfig(parallelism=0, order="start-first"),
         rollback_config=UpdateConfig(parallelism=0, order="start-first"),
         endpoint_spec=EndpointSpec(
@@ -83,7 +83,7 @@ def active_settings(view: View) -> IngressSettings | None:
 
 
 def proxy_tasks(view: View) -> list[Task]:
-    """Return Traefik's tasks that have not ended, be they starting or stopping."""
+    """Return Traefik's tasks that have not ended, including starting and stopping."""
     service = proxy_service(view)
     tasks = view.tasks_of_service(service.id) if service is not None else ()
     return [task for task in tasks if not task.ended]
@@ -96,7 +96,7 @@ def ingress_nodes(view: View) -> list[Node]:
 
 
 def is_chosen(view: View, node: Node) -> bool:
-    """Whether the node has the ingress's label, if one is set; it may still only forward."""
+    """Whether the node matches the ingress's node label, if one is set."""
     settings = active_settings(view)
     if settings is None or not settings.spec.node_label:
         return True

@@ -18,7 +18,7 @@ from shoal.model.ingress.rules import Rule
 from shoal.model.objects import Service
 
 Conflict = tuple[Service, str]
-"""The affected service, and the effect in words that its name completes."""
+"""The affected service, and a description of the effect that its name completes."""
 
 
 def route_conflicts(
@@ -54,7 +54,10 @@ def _app(service: Service) -> str:
 
 
 def _overlaps(rule: Rule, app: str, others: Sequence[Routed]) -> Iterator[Conflict]:
-    """The routing table keeps a rule off the domains of other apps, but not of its own."""
+    """Yield domain overlaps.
+
+    The routing table excludes other apps' domains, but not those of the same app.
+    """
     for service, routes in others:
         same_app = _app(service) == app
         for host in routes.hosts:
@@ -71,7 +74,7 @@ def _has_any_host(rule: Rule) -> bool:
 
 
 def _shadowed_auth_services(new: Service, others: Sequence[Routed]) -> Iterator[Conflict]:
-    """`forwardauth` to NAME goes to the service APP_NAME as soon as that exists."""
+    """Yield services whose `forwardauth` to NAME the new APP_NAME would capture."""
     for service, routes in others:
         for options in filter(None, routes.middlewares.values()):
             host = _hostname(options.get("forwardAuth", {}).get("address", ""))
@@ -110,7 +113,7 @@ def _plain(reference: str) -> str:
 def _changed_middlewares(
     view: View, before: Sequence[Routed], after: Sequence[Routed], names: set[str]
 ) -> Iterator[Conflict]:
-    """Yield the services for which one of `names` would resolve to something else."""
+    """Yield the services for which one of `names` would resolve differently."""
     if names.isdisjoint(_borrowed_names(before)):
         return
     old, new = Definitions(view, before), Definitions(view, after)
@@ -136,7 +139,7 @@ def _resolved(definitions: Definitions, entry: Routed) -> list[object]:
 
 
 def _exposed_services(view: View, routed: Sequence[Routed], entry: Routed) -> list[Service]:
-    """Return the services whose pages a service's own labels serve, also as error pages."""
+    """Return the services that a service's labels expose, including as error pages."""
     (user, routes), definitions = entry, Definitions(view, routed)
     names = {router.backend for router in routes.routers}
     for options in filter(None, routes.middlewares.values()):

@@ -21,8 +21,8 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 
 _NO_PORT = (
-    "its image exposes no port: name the container's, as in app.example.com:8080 or in the"
-    " label traefik.http.services.NAME.loadbalancer.server.port"
+    "its image exposes no port: specify the container port, as in app.example.com:8080 or"
+    " in the label traefik.http.services.NAME.loadbalancer.server.port"
 )
 _NO_ADDRESS = (
     "all its networks are internal, so the ingress cannot reach it: add one that is not"
@@ -30,7 +30,7 @@ _NO_ADDRESS = (
 
 
 class Servers(msgspec.Struct):
-    """Traefik's `servers` of a backend, and what the firewall has to let through for them."""
+    """A backend's `servers` for Traefik, and the addresses that the firewall must allow."""
 
     entries: list[Options] = field(default_factory=list)
     reachable: set[tuple[str, int]] = field(default_factory=set)
@@ -65,7 +65,10 @@ def servers_of(view: View, service: Service, backend: str, options: Options) -> 
 def _as_started(
     service: Service, task: Task, backend: str, server: Options
 ) -> tuple[ServiceSpec, Options]:
-    """Return what tells a task's port: one that an update will replace keeps its old port."""
+    """Return the spec and options that define a task's backend port.
+
+    An outdated task keeps its old port.
+    """
     made_from, wanted = (
         comparable_template(task.service_spec),
         comparable_template(service.spec),
@@ -96,7 +99,7 @@ def _default_port(view: View, spec: ServiceSpec, task: Task) -> int | None:
         known = view.keyed(ExposedPorts, task.service_id)
         if known is None or not known.by_image:
             return None
-        # Until the leader has looked at a new image, it is taken to be like the one before.
+        # Until the leader has inspected a new image, assume the ports of the previous one.
         ports = known.by_image.get(image_of(task.service_spec), [*known.by_image.values()][-1])
     return default_port(ports)
 
@@ -116,10 +119,10 @@ def is_routed(view: View, task: Task) -> bool:
 
 
 def routed_ports(view: View, task: Task) -> RoutedPorts | None:
-    """Return the ports that a task has to open before it runs; None if there are none.
+    """Return the ports that a task must open to count as running; None if none.
 
-    A first deploy turns the ingress on only when its tasks run, so a domain counts without it.
-    Traefik's labels do not: they may be meant for a Traefik of the user's.
+    A first deploy turns the ingress on only once its tasks run, so a domain counts even while
+    it is off. Traefik labels do not: they may be meant for the user's own Traefik.
     """
     is_starting = task.wanted and task.status.state < TaskState.RUNNING
     service = view.service(task.service_id) if is_starting else None
@@ -144,7 +147,7 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
 
 
 def needs_exposed_ports(spec: ServiceSpec) -> bool:
-    """Whether only the service's image can tell the port of one of its backends."""
+    """Whether a backend's port can come only from the image's exposed ports."""
     return not _published(spec) and any(
         options is not None and not options.get("server", {}).keys() & {"port", "url"}
         for options in routes_of(spec).backends.values()

@@ -1,4 +1,4 @@
-"""What `shoal ingress status` shows. Pure."""
+"""Builds the status that `shoal ingress status` shows. Pure."""
 
 from collections.abc import Sequence
 
@@ -65,7 +65,7 @@ def _state(service: Service, node: Node, tasks: Sequence[Task]) -> tuple[str, st
     if first_unmet(constraints_of(service.spec) or (), node) is not None:
         return "forwarding", "it does not have the label"
     if running := next(filter(is_wanted_and_running, reversed(tasks)), None):
-        error = next((each.status.err for each in tasks if each.id == running.replaces), "")
+        error = next((task.status.err for task in tasks if task.id == running.replaces), "")
         return "running", f"replaces one that failed: {error}" if error else ""
     if node.spec.availability != Availability.ACTIVE:
         return "forwarding", f"its availability is {node.spec.availability}"

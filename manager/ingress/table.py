@@ -1,8 +1,7 @@
-"""The routing table: all services' routes with their tasks, as Traefik is to serve them. Pure.
+"""The routing table: all services' routes and backend tasks, for Traefik. Pure.
 
-Whatever is wrong with one service is listed in `problems` and changes nothing for other apps.
-A router that cannot work answers 503, so that its requests do not fall to a router without its
-middlewares.
+An error in one service is listed in `problems` and does not affect other apps. A broken router
+responds with 503, so that its requests do not fall through to a router without its middlewares.
 """
 
 from collections.abc import Sequence
@@ -102,7 +101,7 @@ class _TableWriter:
             self._routes[key] = max(tasks, self._routes.get(key, 0))
 
     def _rule(self, service: Service, router: Router) -> str:
-        """Return the router's rule, limited so that it matches no host name of another app."""
+        """Return the router's rule, restricted to exclude other apps' domains."""
         rule, app = router.rule, app_of(service.spec.labels)
         own = [host for host in rule.hosts if app_of(self._owners[host].labels) == app]
         any_host = any(not host for host, _ in rule.targets)
@@ -134,7 +133,8 @@ class _TableWriter:
     ) -> bool:
         """Return whether the router is the first for these requests.
 
-        Services of one app with the same router share its requests, as blue and green do.
+        Services of one app with the same router share its requests, as in a blue-green
+        deployment.
         """
         owner, first, shared = self._first.setdefault(requests, (service, router, backend))
         if owner is service and first is router:
@@ -146,8 +146,8 @@ class _TableWriter:
         ):
             self._http.report(
                 service,
-                f"{', '.join(router.urls) or router.rule.text} leads to service"
-                f" {owner.spec.name} already: give one another path or a higher priority",
+                f"{', '.join(router.urls) or router.rule.text} already routes to service"
+                f" {owner.spec.name}: give one of them another path or a higher priority",
             )
         else:
             self._http.add_servers(shared, self._http.servers(backend))

@@ -38,7 +38,7 @@ def other_ports_text(ports: Sequence[PortConfig]) -> str:
 
 
 def how_to_free(spec: ServiceSpec) -> str:
-    """Say that a service publishes ports of the ingress, and what its owner has to do."""
+    """Explain how to free the ingress ports that a service publishes."""
     ports, app, name = web_ports(spec), app_of(spec.labels), short_name(spec)
     if not app:
         flags = dict.fromkeys(f"--publish-rm {p.target_port}{_suffix(p)}" for p in ports)

@@ -25,7 +25,7 @@ _log = structlog.get_logger(__name__)
 
 
 async def wait_for_unlock(config: HostConfig, files: ManagerFiles) -> None:
-    """Return once the data key is available; at once if this manager is not locked."""
+    """Wait until the data key is available; return immediately if not locked."""
     if not is_locked(config):
         return
     opened = asyncio.Event()
@@ -48,5 +48,5 @@ async def wait_for_unlock(config: HostConfig, files: ManagerFiles) -> None:
 async def follow_autolock(
     authorities: Authorities, files: ManagerFiles, data_key: bytes
 ) -> None:
-    """Controller: encrypt or decrypt the data key on disk, as the autolock setting says."""
+    """Controller: encrypt or decrypt the data key on disk, per the autolock setting."""
     await asyncio.to_thread(files.apply_autolock, data_key, authorities.secrets().unlock_key)

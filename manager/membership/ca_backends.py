@@ -31,7 +31,7 @@ ATTEMPTS = 5
 
 
 class Authorities:
-    """The cluster's CAs and join tokens, as they are in memory now."""
+    """The cluster's current CAs and join tokens, read from memory."""
 
     def __init__(self, memory: Memory, sealer: Sealer) -> None:
         self._memory = memory
@@ -67,7 +67,7 @@ class Authorities:
         return timedelta(microseconds=self.cluster().spec.ca_config.node_cert_expiry / 1000)
 
     def subject(self, node: Node) -> Subject:
-        """Return what the node's next certificate says; its role is the wanted one."""
+        """Return the subject of the node's next certificate, with its desired role."""
         addresses = {node.addr, node.joined_from} - {""}
         return Subject(
             node_id=node.id,
@@ -143,7 +143,7 @@ class NodeRegistrar:
             if not outcome.conflicts:
                 _log.info("node joined", node=node.id, role=host.role.value)
                 return node.id
-        raise Unavailable("the cluster is too busy to take a node, try again", retry_after=1.0)
+        raise Unavailable("the cluster is too busy to add a node, try again", retry_after=1.0)
 
     def _new_node(self, host: JoiningHost) -> Node:
         now = self._clock.now()

@@ -1,8 +1,8 @@
 """`docker swarm init`: creates a new cluster on this host.
 
 It creates the CAs, the data key, the first etcd member and the first objects. The node's
-identity is saved last: after a crash before that, the host is in no cluster and can try again,
-and leftovers are deleted. `manager.__main__` calls it for the agent.
+identity is saved last: after a crash before that, the host is in no cluster and can retry, and
+leftovers are deleted. `manager.__main__` calls it for the agent.
 """
 
 from collections.abc import Sequence
@@ -57,7 +57,7 @@ class ClusterInitializer:
     ) -> Identity:
         """Create the cluster; save and return the identity of its first node.
 
-        `routes` are subnets that this host reaches by itself; subnets of nodes avoid them.
+        `routes` are subnets that this host already routes to; node subnets avoid them.
         """
         check_init(request)
         now = self._clock.now()

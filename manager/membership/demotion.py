@@ -19,7 +19,7 @@ RETRY_SECONDS = 5.0
 
 
 class Demotions:
-    """Removes managers whose wanted role is worker."""
+    """Removes managers whose desired role is worker."""
 
     def __init__(self, memory: Memory, manager_list: ManagerList) -> None:
         self._memory = memory

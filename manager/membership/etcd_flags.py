@@ -18,7 +18,7 @@ _STABLE_FLAGS: Version = (3, 6)
 
 
 class PeerTLS(Struct, frozen=True):
-    """Paths of the files for connections between etcd members, from etcd's own CA."""
+    """Paths of the TLS files for etcd peer connections, issued by etcd's own CA."""
 
     cert: str
     key: str
@@ -64,7 +64,8 @@ def etcd_argv(
         f"--peer-key-file={tls.key}",
         f"--peer-trusted-ca-file={tls.ca}",
         "--peer-client-cert-auth=true",
-        # etcd's own CA is proof enough; a host may connect from any of its addresses.
+        # A certificate from etcd's own CA suffices; a host may connect from any of its
+        # addresses.
         f"--{skip_san}=true",
         "--max-txn-ops=4096",
         "--max-request-bytes=4194304",

@@ -1,8 +1,8 @@
-"""Lets the manager of this host join the store: its etcd becomes a voting member.
+"""Joins this manager's etcd to the cluster as a voting member.
 
-The first member is created by `manager.membership.cluster_init`; every other one asks the
-present managers, one after another (`RemoteMemberAPI`). All of it can be repeated after a crash
-at any point. Called by `manager.__main__`, which then starts `manager.active_manager`. See
+The first member is created by `manager.membership.cluster_init`; every other one calls the
+existing managers in turn (`RemoteMemberAPI`). Every step can be retried after a crash. Called
+by `manager.__main__`, which then starts `manager.active_manager`. See
 docs/design/cluster-membership.md.
 """
 
@@ -109,7 +109,7 @@ class RemoteMemberAPI:
         last_error: Unavailable | None = None
         for address in self._managers():
             if address == self._config.manager_address:
-                continue  # without its member, this manager knows only the past
+                continue  # without its etcd member, this manager has only stale state
             try:
                 return await ask(address)
             except Unavailable as error:
@@ -128,7 +128,7 @@ async def join_store(
     files: ManagerFiles,
     report: Callable[[str], None],
 ) -> None:
-    """Return when this host's etcd member votes, whatever an earlier attempt left behind."""
+    """Join, or resume an earlier attempt; return once this etcd member is a voter."""
     if not files.has_tls:
         await member_api.fetch_etcd_certificate()
     if member.has_data and _has_key(files):
@@ -145,7 +145,7 @@ async def join_store(
 
 
 class MemberRemoved(Unavailable):
-    """The other managers have removed this host's etcd member while it was away."""
+    """The other managers removed this host's etcd member while it was offline."""
 
 
 async def watch_for_removal(
@@ -153,9 +153,9 @@ async def watch_for_removal(
 ) -> NoReturn:
     """Watch whether this host is still an etcd member, until cancelled.
 
-    A member may have been removed while it was away: by `--force-new-cluster`, or because its
-    host was demoted and promoted again. Its etcd then exits at each start, and would do so for
-    ever. So while `healthy()` is false, the other managers are asked.
+    A member may have been removed while it was offline: by `--force-new-cluster`, or because
+    its node was demoted and promoted again. Its etcd then exits at every start. So while
+    `healthy()` is false, this queries the other managers.
 
     Raises:
         MemberRemoved: it has to delete its data and join again.

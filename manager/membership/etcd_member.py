@@ -43,14 +43,15 @@ from shoal.model.objects import ManagerInfo
 _log = structlog.get_logger("manager.membership.etcd_member")
 
 _FORCE_NEW_CLUSTER = "--force-new-cluster"
-# GOGC: etcd needs less memory than with Go's default of 100, and others use the host too.
-# GOMAXPROCS: with more processors, each tick of etcd would wake idle threads on them.
+# GOGC: etcd uses less memory than with Go's default of 100, and it shares the host. GOMAXPROCS:
+# with more processors, each etcd tick would wake idle threads on them.
 _ENVIRONMENT = {"GOGC": "50", "GOMAXPROCS": "1"}
 _START_SECONDS = 30.0
 _JOIN_SECONDS = 180.0
 _POLL_SECONDS = 0.02
 _RETRY_SECONDS = 0.25
-# A joining manager asks for its promotion four times a second; after this silence it is gone.
+# A joining manager requests its promotion four times a second; after this timeout it is
+# considered gone.
 _LEARNER_SECONDS = 60.0
 
 
@@ -62,7 +63,7 @@ class AddedLearner(Struct, frozen=True):
 
 
 class MemberAPI(Protocol):
-    """Changes of the etcd members that a joining manager asks of the present ones."""
+    """The etcd membership changes that a joining manager requests from existing ones."""
 
     async def add_learner(self, name: str, peer_url: str) -> AddedLearner:
         """Add a learner. `Unavailable`, with the reason, while another manager joins.
@@ -82,7 +83,7 @@ class MemberAPI(Protocol):
 
 
 class EtcdHost(Protocol):
-    """What a member asks of its host; implemented by `SupervisorClient`."""
+    """The supervisor calls that a member needs; implemented by `SupervisorClient`."""
 
     async def start_etcd(
         self,
@@ -127,7 +128,10 @@ def removal_refusal(
 
 
 class EtcdMembership:
-    """Adds, promotes and removes etcd members, on a present member. Implements `MemberAPI`."""
+    """Adds, promotes and removes etcd members, on an existing member.
+
+    Implements `MemberAPI`.
+    """
 
     def __init__(self, kv: KV, clock: Clock) -> None:
         self._kv = kv
@@ -156,10 +160,10 @@ class EtcdMembership:
             ) from error
 
     async def has_member(self, peer_url: str) -> bool:
-        return any(peer_url in each.peer_urls for each in await self._kv.member_list())
+        return any(peer_url in member.peer_urls for member in await self._kv.member_list())
 
     async def remove(self, member: int, reachable: Collection[str]) -> None:
-        """Remove a member for good; do nothing if it is gone already.
+        """Remove a member permanently; do nothing if it is already gone.
 
         `reachable` are the names (node ids) of the managers that are up now.
         `FailedPrecondition` if the others would have no quorum; `Unavailable` for some seconds
@@ -167,7 +171,7 @@ class EtcdMembership:
         """
         async with self._lock:
             members = await self._kv.member_list()
-            if member not in {each.id for each in members}:
+            if member not in {other.id for other in members}:
                 return
             if refusal := removal_refusal(members, member, reachable):
                 raise FailedPrecondition(refusal)
@@ -205,7 +209,7 @@ class EtcdMembership:
             ) from error
         self._last_asked[added.id] = self._clock.monotonic()
         members = await self._kv.member_list()
-        peers = tuple(_peer(each, added.id, name) for each in members)
+        peers = tuple(_peer(entry, added.id, name) for entry in members)
         return AddedLearner(added.id, peers)
 
     async def _remove_old_learner(self, member: RaftMember, url: str) -> None:
@@ -231,7 +235,8 @@ class EtcdMembership:
 
     async def _is_voter(self, member: int) -> bool:
         return any(
-            each.id == member and not each.is_learner for each in await self._kv.member_list()
+            other.id == member and not other.is_learner
+            for other in await self._kv.member_list()
         )
 
 
@@ -287,14 +292,13 @@ class EtcdMember:
     async def start(self, min_etcd: Version = (), snapshot_entries: int = 0) -> Status:
         """Start this host's member; restart it for new flags, or to reach version `min_etcd`.
 
-        Without `snapshot_entries` it keeps the number that it has.
-        Return when it answers, with or without a quorum. If it is still a learner
-        (`is_learner`), call `finish_joining` next.
+        Without `snapshot_entries` it keeps its current value. Return when it responds, with or
+        without a quorum. If it is still a learner (`is_learner`), call `finish_joining` next.
         """
         if not self.has_data:
             raise FailedPrecondition(
-                f"{self._config.state}/etcd holds no data: this host is no member of the "
-                f"replicated store and has to join again"
+                f"{self._config.state}/etcd holds no data: this host is not a member of the"
+                " replicated store and has to join again"
             )
         await self._run(await self._initial(), (), min_etcd, snapshot_entries)
         return await self._wait_for_status(lambda _: True)
@@ -304,9 +308,9 @@ class EtcdMember:
         return snapshot_entries_of((await self._host.status()).etcd_argv)
 
     async def recover(self) -> Status:
-        """Make this host the only member, with its data, when the quorum is lost for good.
+        """Make this host the only member, keeping its data, after quorum is lost.
 
-        The other members must never come back with theirs.
+        The other members must never return with their old data.
         """
         if not self.has_data:
             raise FailedPrecondition(
@@ -323,7 +327,7 @@ class EtcdMember:
         """Become a voting member; return when it votes and knows the leader.
 
         `report` is called with the reason when it has to wait. Data of an earlier membership is
-        deleted: a member that comes back with its old id, but without all that it had
+        deleted: a member that returns with its old id, but without everything that it
         acknowledged, would break Raft.
         """
         async with self._join_deadline(report) as notify:
@@ -335,7 +339,7 @@ class EtcdMember:
                 try:
                     return await self._promote(member_api, learner.member, notify)
                 except NotFound:
-                    notify("the managers have forgotten this one while it joined: once more")
+                    notify("this manager was removed while it was joining; retrying")
 
     async def finish_joining(
         self, member_api: MemberAPI, report: Callable[[str], None]
@@ -367,7 +371,7 @@ class EtcdMember:
         await self._host.start_etcd(argv, _ENVIRONMENT, once)
 
     async def _initial(self) -> tuple[str, ...]:
-        """Return the flags of the first start; other ones would make the host restart etcd."""
+        """Return the flags of the first start; different ones would restart etcd."""
         prefixes = ("--initial-cluster-state=", "--initial-cluster=")
         argv = (await self._host.status()).etcd_argv
         kept = tuple(flag for flag in argv if flag.startswith(prefixes))
@@ -410,8 +414,8 @@ class EtcdMember:
                     await asyncio.sleep(_POLL_SECONDS)
         except TimeoutError as error:
             raise Unavailable(
-                f"etcd on this host was not ready within {_START_SECONDS:.0f} s: the host's "
-                f"log has its own words"
+                f"etcd on this host was not ready within {_START_SECONDS:.0f} s: see the"
+                " host's log for etcd's errors"
             ) from error
 
     @asynccontextmanager

@@ -1,7 +1,7 @@
-"""Decides what to sign, order and delete, and when. Pure.
+"""Plans which certificates to sign, order and delete, and when. Pure.
 
-Whatever fails, and whoever asks for another try, a name gets at most `ORDERS_PER_HOUR` orders
-in any hour, and an order fails once at most: authorities stop after five failures an hour.
+Regardless of failures and manual retries, a name gets at most `ORDERS_PER_HOUR` orders in any
+hour, and an order fails at most once: CAs rate-limit after five failures an hour.
 """
 
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ from shoal.model.ingress.certificates import Certificate, CertificateOrder, Sour
 from shoal.model.objects import EPOCH, Service
 
 ORDERS_PER_HOUR = 4
-# The authority counts from the failure, which comes a little after the time that is stored.
+# The CA counts from the failure, which happens shortly after the stored time.
 _LIMIT_WINDOW = timedelta(minutes=65)
 _DAY = timedelta(days=1)
 
@@ -30,7 +30,7 @@ REFUSED_DELAYS = (120, 360, 1200, 3600, 3600, 3 * 3600, 6 * 3600)
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """Changes to write, names for the cluster's CA, names to order, when to look again."""
+    """The changes to write, names to sign with the cluster CA or order, and the next run."""
 
     changes: tuple[Change, ...]
     sign: tuple[str, ...]
@@ -71,20 +71,20 @@ def affects_plan(event: Event, _: View) -> bool:
 
 
 def renewal_time(inventory: Inventory, name: str, now: datetime) -> datetime:
-    """Return when a name needs a new certificate from the current authority."""
+    """Return when a name needs a new certificate from the configured CA."""
     directory = directory_of(inventory.spec)
     return max(
         (
-            min(_replace_at(one, now), inventory.requested_renewal(one))
-            for one in inventory.covering(name)
-            if one.source is Source.OWN or one.directory == directory
+            min(_replace_at(certificate, now), inventory.requested_renewal(certificate))
+            for certificate in inventory.covering(name)
+            if certificate.source is Source.OWN or certificate.directory == directory
         ),
         default=EPOCH,
     )
 
 
 def next_try(order: CertificateOrder | None, spec: IngressSpec) -> datetime:
-    """Return the earliest time at which work on an order may go on."""
+    """Return the earliest time at which an order may be retried."""
     if order is None or order.directory != directory_of(spec):
         return EPOCH
     times = [order.retry_after]
@@ -105,12 +105,13 @@ def settings_digest(spec: IngressSpec) -> str:
 
 def _replace_at(certificate: Certificate, now: datetime) -> datetime:
     lifetime = certificate.not_after - certificate.not_before
-    if certificate.source is Source.OWN:  # late, because its owner probably brings the next
+    # late, because the user will probably upload the next one
+    if certificate.source is Source.OWN:
         return certificate.not_after - min(lifetime / 10, 7 * _DAY)
     due = certificate.not_after - lifetime / 3
     if certificate.updated_at > now:  # the clock has been set back
         return due
-    # A new certificate may look old, if a clock is wrong; that must not cause a run of orders.
+    # With a wrong clock a new certificate may look old; that must not cause repeated orders.
     return max(due, certificate.updated_at + min(lifetime / 3, 2 * _DAY))
 
 
@@ -131,21 +132,22 @@ def _signatures(inventory: Inventory, now: datetime) -> Iterator[tuple[str, date
 def _clean_up(
     inventory: Inventory, due: set[str], now: datetime
 ) -> Iterator[tuple[Change, datetime]]:
-    """Yield changes with their times. What an app would need if it came back is kept."""
+    """Yield cleanup changes with their times. Keeps what a redeployed app would need."""
     in_use = inventory.in_use()
-    needed = {one.id for name in inventory.names for one in inventory.covering(name)}
-    for one in inventory.certificates:
-        if one.source is Source.CLUSTER:
-            if one.id not in in_use:
-                yield Delete(one), EPOCH
-        elif not one.expired:
-            yield Update(replace(one, expired=True)), one.not_after
-        elif now < one.not_after:  # marked by a leader whose clock was wrong
-            yield Update(replace(one, expired=False)), EPOCH
-        elif one.source is Source.ACME and one.id not in needed:
-            yield Delete(one), EPOCH
+    needed = {cert.id for name in inventory.names for cert in inventory.covering(name)}
+    for certificate in inventory.certificates:
+        if certificate.source is Source.CLUSTER:
+            if certificate.id not in in_use:
+                yield Delete(certificate), EPOCH
+        elif not certificate.expired:
+            yield Update(replace(certificate, expired=True)), certificate.not_after
+        elif now < certificate.not_after:  # marked by a leader whose clock was wrong
+            yield Update(replace(certificate, expired=False)), EPOCH
+        elif certificate.source is Source.ACME and certificate.id not in needed:
+            yield Delete(certificate), EPOCH
     for name, order in inventory.orders.items():
-        if order.updated_at > now + _DAY:  # a wrong clock's back-off would stop the renewal
+        # a backoff set by a wrong clock would block the renewal
+        if order.updated_at > now + _DAY:
             yield Delete(order), EPOCH
         elif name not in due:
             yield Delete(order), max(order.updated_at, order.retry_after) + _DAY

@@ -1,4 +1,4 @@
-"""The list of certificates for users: for each name, what is served and what is wrong. Pure."""
+"""Certificate status for users: the served certificate and any error, by domain. Pure."""
 
 from datetime import datetime, timedelta
 
@@ -18,13 +18,18 @@ WARN_BEFORE = timedelta(days=30)
 
 
 def statuses(inventory: Inventory, now: datetime) -> list[CertificateStatus]:
-    """Return the names of routes, then the other names of stored certificates."""
+    """Return the status of routed domains, then of other stored certificates."""
     in_use = inventory.in_use()
     others = [
-        _row(name, one, _state_without_route(one, in_use), expiry_warning(one, now))
-        for one in inventory.certificates
-        if one.source is not Source.CLUSTER
-        for name in one.names
+        _row(
+            name,
+            certificate,
+            _state_without_route(certificate, in_use),
+            expiry_warning(certificate, now),
+        )
+        for certificate in inventory.certificates
+        if certificate.source is not Source.CLUSTER
+        for name in certificate.names
         if name not in inventory.names
     ]
     routed = [status_of(inventory, name, now) for name in sorted(inventory.names)]
@@ -32,7 +37,7 @@ def statuses(inventory: Inventory, now: datetime) -> list[CertificateStatus]:
 
 
 def status_of(inventory: Inventory, name: str, now: datetime) -> CertificateStatus:
-    """Return the status of a route's name."""
+    """Return the certificate status of a routed domain."""
     served = inventory.served(name)
     if served is None:
         message = "the leader has not signed it yet"
@@ -50,7 +55,7 @@ def status_of(inventory: Inventory, name: str, now: datetime) -> CertificateStat
             row = replace(row, state=CertificateState.FAILING, message=order.error, retry_at=at)
         elif is_stand_in:
             row = replace(row, state=CertificateState.PENDING, message="being ordered")
-    ends = [one.not_after for one in inventory.covering(name) if one.expired]
+    ends = [cert.not_after for cert in inventory.covering(name) if cert.expired]
     if is_stand_in and ends:
         message = f"its certificate expired on {max(ends):%Y-%m-%d}; {row.message}"
         return replace(row, state=CertificateState.EXPIRED, message=message.removesuffix("; "))
@@ -58,10 +63,10 @@ def status_of(inventory: Inventory, name: str, now: datetime) -> CertificateStat
 
 
 def expiry_warning(certificate: Certificate, now: datetime) -> str:
-    """Return a sentence if a user has to replace this certificate soon, else ""."""
+    """Return a warning if the user must replace this certificate soon, else ""."""
     end = certificate.not_after
     if certificate.source is Source.OWN and end - WARN_BEFORE < now < end:
-        return f"it expires on {end:%Y-%m-%d}: add a new one before"
+        return f"it expires on {end:%Y-%m-%d}: add a new one before then"
     return ""
 
 

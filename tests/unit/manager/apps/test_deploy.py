@@ -235,7 +235,7 @@ async def test_another_order_of_mounts_replaces_no_task(shop: AppCluster) -> Non
 async def test_a_taken_host_name_names_the_service_once(shop: AppCluster) -> None:
     other = replace(make_spec(name="other"), labels={DOMAIN_LABEL: "a.test:80"})
     await shop.manager.operations.services.create(other)
-    with pytest.raises(InvalidArgument, match=r"^service web: host name a\.test belongs to"):
+    with pytest.raises(InvalidArgument, match=r"^service web: domain a\.test belongs to"):
         await shop.deploy(project(web={"image": "web", "x-shoal-domain": "a.test:80"}))
 
 

@@ -112,7 +112,7 @@ def test_the_back_off_outlives_its_app() -> None:
 def test_the_end_of_an_own_certificate_is_said_before_and_after() -> None:
     own = certificate(Source.OWN)
     (row,) = statuses(inventory(routed(NAME), own, directory=""), START + 70 * DAY)
-    assert row.message == f"it expires on {own.not_after:%F}: add a new one before"
+    assert row.message == f"it expires on {own.not_after:%F}: add a new one before then"
     objects = routed(NAME), replace(own, expired=True)
     assert plan(inventory(*objects), own.not_after).sign == (NAME,)
     (row,) = statuses(inventory(*objects, certificate(Source.CLUSTER)), own.not_after)
