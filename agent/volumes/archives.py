@@ -1,7 +1,7 @@
 """Packs and unpacks the files of a volume, as a gzipped tar.
 
-GNU tar does it, since a database needs more than `docker cp` keeps: holes, ACLs, and owner and
-mode of the directory itself. gzip's checksum shows an archive that broke off on its way.
+GNU tar is used, since a database needs more than `docker cp` preserves: sparse files, ACLs, and
+the owner and mode of the directory itself. gzip's checksum detects a truncated archive.
 """
 
 import asyncio
@@ -31,10 +31,14 @@ async def pack(directory: Path, write: Callable[[bytes], Awaitable[None]]) -> No
 
 
 async def unpack(archive: AsyncIterable[bytes], directory: Path) -> None:
-    """Fill a directory, durably. It must be empty: then tar lets no entry lead out of it."""
+    """Extract an archive durably.
+
+    The directory must be empty, so that no entry can escape it.
+    """
     async with _tar(directory, ("--extract", "--same-permissions"), (0,)) as tar:
         assert tar.stdin is not None  # noqa: S101 - it was asked for
-        # If tar fails, the rest is still read: only then does the sender listen for the reason.
+        # If tar fails, drain the input: the sender reads the error only after sending
+        # everything.
         async for chunk in archive:
             if not tar.stdin.is_closing():
                 tar.stdin.write(chunk)
@@ -48,7 +52,7 @@ async def _tar(
     directory: Path, words: tuple[str, ...], good: tuple[int, ...]
 ) -> AsyncIterator[Process]:
     environment = {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C.UTF-8"}
-    # In memory, because the reason may be that the disk is full.
+    # Buffer errors in memory, because the disk may be full.
     with os.fdopen(os.memfd_create("tar"), "rb") as errors:
         async with child_process(
             *_TAR,
@@ -69,7 +73,7 @@ async def _tar(
 
 
 def exchange(staged: Path, volume: Path) -> None:
-    """Swap two directories in one step: a crash leaves the old files or the new ones."""
+    """Swap two directories atomically: a crash leaves the old files or the new ones."""
     try:
         renames.exchange(staged, volume)
     except OSError as error:

@@ -1,4 +1,4 @@
-"""Fills an empty volume with what the image has at its destination. Blocking."""
+"""Fills an empty volume with the image's content at its mount point. Blocking."""
 
 import os
 import subprocess
@@ -14,7 +14,7 @@ _COPY_BY_TAR = ("bash", "-o", "pipefail", "-c", _TAR_PIPE)
 def fill(volume: str, root: Path, destination: str, target: Path, marker: Path | None) -> None:
     """Copy the directory `destination` of a container's root to `target`, with owner and mode.
 
-    `marker` exists during the copy, so that one that was interrupted is made again.
+    `marker` exists during the copy, so that an interrupted copy is repeated.
     """
     try:
         source = rootfs.open_inside(root, destination, os.O_RDONLY | os.O_DIRECTORY)
@@ -27,7 +27,7 @@ def fill(volume: str, root: Path, destination: str, target: Path, marker: Path |
             marker.touch()
         paths = (f"/proc/{os.getpid()}/fd/{source}/.", f"{target}/.")
         done = subprocess.run(["cp", "-a", *paths], capture_output=True, check=False)
-        if done.returncode != 0:  # cp sets modes as ACLs, at which some FUSE file systems fail
+        if done.returncode != 0:  # cp sets modes as ACLs, which fails on some FUSE file systems
             done = subprocess.run([*_COPY_BY_TAR, *paths], capture_output=True, check=False)
     finally:
         os.close(source)

@@ -1,9 +1,8 @@
 """Named volumes of this host: directories that outlive containers (Docker's `local` driver).
 
-A volume is the directory `<directory>/<name>/_data`, with its record beside it. Which
-containers use it is not stored here: the engine's container records tell. Which services
-claim it is in the assignments. Called by the engine and the API, from several threads at once;
-blocking.
+A volume is the directory `<directory>/<name>/_data`, with its record beside it. The containers
+that use it are in the engine's container records, and the services that claim it are in the
+assignments. Called by the engine and the API, from several threads at once; blocking.
 """
 
 import contextlib
@@ -59,7 +58,7 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_host_mount(self) -> bool:
-        """Whether it is a directory or a device of the host under another name."""
+        """Whether it is an alias for a host directory or device."""
         return is_host_volume("local", self.options)
 
     def to_wire(self) -> dict[str, object]:
@@ -79,7 +78,7 @@ class Volumes:
     """All volumes of this host.
 
     Attributes:
-        assigned: what the managers last said about them.
+        assigned: the managers' latest volume assignments.
         outdated: the marks of the copies that a service has moved away from, by volume.
     """
 
@@ -95,11 +94,11 @@ class Volumes:
         self._reported = (-1, VolumeReport(), tuple[str, ...]())
         self.assigned = AssignedVolumes()
         self.outdated = {mark.name: mark for mark in _load_marks(directory, self._volumes)}
-        self._half_removed = list(directory.glob(f"{_REMOVED}*"))  # by a crash
+        self._half_removed = list(directory.glob(f"{_REMOVED}*"))  # left by a crash
 
     @property
     def report(self) -> VolumeReport:
-        """What managers are told. Made on request, since that takes a look at every volume."""
+        """The report for the managers. Computed lazily, since it scans every volume."""
         return self._current_report()[1]
 
     @property
@@ -174,7 +173,7 @@ class Volumes:
         return name in self._volumes
 
     def report_also(self, others: Sequence[tuple[Volume, bool]]) -> None:
-        """Report the volumes of plugins too, each with whether only this host has its data."""
+        """Add plugin volumes to the report, each with whether its data is local."""
         with self._lock:
             self._others = others
             self._changes += 1
@@ -199,7 +198,9 @@ class Volumes:
         options: Mapping[str, str] | None = None,
         claimed_by: str = "",
     ) -> Volume:
-        """Return the volume of that name, created if missing; without a name an anonymous one.
+        """Return the named volume, creating it if missing.
+
+        Without a name, create an anonymous one.
 
         `claimed_by` is the id of a container that is being created and will use the volume. The
         claim protects the volume from removal until `release`.
@@ -223,7 +224,7 @@ class Volumes:
             self._claims.setdefault(container, set()).add(name)
 
     def release(self, container: str) -> None:
-        """Drop a container's claims: its record names its volumes, or its creation failed."""
+        """Drop a container's claims, once it is recorded or its creation has failed."""
         self._claims.pop(container, None)
 
     def new_staging_directory(self) -> Path:
@@ -247,7 +248,7 @@ class Volumes:
         return volume
 
     def mount(self, volume: Volume) -> None:
-        """Mount what the volume's options name, unless it is mounted already.
+        """Mount the device or share in the volume's options, unless already mounted.
 
         Raises:
             InvalidArgument: mount(8) failed.
@@ -259,7 +260,7 @@ class Volumes:
         """Unmount what `mount` mounted. Idempotent."""
         if not is_mounted(Path(volume.mountpoint)):
             return
-        # Without the flag, umount asks the file system, which may hang.
+        # Without the flag, umount accesses the file system, which may hang.
         answer = run_program(["umount", "--no-canonicalize", "--", volume.mountpoint])
         if answer.status != 0:
             raise Conflict(f"volume {volume.name} could not be unmounted: {answer.output}")
@@ -345,9 +346,9 @@ def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:
 def _load(directory: Path) -> Iterator[Volume]:
     if not directory.is_dir():
         return
-    for each in directory.iterdir():
-        record = each / _RECORD
-        # A power cut could leave an earlier version's record empty; a use writes it anew.
+    for entry in directory.iterdir():
+        record = entry / _RECORD
+        # A power cut could leave an older version's record empty; the next use rewrites it.
         if record.is_file() and (content := record.read_bytes()):
             yield msgspec.json.decode(content, type=Volume)
 

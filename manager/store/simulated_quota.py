@@ -1,4 +1,4 @@
-"""The file sizes of a simulated store's members: they grow to a quota, defragmenting helps.
+"""Simulates the file sizes, quota and defragmentation of store members.
 
 As in etcd, a write that would reach a member's quota raises that member's alarm. Until the
 alarm is cleared, all members refuse writes, however small. Used by `simulated`.
@@ -8,7 +8,7 @@ from manager.store import kv
 
 
 class QuotaFiles:
-    """The size of each member's file, and the members with an alarm. The quota is the same."""
+    """Tracks each member's file size and alarm. All members have the same quota."""
 
     def __init__(self, quota: int) -> None:
         self.quota = quota

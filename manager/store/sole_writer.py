@@ -1,8 +1,8 @@
-"""Finds out whether this manager is the only one, so that nobody else can write to the store.
+"""Detects whether this manager is the store's only possible writer.
 
-Then its memory has everything that was acknowledged, and `read_barrier` need not ask the store.
-Another node is recorded as a manager before it can write, and until it no longer can. Both
-records are written by an existing manager, the second one after the other node's last write.
+Then its memory has every acknowledged write, and `read_barrier` need not query the store.
+Another node is recorded as a manager from before it can write until it no longer can. Both
+records are written by an existing manager, the second after the other node's last write.
 """
 
 from collections.abc import Iterable
@@ -26,11 +26,11 @@ class SoleWriter:
         nodes = self._memory.nodes()
         if nodes is not self._nodes:
             self._nodes = nodes
-            self._answer = [one.id for one in nodes if may_write(one)] == [self._me]
+            self._answer = [node.id for node in nodes if may_write(node)] == [self._me]
         return self._answer
 
 
 def may_write(node: Node) -> bool:
-    """Whether a node is a manager, becomes one, or is not quite demoted."""
+    """Whether a node is a manager, or is being promoted or demoted."""
     is_wanted = node.spec.role == NodeRole.MANAGER.value
     return is_wanted or node.role is NodeRole.MANAGER or node.manager is not None

@@ -1,9 +1,8 @@
 """Objects with their indexes, in layers; implements the methods of `View`.
 
 `Memory` is the bottom layer. A `Draft` is a layer on top with only the changes of one pass.
-When a layer first changes a part of an index (the tasks of one service, the totals of one
-node), it copies that part from below. Totals are updated with each change; a property test
-compares them with a new count.
+Parts of an index (the tasks of one service, the totals of one node) are copied on write. Totals
+are updated incrementally; a property test compares them with a recount.
 """
 
 from collections.abc import Iterable, Sequence
@@ -61,7 +60,7 @@ class Bucket:
 
 
 def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
-    """Return the places of an object in the indexes, as (index, key)."""
+    """Return an object's index entries, as (index, key)."""
     match obj:
         case Task():
             return _task_index_keys(obj)
@@ -69,7 +68,7 @@ def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
             return [("version of", obj.service_id)]
         case Service():
             networks = obj.spec.task_template.networks
-            on = [("service on", one.target) for one in networks]
+            on = [("service on", attachment.target) for attachment in networks]
             if app := app_of(obj.spec.labels):
                 on.append(("app", app))
             on.extend(("sidecar of", owner) for owner in owner_names(obj.spec))
@@ -91,7 +90,7 @@ def _task_index_keys(task: Task) -> list[tuple[str, str]]:
     if task.node_id is not None:
         found.append(("node of", task.node_id))
     if task.networks and not task.ended:
-        found.extend(("task on", one.network_id) for one in task.networks)
+        found.extend(("task on", attachment.network_id) for attachment in task.networks)
     return found
 
 
@@ -113,7 +112,7 @@ class Tables:
     # -- reading -------------------------------------------------------------------------------
 
     def find(self, identity: str) -> StoredObject | None:
-        """Return any object by its id; ids are unique over all kinds."""
+        """Return any object by its ID; IDs are unique across all kinds."""
         layer: Tables | None = self
         while layer is not None:
             if identity in layer._objects:
@@ -178,12 +177,12 @@ class Tables:
         return self._collect(ServiceVersion)
 
     def _collect(self, kind: type[T]) -> list[T]:
-        """Return all of a kind, sorted by id. Slow, because it looks at every object."""
+        """Return all objects of a kind, sorted by ID. Slow: it scans every object."""
         seen, layer = self._objects, self._below
         while layer is not None:
             seen = {**layer._objects, **seen}
             layer = layer._below
-        return sorted([one for one in seen.values() if isinstance(one, kind)], key=_ID)
+        return sorted([stored for stored in seen.values() if isinstance(stored, kind)], key=_ID)
 
     def tasks_of_service(self, service: ServiceID) -> Sequence[Task]:
         return self.bucket("service of", service)
@@ -253,7 +252,7 @@ class Tables:
     # -- writing -------------------------------------------------------------------------------
 
     def put(self, obj: StoredObject) -> StoredObject | None:
-        """Add or replace an object. Return the earlier one."""
+        """Add or replace an object. Return the previous one."""
         before = self.find(obj.id)
         if before is not None:
             self._unindex(before)
@@ -266,7 +265,7 @@ class Tables:
         return before
 
     def drop(self, identity: str) -> StoredObject | None:
-        """Remove an object. Return it."""
+        """Remove an object and return it."""
         before = self.find(identity)
         if before is None:
             return None
@@ -301,7 +300,7 @@ class Tables:
         if task.node_id is None or task.ended or task.status.state < TaskState.ASSIGNED:
             return
         if task.attached is not None:
-            return  # the containers of users do not count for the scheduler
+            return  # the scheduler ignores standalone containers
         own = self._totals.get(task.node_id)
         if own is None:
             own = self._totals[task.node_id] = _copy(self.totals(task.node_id))
@@ -322,8 +321,7 @@ class Tables:
     def _forget_use(self, network: NetworkID) -> None:
         """Forget a network's totals once it is deleted and unused.
 
-        Until then they are kept even if empty, since they have the address that was assigned
-        last.
+        Until then they are kept even if empty, since they hold the last assigned address.
         """
         own = self._uses.get(network)
         if own is None or self._below is not None or self.network(network) is not None:
@@ -381,8 +379,8 @@ def _add_exclusive(totals: NodeTotals, task: Task, sign: int) -> None:
 
 
 def tables_of(objects: Iterable[StoredObject]) -> Tables:
-    """Return tables of their own with these objects, as a thread needs them."""
+    """Return independent tables with these objects, for use in a thread."""
     made = Tables()
-    for one in objects:
-        made.put(one)
+    for stored in objects:
+        made.put(stored)
     return made

@@ -1,7 +1,7 @@
-"""The time line's entries about what nobody asked for: deaths, lost nodes, ends of rollouts.
+"""Activity log entries for automatic events: crashes, lost nodes, rollout results.
 
-They are written with the change that they tell of, so a change of leader neither loses nor
-repeats one. Pure.
+They are written in the same transaction as the change they describe, so a leader change neither
+loses nor duplicates one. Pure.
 """
 
 from manager.store import keys
@@ -23,7 +23,7 @@ _ROLLOUTS = {
 
 
 def of_status(task: Task, status: TaskStatus, node: Node) -> list[Put]:
-    """Return the entry for a task that ends although it should run."""
+    """Return the entry for a task that exits unexpectedly."""
     is_expected = status.state is TaskState.COMPLETE and task.job_iteration is not None
     if status.state not in _DEATHS or task.ended or not task.wanted or is_expected:
         return []
@@ -40,7 +40,7 @@ def of_status(task: Task, status: TaskStatus, node: Node) -> list[Put]:
 
 
 def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
-    """Return the entry for a node or a rollout that the leader gives another state."""
+    """Return the entry for a node's or a rollout's state change by the leader."""
     match before, after:
         case Node() as old, Node() as node if old.state is not node.state:
             kind, name, host = "node", node.hostname or node.id, node.hostname
@@ -68,5 +68,5 @@ def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
 
 
 def record_of(log: str, entry: Entry, unique: str) -> Record:
-    """Return an entry as it is stored; `unique` sets it apart from others of its time."""
+    """Encode an entry for the store; `unique` disambiguates equal timestamps."""
     return Record(keys.entry_key(log, entry.time, unique), encode(bounded(entry)))

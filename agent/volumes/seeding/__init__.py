@@ -1,1 +1,1 @@
-"""Seeds volumes with files of a project's folder, and never overwrites what an app wrote."""
+"""Seeds volumes with a project's files, never overwriting what an app wrote."""

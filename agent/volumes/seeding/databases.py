@@ -1,4 +1,4 @@
-"""Recognizes databases, whose files are valid only together. Pure."""
+"""Recognizes databases, whose files are only consistent as a set. Pure."""
 
 from collections.abc import Collection, Iterator
 
@@ -38,7 +38,7 @@ def with_journals(path: str) -> Iterator[str]:
 
 
 class Databases:
-    """The databases among some paths. Each is named by its directory or its main file."""
+    """Finds the databases in a set of paths, identified by directory or main file."""
 
     def __init__(self, paths: Collection[str]) -> None:
         marked = {parent_of(path) for path in paths if path.rpartition("/")[2] in MARKER_NAMES}

@@ -23,9 +23,9 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     Attributes:
         digest: SHA-256 of a file's content or a symlink's target; empty if it was not read.
-        is_tracked: it came with the files that Git tracks.
-        stamp: inode and change time when the digest was last verified. Unlike the modification
-            time, no program can set the change time back.
+        is_tracked: Git tracks it.
+        stamp: inode and ctime when the digest was last verified. Unlike mtime, programs cannot
+            reset ctime.
     """
 
     kind: Kind

@@ -1,7 +1,7 @@
 """Decides which files of a volume a seeding creates, replaces and deletes. Pure.
 
-A path may change only while it has exactly what the last seeding put there; owner and mode do
-not count. The files of a database change all together or not at all.
+A path may change only while it still has the content of the last seeding; owner and mode are
+ignored. The files of a database change together or not at all.
 """
 
 from collections import Counter
@@ -26,7 +26,10 @@ from agent.volumes.seeding.record import Record
 
 
 class Action(Enum):
-    """`REWRITE` keeps the file's inode, because another container has mounted it."""
+    """The kind of a step.
+
+    `REWRITE` keeps the inode, because another container has the file mounted.
+    """
 
     DELETE = auto()
     CREATE = auto()
@@ -36,10 +39,10 @@ class Action(Enum):
 
 
 class Step(msgspec.Struct, frozen=True):
-    """One change.
+    """One change to a path.
 
     Attributes:
-        present: what the path must still have when the change is made.
+        present: the entry that the path must still have when the change is applied.
         seeded: the path's new entry in the record.
         mode, owner: of the new file; unlike those of `seeded`, they keep the app's changes.
     """
@@ -67,11 +70,11 @@ class OtherUsers(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Plan(msgspec.Struct, kw_only=True):
-    """The steps in their order.
+    """The ordered steps of a seeding.
 
     Attributes:
         files: the record's entries before the first step.
-        left_out: files that are not written, to keep the app's.
+        left_out: files that are skipped to preserve the app's changes.
         is_postponed: some changes wait until other containers have stopped.
     """
 
@@ -86,12 +89,13 @@ def plan_seeding(
 ) -> Plan:
     """Plan the changes to a volume. `record` is reconciled with `found`.
 
-    With `keep_untracked`, untracked files of earlier seeds stay even in an unwritten volume.
+    With `keep_untracked`, untracked files of earlier seeds are kept even in an unwritten
+    volume.
     """
     if is_written := record.summary.is_written:
         seed = {path: entry for path, entry in seed.items() if entry.is_tracked}
     planner = _Planner(record, found, seed, others)
-    # A copy of the project without `.git` has no tracked files, but has not deleted them.
+    # A copy of the project without `.git` has no tracked files; that is not a deletion.
     is_without_git = is_written and seed.keys() == {ROOT}
     obsolete = [
         path
@@ -112,7 +116,7 @@ def plan_seeding(
 
 
 class _Planner:
-    """Collects steps, and tracks what the volume has after them."""
+    """Collects steps and tracks the volume's resulting state."""
 
     def __init__(
         self, record: Record, found: Entries, seed: Entries, others: OtherUsers
@@ -148,7 +152,7 @@ class _Planner:
     def write(self, path: str, entry: Entry) -> None:
         seeded, present = self._seeded.get(path), self._present.get(path)
         if self._is_written and seeded is not None and not seeded.is_tracked:
-            entry = replace(entry, is_tracked=False)  # it came as data, so it is never deleted
+            entry = replace(entry, is_tracked=False)  # seeded as data, so never deleted
         if seeded is not None and same_content(seeded, entry):
             self._keep_content(path, seeded, entry)
         elif not self._may_write(path, entry):
@@ -195,7 +199,7 @@ class _Planner:
         )
 
     def _is_protected(self, path: str) -> bool:
-        """Whether the path is part of a database that the app has written, or could be now."""
+        """Whether the path is in a database that the app has written or may be writing."""
         database = self._databases.containing(path)
         if database is None:
             return False
@@ -206,20 +210,20 @@ class _Planner:
         return is_in_use
 
     def _owner(self, path: str, entry: Entry) -> tuple[int, int]:
-        """Return the owner of the file's directory, unless the seed gives it its own.
+        """Return the parent directory's owner, unless the seed sets a different one.
 
         Owners of tracked files depend on who checked them out, so they differ between deploys.
         """
         parent = parent_of(path)
         seeded, present = self._seeded.get(parent), self._present[parent]
-        if seeded is None or seeded.owner != present.owner:  # the app has chosen it
+        if seeded is None or seeded.owner != present.owner:  # the app changed it
             return present.owner
         is_like_parent = entry.is_tracked and entry.owner == self._seed[parent].owner
         return present.owner if is_like_parent else entry.owner
 
 
 def _mode(seeded: Entry, present: Entry, entry: Entry) -> int:
-    """Return the present mode with the bits that differ between the two seeds changed."""
+    """Apply the mode bits that changed between the two seeds to the current mode."""
     changed = seeded.mode ^ entry.mode
     return present.mode & ~changed | entry.mode & changed
 

@@ -1,8 +1,8 @@
-"""Connects a seeding in a thread with the task that waits for it."""
+"""Progress and cancellation of a seeding that runs in a thread."""
 
 
 class Cancelled(Exception):
-    """Nobody waits for the seeding any more."""
+    """The task that waited for the seeding was cancelled."""
 
 
 class Progress:

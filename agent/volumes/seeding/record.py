@@ -1,4 +1,4 @@
-"""What the agent remembers about a seeded volume, and when it seeds the volume again. Pure."""
+"""The record of a seeded volume, and when to seed it again. Pure."""
 
 from collections.abc import Collection, Mapping
 
@@ -16,7 +16,8 @@ from agent.volumes.seeding.entries import (
 from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, content_digest
 
 MAX_UNTRACKED_FILES = 100_000
-"""A volume seeded with more counts as written, because checking them would delay deploys."""
+"""A volume seeded with more files counts as written, because checking them would delay deploys.
+"""
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):
@@ -33,7 +34,7 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def key(self) -> str:
-        """Equal for equal content; each upload of it has another image name."""
+        """A content key, equal across uploads although their image names differ."""
         return f"{content_digest(self.tracked)}+{content_digest(self.untracked)}"
 
 
@@ -45,14 +46,14 @@ class ServiceSeed(msgspec.Struct, frozen=True):
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
-    """The small part of a record. A task with an unchanged seed reads nothing else.
+    """The header of a record. A task with an unchanged seed reads nothing else.
 
     Attributes:
-        inode: of the volume's directory. The record is void if that was replaced.
-        applied: the seed that the volume got last.
-        untracked: the image whose untracked files the volume got completely.
+        inode: of the volume's directory. The record is invalid if that was replaced.
+        applied: the last seed applied to the volume.
+        untracked: the image whose untracked files were fully applied.
         is_written: the app has written to the volume. Never reset.
-        is_interrupted: a seeding has begun and not ended.
+        is_interrupted: a seeding started and did not finish.
         is_postponed: the last seeding left out files that a later one may be able to write.
         services: by service ID.
         mount_points: paths that the runtime or the agent creates for mounts.
@@ -74,8 +75,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The seeded files of a volume.
 
     Attributes:
-        files: what seeding put at each path. An entry stays when the app changes or deletes the
-            file, which is how later seedings know to leave that path alone.
+        files: the seeded entry at each path. It is kept when the app changes or deletes the
+            file, so that later seedings leave that path alone.
         pending: what an unfinished seeding puts at each path; None if it deletes the path.
         rewritten: pending files that are truncated and written in place.
     """
@@ -89,8 +90,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 def is_due(summary: Summary, service_id: str, seed: Seed) -> bool:
     """Whether a task of the service must apply its seed before it starts.
 
-    A restart with the seed that the service had before changes nothing, even if another service
-    has brought a newer one. A rollback changes the service's seed, so it applies.
+    A restart with the service's previous seed changes nothing, even if another service has
+    applied a newer one. A rollback changes the service's seed, so it applies.
     """
     if summary.is_interrupted:
         return True
@@ -103,9 +104,9 @@ def is_due(summary: Summary, service_id: str, seed: Seed) -> bool:
 def with_service(
     summary: Summary, service_id: str, service: ServiceSeed, claimants: Collection[str]
 ) -> Summary:
-    """Note a service's seed, and forget services that no longer mount the volume.
+    """Record a service's seed, and drop services that no longer mount the volume.
 
-    `claimants` are the names of those that do; empty if the managers do not report them.
+    `claimants` are the services that still mount it; empty if the managers do not report them.
     """
     services = {
         key: other
@@ -117,7 +118,7 @@ def with_service(
 
 
 def reconcile(record: Record, found: Entries) -> Record:
-    """Return the record brought up to date with the files that were found in the volume."""
+    """Return the record, updated with the files found in the volume."""
     files, is_written = _with_finished_steps(record, found), record.summary.is_written
     for path in {parent for p in record.summary.mount_points for parent in with_parents(p)}:
         if path not in files and (present := found.get(path)) is not None:
@@ -134,7 +135,7 @@ def reconcile(record: Record, found: Entries) -> Record:
 
 
 def _with_finished_steps(record: Record, found: Entries) -> dict[str, Entry]:
-    """Return the entries with those changes of an interrupted seeding that were made."""
+    """Return the entries, including the completed steps of an interrupted seeding."""
     files = dict(record.files)
     for path, intended in record.pending.items():
         present = found.get(path)

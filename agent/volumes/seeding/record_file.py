@@ -37,7 +37,7 @@ class RecordFile:
         self._origin = root.with_name("seed-origin")
 
     def summary(self) -> Summary | None:
-        """Return None if there is no record, or if it describes another directory."""
+        """Return the summary; None if it is missing or describes another directory."""
         try:
             with self._file.open("rb") as file:
                 summary = msgspec.json.decode(file.readline(), type=Summary)
@@ -73,7 +73,7 @@ class RecordFile:
         self._write(summary, self._file.read_bytes().partition(b"\n")[2])
 
     def last_seed(self) -> Seed | None:
-        """Return the seed that the volume got last, here or before its move to this host."""
+        """Return the last seed applied to the volume, here or before it was moved."""
         if (summary := self.summary()) is not None:
             return summary.applied
         try:

@@ -22,7 +22,7 @@ _KINDS = {stat.S_IFDIR: Kind.DIRECTORY, stat.S_IFREG: Kind.FILE, stat.S_IFLNK: K
 
 
 class SeedDirectories(msgspec.Struct, frozen=True, kw_only=True):
-    """Where the images are unpacked; None for one that the seed lacks or that is not needed."""
+    """The unpacked seed images; None for an image that is absent or not needed."""
 
     tracked: Path | None = None
     untracked: Path | None = None
@@ -89,7 +89,7 @@ def link_digest(target: str) -> bytes:
 
 
 def read_content(source: int, progress: Progress, copy_to: int | None = None) -> bytes:
-    """Return the digest of an open file, and copy it with its holes to an empty one."""
+    """Return the digest of an open file, optionally making a sparse copy of it."""
     digest, offset = hashlib.sha256(), 0
     status = os.fstat(source)
     is_sparse = status.st_blocks * 512 < status.st_size
@@ -115,7 +115,7 @@ def _without_zeros(chunk: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def copy_entry(source: str, target: str, entry: Entry, progress: Progress) -> bytes:
-    """Copy one entry to a directory that only the agent can reach; return its digest.
+    """Copy one entry to an agent-private directory and return its digest.
 
     The copy has the owner and mode of `entry`, and the times and attributes of the source.
     """

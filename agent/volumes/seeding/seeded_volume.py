@@ -1,4 +1,4 @@
-"""Seeds one volume: the first copy, later updates, and the state that managers ask for.
+"""Seeds one volume: the initial copy, later updates, and its state for managers.
 
 Blocking; `Seeder` calls it in a thread, with the volume's lock held.
 """
@@ -40,7 +40,7 @@ _MAX_NAMED = 20
 
 
 class UnpackedSeed(msgspec.Struct, frozen=True, kw_only=True):
-    """A seed with the images that are needed and available; `entries` lists those."""
+    """A seed with its needed and available images; `entries` lists their files."""
 
     seed: Seed
     directories: SeedDirectories
@@ -63,7 +63,7 @@ class SeededVolume:
         self._progress = progress
 
     def is_new(self, seed: Seed) -> bool:
-        """Whether to fill it as a whole: it is empty, but not because the app emptied it."""
+        """Whether the volume needs an initial copy: it is empty, but not emptied by the app."""
         if not is_empty(self._root):
             return False
         if (record := self.record_file.load()) is None:
@@ -73,7 +73,7 @@ class SeededVolume:
         return record.summary.applied == Seed() or is_data_image(seed.untracked)
 
     def fill(self, unpacked: UnpackedSeed, summary: Summary) -> None:
-        """Replace the empty directory, which no container uses, by a complete copy."""
+        """Replace the empty, unused directory with a complete copy of the seed."""
         with self._staging() as staged:
             files, is_listed = self._copy(unpacked.directories, staged)
             sync_file_system(staged)
@@ -86,8 +86,8 @@ class SeededVolume:
                 is_interrupted=False,
                 is_postponed=False,
             )
-            # The record counts only once its directory is in place. The rename fails if
-            # somebody has written to the volume meanwhile.
+            # The record is valid only once its directory is in place. The rename fails if the
+            # volume was written to meanwhile.
             self.record_file.save(Record(summary=summary, files=files))
             staged.rename(self._root)
             sync_directory(self._root.parent)
@@ -121,7 +121,7 @@ class SeededVolume:
         return files, untracked <= MAX_UNTRACKED_FILES
 
     def rebuild_record(self, unpacked: UnpackedSeed, mount_points: frozenset[str]) -> None:
-        """Assume that the volume got this seed, so that all differences are the app's."""
+        """Rebuild a lost record, assuming that all differences from this seed are the app's."""
         status = self._root.stat()
         summary = Summary(inode=status.st_ino, mount_points=mount_points)
         files = {ROOT: entry_of(status)}
@@ -136,7 +136,8 @@ class SeededVolume:
         record = Record(summary=summary, files=files)
         found = scan(self._root, record, {}, self._progress)
         record = reconcile(record, found)
-        # A written volume may never have got an untracked file, so its absence is no deletion.
+        # A written volume may never have received an untracked file, so its absence is not a
+        # deletion.
         files = {
             p: entry for p, entry in record.files.items() if entry.is_tracked or p in found
         }
@@ -148,7 +149,7 @@ class SeededVolume:
         others: OtherUsers,
         finish: Callable[[Summary], Summary],
     ) -> None:
-        """Apply a seed file by file. `finish` adds to the summary when that is done."""
+        """Apply a seed file by file. `finish` amends the summary afterwards."""
         if (record := self.record_file.load()) is None:
             raise FileNotFoundError(errno.ENOENT, "its seed record was deleted")
         seed, before = unpacked.seed, record.summary
@@ -185,7 +186,7 @@ class SeededVolume:
         self.record_file.save(Record(summary=finish(summary), files=plan.files))
 
     def _run(self, plan: Plan, summary: Summary, seed: SeedDirectories) -> None:
-        """Run the steps, and note their results in the plan."""
+        """Run the steps and record their results in the plan."""
         with self._staging() as staging:
             runner = StepRunner(self._root, staging, plan.steps, self._progress)
             runner.stage(seed)
@@ -208,7 +209,7 @@ class SeededVolume:
             runner.sync()
 
     def state(self) -> SeedState:
-        """Check the volume for writes, and remember them."""
+        """Check the volume for writes by the app, and record them."""
         if (record := self.record_file.load()) is None:
             return self.recorded_state()
         found = scan(self._root, record, {}, self._progress)

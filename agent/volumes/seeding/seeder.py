@@ -20,14 +20,14 @@ from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedS
 T = TypeVar("T")
 
 _LOCK_SECONDS = 3.0
-"""How long a request for the state waits for a seeding."""
+"""How long a state request waits for a running seeding."""
 
 
 class Seeder:
-    """Gives exclusive access to the seeding of a volume.
+    """Serializes the seedings of each volume.
 
     Attributes:
-        downloads: of the task that holds a volume's lock, for the tasks that wait for it.
+        downloads: the pull progress of each volume's lock holder, shown to waiting tasks.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class Seeder:
         return self._locks.setdefault(name, asyncio.Lock())
 
     def progress(self, name: str) -> str:
-        """Describe the work on a volume; empty if there is none."""
+        """Describe the seeding progress of a volume; empty if it is idle."""
         if (progress := self._progress.get(name)) is not None:
             return (
                 f"seeding volume {name}: {progress.files} files, {progress.size / 1e6:.1f} MB"
@@ -51,7 +51,7 @@ class Seeder:
         return str(self.downloads.get(name, ""))
 
     async def run(self, name: str, work: Callable[[Progress], T]) -> T:
-        """Run blocking work under the caller's lock; cancellation stops it and waits for it."""
+        """Run blocking work under the caller's lock. Cancellation stops and awaits it."""
         progress = self._progress[name] = self._new_progress()
         ended, loop = asyncio.Event(), asyncio.get_running_loop()
 
@@ -78,7 +78,7 @@ class Seeder:
         return SeededVolume(root, self.volumes.new_staging_directory, progress)
 
     async def state(self, volume: Volume) -> SeedState:
-        """Check a volume for writes; during a long seeding, answer from its record."""
+        """Check a volume for writes; during a long seeding, return its recorded state."""
         async with AsyncExitStack() as stack:
             try:
                 async with asyncio.timeout(_LOCK_SECONDS):
@@ -101,7 +101,10 @@ class Seeder:
 
     @asynccontextmanager
     async def replacing(self, volume: Volume, labels: Mapping[str, str]) -> AsyncIterator[None]:
-        """Drop the record of a volume whose files the block replaces; hold the lock for it."""
+        """Drop the record of a volume whose files are being replaced.
+
+        The caller holds the lock.
+        """
         file, origin = RecordFile(Path(volume.mountpoint)), Seed.of_labels(labels)
         await asyncio.to_thread(file.delete)
         yield

@@ -1,8 +1,8 @@
-"""Carries out the steps of a plan in a volume that containers may be using. Blocking.
+"""Applies the steps of a plan to a volume that containers may be using. Blocking.
 
-New files are prepared outside the volume and renamed into it. Each old file is checked again
-under a lease: the kernel grants one only while no process has the file open for writing, and
-holds back a process that opens it meanwhile.
+New files are staged outside the volume and renamed into it. Each old file is rechecked under a
+file lease: the kernel grants one only while no process has the file open for writing, and
+blocks a process that opens it meanwhile.
 """
 
 import errno
@@ -31,11 +31,14 @@ from agent.volumes.seeding.volume_files import (
 from shoal.common.linux.libc import sync_file_system
 
 _MAX_SINGLE_SYNCS = 32
-"""For more, syncing the whole file system is quicker, although it waits for other writers."""
+"""Above this, syncing the whole file system is faster, although it waits for other writers."""
 
 
 class Result(Enum):
-    """`CHANGED`: the app has just changed the path. `BUSY`: it has the file open to write."""
+    """A step's result. `CHANGED`: the app just changed the path.
+
+    `BUSY`: it has the file open for writing.
+    """
 
     DONE = auto()
     CHANGED = auto()
@@ -126,7 +129,7 @@ class StepRunner:
         return same_content(step.present, inspect(held, [step.present], self._progress))
 
     def _rewrite(self, step: Step, staged: str, held: int) -> bool:
-        """Write in place, unless the file has other names or a process has it open."""
+        """Write in place, unless the file has hard links or a process has it open."""
         before = os.fstat(held)
         if before.st_nlink != 1 or not self._is_unchanged(step, held):
             return False
@@ -146,7 +149,7 @@ class StepRunner:
 
 
 def _overwrite(file: int, source: str) -> None:
-    """After a failure the file is empty, which `reconcile` recognizes."""
+    """Overwrite a file. A failure leaves it empty, which `reconcile` recognizes."""
     os.ftruncate(file, 0)
     try:
         with closing_descriptor(os.open(source, os.O_RDONLY)) as content:
@@ -157,8 +160,12 @@ def _overwrite(file: int, source: str) -> None:
 
 
 def _lease(file: int, kind: int) -> bool:
-    """Return False if the file system has no leases; raise BlockingIOError if it is in use."""
-    fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # ignored; the default would end the agent
+    """Take a file lease.
+
+    Return False if unsupported; raise BlockingIOError if the file is in use.
+    """
+    # ignored; the default would kill the agent
+    fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
     try:
         fcntl.fcntl(file, fcntl.F_SETLEASE, kind)
     except OSError as error:
@@ -171,7 +178,7 @@ def _lease(file: int, kind: int) -> bool:
 def _swap(
     step: Step, staged: str, directory: int, name: str, held: int, leased: int | None
 ) -> Result:
-    """Move the checked entry out of the volume, and back if the app got there first."""
+    """Move the checked entry out of the volume, and back if the app raced with it."""
     if step.action is Action.DELETE:
         os.rename(name, staged, src_dir_fd=directory)
     else:

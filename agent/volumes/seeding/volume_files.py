@@ -1,7 +1,7 @@
 """Reads a volume that containers may change at any moment. Blocking.
 
-Every access goes through a descriptor of the parent directory, which the kernel opened without
-following a symlink, so no path leads out of the volume.
+Every access goes through a descriptor of the parent directory, opened without following
+symlinks, so no path can escape the volume.
 """
 
 import errno
@@ -35,7 +35,7 @@ MAX_VERIFIED_BYTES = 256 << 20
 PATH_CHANGED = frozenset(
     {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EEXIST, errno.ENOTEMPTY, errno.EISDIR}
 )
-"""Errors that mean that the app has put something else at a path."""
+"""Errors that mean that the app has replaced a path."""
 _MAX_NAME = 255
 _SECOND = 1_000_000_000
 _CLOCK_TICK = 20_000_000
@@ -58,7 +58,7 @@ def open_directory(root: Path, path: str) -> Iterator[int]:
 
 @contextmanager
 def open_entry(directory: int, name: str) -> Iterator[int]:
-    """Hold an entry of any type without opening it, which could block or start a device."""
+    """Open an entry with O_PATH; a real open could block or activate a device."""
     flags = os.O_PATH | os.O_NOFOLLOW
     with closing_descriptor(os.open(name or ".", flags, dir_fd=directory)) as held:
         yield held
@@ -69,7 +69,7 @@ def reopen(held: int, flags: int) -> int:
 
 
 def stamp_of(status: os.stat_result, *, is_private: bool = False) -> tuple[int, int] | None:
-    """Return None if a write right now could leave the change time as it is.
+    """Return the inode and ctime; None if a write now might not change the ctime.
 
     `is_private`: no container can reach the file for at least a clock tick.
     """
@@ -82,7 +82,7 @@ def stamp_of(status: os.stat_result, *, is_private: bool = False) -> tuple[int, 
 def inspect(
     held: int, expected: Iterable[Entry | None], progress: Progress, *, may_read: bool = True
 ) -> Entry:
-    """Describe a held entry. A file is read only if it could be one of `expected`."""
+    """Describe an O_PATH entry. A file is read only if it could match `expected`."""
     status = os.fstat(held)
     entry, stamp = entry_of(status), stamp_of(status)
     if entry.kind is Kind.SYMLINK:
@@ -100,7 +100,7 @@ def inspect(
 
 
 def scan(root: Path, record: Record, seed: Entries, progress: Progress) -> dict[str, Entry]:
-    """Return the entries that decide a seeding, however many files the app has added.
+    """Return the entries needed to plan a seeding, without scanning all app files.
 
     These are the paths of the record and the seed and, in each of their directories, the files
     that mark a database and one other entry.
