@@ -34,7 +34,7 @@ def new_bridge(bridge: Bridge) -> Request:
 
 
 def set_bridge_netfilter(name: str, *, filtered: bool) -> Request:
-    """Set whether frames between a bridge's ports pass the host's firewall rules."""
+    """Set whether bridged frames pass through the host's firewall rules."""
     value = b"\1" if filtered else b"\0"
     data = nested(2, attribute(36, value), attribute(37, value))
     body = link_header() + text(3, name) + nested(18, text(1, "bridge"), data)
@@ -82,7 +82,7 @@ def new_veth(name: str, bridge: Link, inside: str, mac: str, netns: int) -> Requ
 def new_vlan(vlan: Vlan, lower: Link) -> Request:
     """Create a link for one VLAN of another link.
 
-    A kernel without VLANs is no error here: `macvlan_ipvlan.probe` reports it.
+    Missing VLAN support is ignored here: `macvlan_ipvlan.probe` reports it.
     """
     body = link_header(flags=UP) + text(3, vlan.name) + u32(5, lower.index)
     data = nested(2, attribute(1, struct.pack("=H", vlan.number)))
@@ -143,7 +143,7 @@ def set_link(
     mac: str | None = None,
     master: int | None = None,
 ) -> Request:
-    """Bring a link up and set what is given."""
+    """Bring a link up and set the given attributes."""
     body = link_header(index=index, flags=UP)
     if mtu is not None:
         body += u32(4, mtu)
@@ -155,7 +155,7 @@ def set_link(
 
 
 def set_port_flags(name: str, flags: PortFlags) -> Request:
-    """Set how a bridge treats this port."""
+    """Set the bridge flags of a port."""
     wanted = (
         (4, flags.hairpin),
         (8, flags.learning),
@@ -169,7 +169,7 @@ def set_port_flags(name: str, flags: PortFlags) -> Request:
 
 
 def delete_link(name: str) -> Request:
-    """Delete a link; a missing one is no error."""
+    """Delete a link if it exists."""
     return Request(
         f"delete link {name}", DELLINK, 0, link_header() + text(3, name), (errno.ENODEV,)
     )
@@ -183,7 +183,7 @@ def rename_link(index: int, name: str) -> Request:
 
 
 def set_alias_by_name(name: str, alias: str) -> Request:
-    """Set a link's alias; a missing link is no error."""
+    """Set a link's alias if the link exists."""
     body = link_header() + text(3, name) + text(20, alias)
     return Request(f"mark {name}", NEWLINK, 0, body, (errno.ENODEV,))
 

@@ -35,8 +35,7 @@ _NO_DETECTION = 0x2
 def new_address(index: int, address: str) -> Request:
     """Add an address with prefix length; the kernel adds the route to its subnet.
 
-    IPv6 addresses are used at once, without duplicate address detection: no other host has
-    them.
+    IPv6 addresses skip duplicate address detection, since no other host has them.
     """
     family, packed, length = _subnet(address)
     flags = _NO_DETECTION if family == AF_INET6 else 0
@@ -50,7 +49,7 @@ def new_address(index: int, address: str) -> Request:
 
 
 def delete_address(index: int, address: str) -> Request:
-    """Remove an address; a missing one is no error."""
+    """Remove an address if it exists."""
     family, packed, length = _subnet(address)
     body = ADDRESS.pack(family, length, 0, 0, index) + attribute(2, packed)
     return Request(
@@ -83,7 +82,7 @@ def new_link_route(index: int, subnet: str) -> Request:
 
 
 def delete_route(index: int, subnet: str) -> Request:
-    """Remove the route to a subnet over this link; a missing one is no error."""
+    """Remove the route to a subnet over this link if it exists."""
     family, packed, length = _subnet(subnet)
     body = _route(family, length) + attribute(1, packed) + u32(4, index)
     return Request(f"delete route to {subnet}", DELROUTE, 0, body, (errno.ESRCH, errno.ENODEV))
@@ -98,7 +97,7 @@ def new_neighbour(index: int, address: str, mac: str) -> Request:
 
 
 def delete_neighbour(index: int, address: str) -> Request:
-    """Remove a neighbour entry; a missing one is no error."""
+    """Remove a neighbour entry if it exists."""
     family, packed = packed_address(address)
     body = NEIGHBOUR.pack(family, index, 0, 0, 0) + attribute(1, packed)
     return Request(
@@ -107,7 +106,7 @@ def delete_neighbour(index: int, address: str) -> Request:
 
 
 def new_forwarding(index: int, mac: str, underlay: str) -> Request:
-    """Send frames for a MAC address to the host `underlay`, or if "" to this bridge port."""
+    """Forward a MAC address to the host `underlay`, or to this bridge port if that is ""."""
     state, flags = (PERMANENT, SELF) if underlay else (STATIC, MASTER)
     body = NEIGHBOUR.pack(AF_BRIDGE, index, state, flags, 0) + attribute(2, mac_bytes(mac))
     if underlay:
@@ -118,7 +117,7 @@ def new_forwarding(index: int, mac: str, underlay: str) -> Request:
 
 
 def delete_forwarding(index: int, mac: str, underlay: str) -> Request:
-    """Remove a forwarding entry; a missing one is no error."""
+    """Remove a forwarding entry if it exists."""
     flags = SELF if underlay else MASTER
     body = NEIGHBOUR.pack(AF_BRIDGE, index, 0, flags, 0) + attribute(2, mac_bytes(mac))
     return Request(f"forget {mac}", DELNEIGH, 0, body, (errno.ENOENT, errno.ENODEV))

@@ -1,4 +1,4 @@
-"""Queries for links, addresses, routes and neighbours, and parsers for the answers. Pure.
+"""Queries for links, addresses, routes and neighbours, and their response parsers. Pure.
 
 The parsers read dumps and events alike. A `Channel` carries the messages; `link_requests` and
 `route_requests` build those that change something.
@@ -87,8 +87,8 @@ class FoundNeighbour(msgspec.Struct, frozen=True, kw_only=True):
 class FoundForwarding(msgspec.Struct, frozen=True, kw_only=True):
     """A static forwarding entry of a VXLAN device or of its bridge.
 
-    `underlay` is the address of the host that has the MAC address; "" for an entry of the
-    bridge, which leads to the device's port.
+    `underlay` is the IP address of the host that has the MAC address; "" for a bridge entry,
+    which points to the device's port.
     """
 
     index: int
@@ -201,7 +201,7 @@ def parse_host_route(message: Message) -> tuple[int, str] | None:
 
 
 def parse_neighbour(message: Message) -> FoundNeighbour | None:
-    """Read a permanent neighbour entry; None for those that the kernel found itself."""
+    """Read a permanent neighbour entry; None for dynamically learned ones."""
     _, index, state, _, _ = NEIGHBOUR.unpack_from(message.body)
     if not state & PERMANENT:
         return None
@@ -229,7 +229,7 @@ def link_index(message: Message) -> int:
 
 
 def disables_forwarding(message: Message) -> bool:
-    """Whether an event says that the host has stopped forwarding packets."""
+    """Whether an event reports that the host's IP forwarding was disabled."""
     found = attributes(message.body, 4)
     for_all_links = found.get(_NETCONF_LINK) == struct.pack("=i", _ALL_LINKS)
     return for_all_links and found.get(_NETCONF_FORWARDING) == struct.pack("=i", 0)

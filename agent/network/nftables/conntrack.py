@@ -1,8 +1,8 @@
 """Deletes tracked UDP and ping flows that still go to a removed backend.
 
-The kernel chooses a flow's backend at its first packet and keeps it while packets come, so a
-client that never pauses would keep sending to an ended task. TCP connections are left alone:
-they are to stay with their backend. Called after changes of published ports and of virtual IPs.
+The kernel chooses a flow's backend at its first packet and keeps it while packets arrive, so a
+client that never pauses would keep sending to a stopped task. TCP connections are left alone:
+they must stay with their backend. Called after changes of published ports and virtual IPs.
 """
 
 import errno
@@ -18,7 +18,7 @@ _GET, _DELETE, _GET_STATISTICS = 1 << 8 | 1, 1 << 8 | 2, 1 << 8 | 5
 _NESTED = 0x8000
 _ORIGINAL, _REPLY, _IP, _PROTO = 1, 2, 1, 2
 _FAMILIES = {4: (socket.AF_INET, 1, 2), 16: (socket.AF_INET6, 3, 4)}
-"""By the length of an address: the family, attributes of source and destination."""
+"""By address length: the family, and the source and destination attribute types."""
 _ICMP6 = 58
 _CONNECTIONLESS = (socket.IPPROTO_UDP, socket.IPPROTO_ICMP, _ICMP6)
 
@@ -74,7 +74,7 @@ def count_flows(channel: Channel) -> int:
 
 def _delete(channel: Channel, family: int, is_stale: Callable[[Flow], bool]) -> int:
     head = struct.pack("=BBH", family, 0, 0)
-    flows = [parse_flow(each) for each in channel.dump(_GET, head)]
+    flows = [parse_flow(message) for message in channel.dump(_GET, head)]
     requests = [
         Request(
             f"forget flow to {flow.destination} port {flow.port}",
@@ -92,7 +92,7 @@ def _delete(channel: Channel, family: int, is_stale: Callable[[Flow], bool]) -> 
 
 
 def parse_flow(message: Message) -> Flow | None:
-    """Read a flow from a dump; None for protocols with connections."""
+    """Read a flow from a dump; None for connection-oriented protocols."""
     found = attributes(message.body, 4)
     original = attributes(found.get(_ORIGINAL, b""), 0)
     reply = attributes(found.get(_REPLY, b""), 0)

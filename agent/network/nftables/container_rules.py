@@ -1,7 +1,7 @@
 """Applies virtual IPs to one container's nftables table, and repairs it.
 
-The table is only read at the start, and when the rules' generation number shows that somebody
-else changed rules. So the cost of a change does not depend on the size of the table.
+The table is read only at startup, and when the generation number shows that another program
+changed the rules. So the cost of a change does not depend on the size of the table.
 `dns.container_dns` calls it from its thread.
 """
 
@@ -41,7 +41,7 @@ class _Table(msgspec.Struct):
     picks: set[PickChain]
 
     def backends(self) -> dict[str, Backends]:
-        return {address: each.target for address, each in self.vips.items()}
+        return {address: state.target for address, state in self.vips.items()}
 
 
 class ContainerRules:
@@ -58,7 +58,7 @@ class ContainerRules:
         self._flows_recorded = True
 
     def update(self, wanted: Mapping[str, Backends | None]) -> None:
-        """Change these virtual IPs (None: remove); others stay. Call `replace_all` first."""
+        """Change only these virtual IPs (None removes one). Call `replace_all` first."""
         table = self._table or _Table({}, set())
         todo = plan_changes(table.vips, wanted)
         if not todo:
@@ -80,7 +80,7 @@ class ContainerRules:
         self._delete_lost_flows(todo)
 
     def replace_all(self, wanted: Mapping[str, Backends]) -> None:
-        """Have exactly these virtual IPs, whatever the table has; keep what is correct."""
+        """Make the table hold exactly these virtual IPs, keeping correct entries."""
         last_written = self._table or _Table({}, set())
         self._table = None
         for _ in range(5):
@@ -103,7 +103,7 @@ class ContainerRules:
             except OSError as error:
                 if error.errno != errno.ERESTART:
                     raise
-                continue  # somebody else changed rules in between
+                continue  # another program changed the rules meanwhile
             self._table = after
             if found is None:  # the new table has no record of earlier non-TCP flows
                 self._flows_recorded = count_flows(self._channel) == 0
@@ -112,9 +112,9 @@ class ContainerRules:
         raise OSError(errno.EAGAIN, "a container's rules change all the time")
 
     def repair(self, wanted: Callable[[], Mapping[str, Backends]]) -> bool:
-        """Correct what somebody else changed; return whether there was anything to correct.
+        """Undo changes by other programs; return whether there were any.
 
-        `backends` is only called if it is needed.
+        `wanted` is called only if needed.
         """
         if self._table is not None:
             generation = nft.read_generation(self._channel)
@@ -143,7 +143,7 @@ class ContainerRules:
     def _delete_lost_flows(self, done: Iterable[VipChange]) -> None:
         """Delete UDP and ping flows to removed backends.
 
-        Finding them is slow (`conntrack`), so only if there may be some.
+        Finding them is slow (`conntrack`), so it is skipped unless some may exist.
         """
         lost = [pair for change in done for pair in change.removed_backends()]
         if self._flows_recorded:
@@ -158,7 +158,7 @@ class ContainerRules:
         return nft.has_element(self._channel, vip_rules.TABLE, name, packed(address))
 
     def _read(self) -> _Table | None:
-        """Read the table; None unless all of it is as this agent would write it."""
+        """Read the table; None unless it is exactly as this agent would write it."""
         found: defaultdict[str, list[bytes]] = defaultdict(list)
         for chain, expressions in nft.read_rules(self._channel, vip_rules.TABLE):
             found[chain].append(expressions)

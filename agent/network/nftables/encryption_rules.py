@@ -15,7 +15,7 @@ from agent.network.tunnel_plan import SLOTS
 def encryption_chains(
     names: KernelNames, udp_port: int, vnis: Collection[int]
 ) -> Mapping[str, tuple[str, ...]]:
-    """Return base chains with their rules; without encrypted networks, the same chains.
+    """Return the base chains with their rules; they exist even without encryption.
 
     `vnis` are the VNIs of the encrypted networks on this host.
     """

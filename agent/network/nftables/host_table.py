@@ -61,7 +61,7 @@ class Ruleset(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         base: chain -> its lines; every ruleset has the same chains.
-        picks: chains that ports lead to: address family and number of backends.
+        picks: the backend selection chains, as address family and number of backends.
         ports: published port, by its `key`.
         elements: set -> its elements, without those of published ports.
     """
@@ -85,12 +85,12 @@ def make_ruleset(
     """Return the ruleset; the same input gives the same ruleset, in the same order.
 
     `overlay_vnis` are the VNIs of overlay networks on this host, `encrypted` the encrypted
-    ones. Of two ports with the same key, the later one counts.
+    ones. Of two ports with the same key, the later one wins.
     """
-    by_key = {each.key: each for each in ports}
+    by_key = {port.key: port for port in ports}
     bridges = [f'"{names.overlay_bridge(vni)}"' for vni in overlay_vnis]
-    user_networks = [each for each in local if each.has_bridge]
-    bridges += [_quoted(names, each) for each in user_networks if not each.isolated]
+    user_networks = [network for network in local if network.has_bridge]
+    bridges += [_quoted(names, network) for network in user_networks if not network.isolated]
     return Ruleset(
         table=names.table,
         base={
@@ -127,7 +127,7 @@ def _base(
 ) -> dict[str, tuple[str, ...]]:
     local, tasks = f'"{names.local_bridge}"', f'"{names.gateway_bridge}"'
     vxlan, overlay = f'"{names.vxlan}"', f'"{names.overlay_bridges}"'
-    ours = _set([local, tasks, vxlan, *(_quoted(names, each) for each in user_networks)])
+    ours = _set([local, tasks, vxlan, *(_quoted(names, network) for network in user_networks)])
     return {
         "refuse": ("meta l4proto tcp reject with tcp reset", "reject"),
         "published": (
@@ -140,13 +140,13 @@ def _base(
         "raw": ("type filter hook prerouting priority -300;", f"iifname {overlay} notrack"),
         "prerouting": (
             "type nat hook prerouting priority -105;",
-            # route_localnet would else open ports published on 127.0.0.1 to containers
+            # otherwise route_localnet would expose ports published on 127.0.0.1 to containers
             "ip daddr 127.0.0.0/8 return",
             "fib daddr type local jump published",
         ),
         "output": (
             "type nat hook output priority -105;",
-            # answers could not come back to ::1, so `userland_proxy` serves it
+            # replies could not return to ::1, so `userland_proxy` serves it
             "ip6 daddr ::1 return",
             "fib daddr type local jump published",
         ),
@@ -177,7 +177,11 @@ def _base(
         "postrouting": (
             "type nat hook postrouting priority 95;",
             *_source_rewriting(local, ours, local_subnet),
-            *(rule for each in user_networks for rule in _user_rewriting(names, each, ours)),
+            *(
+                rule
+                for network in user_networks
+                for rule in _user_rewriting(names, network, ours)
+            ),
             *_gateway_source_rewriting(tasks, vxlan, ours, gateway_network),
         ),
     }
@@ -186,7 +190,7 @@ def _base(
 def _peers_only(
     gateway_network: GatewayNetwork | None, overlay_vnis: Sequence[int]
 ) -> tuple[str, ...]:
-    """Accept our VXLANs from peers only; others may use the same UDP port for their own."""
+    """Accept our VNIs only from peers; other software may share the UDP port."""
     if gateway_network is None:
         return ()
     vnis = ", ".join(map(str, (gateway_network.vni, *overlay_vnis)))
@@ -237,14 +241,14 @@ def _user_rewriting(names: KernelNames, network: LocalNetwork, ours: str) -> lis
 
 
 def _source(network: LocalNetwork, family: str) -> str:
-    """Return the rule for a leaving packet's source: the address set, or the route's."""
-    asked = [each for each in network.sources if (":" in each) == (family == "ip6")]
+    """Return the SNAT rule for outgoing packets: a configured address, or masquerade."""
+    asked = [source for source in network.sources if (":" in source) == (family == "ip6")]
     return f"snat {family} to {asked[0]}" if asked else "masquerade"
 
 
 def _internal(names: KernelNames, user_networks: Sequence[LocalNetwork]) -> tuple[str, ...]:
     """Drop packets that would be routed out of an internal network or into it."""
-    found = [_quoted(names, each) for each in user_networks if each.internal]
+    found = [_quoted(names, network) for network in user_networks if network.internal]
     return tuple(f"{way} {_set(found)} drop" for way in ("iifname", "oifname") if found)
 
 
@@ -259,7 +263,7 @@ def _set(members: Iterable[str]) -> str:
 def _gateway_source_rewriting(
     tasks: str, vxlan: str, ours: str, gateway_network: GatewayNetwork | None
 ) -> tuple[str, ...]:
-    """Make tasks on other hosts answer through this host, which knows the client."""
+    """Make tasks on other hosts reply through this host, which tracks the connection."""
     if gateway_network is None:
         return ()
     gateway = gateway_of(gateway_network.subnet)
@@ -268,7 +272,7 @@ def _gateway_source_rewriting(
             f"oifname {vxlan} ct status dnat ip saddr != {gateway_network.subnet}"
             f" snat ip to {gateway}"
         ),
-        # the bridge would not pass a direct answer to the proxy
+        # the bridge would not pass a direct reply to the proxy
         f"oifname {tasks} ip saddr {gateway_network.subnet} {_ROUTED} snat ip to {gateway}",
         *_source_rewriting(tasks, ours, IPv4Network(gateway_network.subnet)),
         *_source_rewriting6(tasks, vxlan, ours, gateway_network),
@@ -278,7 +282,7 @@ def _gateway_source_rewriting(
 def _source_rewriting6(
     tasks: str, vxlan: str, ours: str, gateway_network: GatewayNetwork
 ) -> tuple[str, ...]:
-    """Give leaving IPv6 packets the host's address: nobody routes to the gateway network."""
+    """Masquerade outgoing IPv6 packets: the gateway network is not routable."""
     if not gateway_network.prefix6:
         return ()
     gateway = ipv6_of(gateway_network.prefix6, gateway_of(gateway_network.subnet))
@@ -302,8 +306,8 @@ def replacement(new: Ruleset, present_chains: Iterable[str] = ()) -> str:
     lines += [f"flush chain {table} {chain}" for chain in new.base]
     for name, declared in _SETS.items():
         lines.append(f"flush {declared.split()[0]} {table} {name}")
-    stale = sorted({*present_chains} - {*new.base} - {chain_name(*each) for each in new.picks})
-    # flush all before deleting any: they may lead to each other
+    stale = sorted({*present_chains} - {*new.base} - {chain_name(*pick) for pick in new.picks})
+    # flush all before deleting any: they may reference each other
     lines += [f"flush chain {table} {chain}" for chain in stale]
     lines += [f"delete chain {table} {chain}" for chain in stale]
     for chain, rules in new.base.items():
@@ -317,7 +321,7 @@ def difference(old: Ruleset, new: Ruleset) -> str:
     table = f"inet {new.table}"
     gone, added = _changes(old, new)
     lines = _element_lines("delete", table, gone)
-    for chain in sorted(chain_name(*each) for each in old.picks - new.picks):
+    for chain in sorted(chain_name(*pick) for pick in old.picks - new.picks):
         lines += [f"flush chain {table} {chain}", f"delete chain {table} {chain}"]
     for chain, rules in new.base.items():
         if old.base[chain] != rules:
@@ -352,7 +356,7 @@ def _changes(old: Ruleset, new: Ruleset) -> tuple[list[Element], list[Element]]:
 
 def _all_elements(ruleset: Ruleset) -> list[Element]:
     fixed = [(name, key, "") for name, keys in ruleset.elements.items() for key in keys]
-    return [*fixed, *(each for port in ruleset.ports.values() for each in port.elements)]
+    return [*fixed, *(element for port in ruleset.ports.values() for element in port.elements)]
 
 
 def _declarations(ruleset: Ruleset) -> list[str]:

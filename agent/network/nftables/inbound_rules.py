@@ -1,4 +1,4 @@
-"""Leads published ports and routes to a program that listens only on its service's name.
+"""Redirects published ports and routes to a program bound only to its service's name.
 
 They arrive at the task's address on the gateway network, while the name resolves to its address
 on a cluster network. Under Compose both are the same. In the container's namespace:
@@ -10,9 +10,10 @@ on a cluster network. Under Compose both are the same. In the container's namesp
                      FIRST_REDIRECTED_UDP_PACKET socket wildcard != 2 accept
                      FIRST_REDIRECTED_UDP_PACKET drop }
 
-`socket` matches if any socket takes the packet, so only what would be refused is redirected,
-and the container's own NAT rules come first. Without `unheard`, a UDP flow that began before
-the program listened would stay redirected, and its answers would have the wrong source.
+`socket` matches if any socket accepts the packet, so only packets that would be refused are
+redirected, and the container's own NAT rules come first. Without `unheard`, a UDP flow that
+started before the program listened would stay redirected, and its replies would have the wrong
+source.
 """
 
 import contextlib
@@ -36,7 +37,7 @@ _CONFIRMED = 0x8
 
 
 def add_inbound_rules(netns: int, gateway_side: Interface, own: Interface) -> None:
-    """Create the table in a new container's namespace. Raises `OSError` if that is refused."""
+    """Create the table in a new container's namespace. Raises `OSError` on failure."""
     with in_namespace(netns):
         channel = Channel(NETLINK_NETFILTER)
     requests = [

@@ -49,9 +49,9 @@ class Nft:
             tables = json.loads(self._run("list tables inet"))["nftables"]
         finally:
             self._library.nft_ctx_output_set_flags(self._context, 0)
-        if not any(each.get("table", {}).get("name") == table for each in tables):
+        if not any(entry.get("table", {}).get("name") == table for entry in tables):
             return None
-        chains = [each["chain"] for each in listing if "chain" in each]
+        chains = [entry["chain"] for entry in listing if "chain" in entry]
         return [chain["name"] for chain in chains if chain["table"] == table]
 
     def has_timeouts(self, table: str, name: str) -> bool:

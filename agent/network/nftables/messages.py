@@ -22,10 +22,12 @@ from agent.network.netlink.channel import (
 
 _SUBSYSTEM = 10
 _NEW_TABLE, _DELETE_TABLE = _SUBSYSTEM << 8 | 0, _SUBSYSTEM << 8 | 2
-_NEW_CHAIN, _GET_CHAIN, _DELETE_CHAIN = (_SUBSYSTEM << 8 | each for each in (3, 4, 5))
-_NEW_RULE, _GET_RULE, _DELETE_RULE = (_SUBSYSTEM << 8 | each for each in (6, 7, 8))
+_NEW_CHAIN, _GET_CHAIN, _DELETE_CHAIN = (_SUBSYSTEM << 8 | number for number in (3, 4, 5))
+_NEW_RULE, _GET_RULE, _DELETE_RULE = (_SUBSYSTEM << 8 | number for number in (6, 7, 8))
 _NEW_SET = _SUBSYSTEM << 8 | 9
-_NEW_ELEMENT, _GET_ELEMENT, _DELETE_ELEMENT = (_SUBSYSTEM << 8 | each for each in (12, 13, 14))
+_NEW_ELEMENT, _GET_ELEMENT, _DELETE_ELEMENT = (
+    _SUBSYSTEM << 8 | number for number in (12, 13, 14)
+)
 _GET_GENERATION = _SUBSYSTEM << 8 | 16
 _APPEND = 0x800
 
@@ -56,10 +58,10 @@ def transact(
 ) -> None:
     """Apply all requests in one transaction, or none.
 
-    With a generation number, only if the rules still have it.
+    With `generation`, only if the ruleset is still at that generation.
 
     Raises:
-        OSError: the kernel refused; ERESTART if the generation number is another.
+        OSError: the kernel refused; ERESTART if the generation has changed.
     """
     expected = attribute(1, struct.pack(">I", generation)) if generation is not None else b""
     begin = Request("transaction", _BEGIN_KIND, 0, _BATCH + expected)
@@ -83,7 +85,7 @@ def delete_table(table: str) -> Request:
 
 
 def add_chain(table: str, chain: str) -> Request:
-    """Create a chain that other chains lead to."""
+    """Create a regular chain, as a target for other chains."""
     body = _NFGENMSG + text(1, table) + text(3, chain)
     return Request(f"chain {chain}", _NEW_CHAIN, CREATE, body)
 
@@ -97,7 +99,7 @@ def add_base_chain(table: str, chain: str, kind: str, hook: int, priority: int) 
 
 def add_rule(table: str, chain: str, expressions: Sequence[bytes]) -> Request:
     """Add a rule at the end of a chain."""
-    listed = nested(4, *(nested(1, each) for each in expressions))
+    listed = nested(4, *(nested(1, expression) for expression in expressions))
     body = _NFGENMSG + text(1, table) + text(2, chain) + listed
     return Request(f"rule in chain {chain}", _NEW_RULE, CREATE | _APPEND, body)
 
@@ -278,7 +280,7 @@ def look_up(name: str) -> bytes:
 
 
 def look_up_verdict(name: str) -> bytes:
-    """Go where the verdict map leads; continue if it has nothing."""
+    """Apply the verdict from a map; continue if there is no entry."""
     registers = (_number(2, _REGISTER), _number(3, _REGISTER_VERDICT))
     return _expression("lookup", text(1, name), *registers)
 
@@ -343,16 +345,17 @@ def _number(kind: int, number: int) -> bytes:
 def read_chains(channel: Channel, table: str) -> set[str]:
     """Return the names of a table's chains; empty if there is no table."""
     found = (
-        attributes(each.body, _HEADER_SIZE) for each in channel.dump(_GET_CHAIN, _NFGENMSG)
+        attributes(message.body, _HEADER_SIZE)
+        for message in channel.dump(_GET_CHAIN, _NFGENMSG)
     )
-    return {_string(each[3]) for each in found if _string(each[1]) == table}
+    return {_string(chain[3]) for chain in found if _string(chain[1]) == table}
 
 
 def read_rules(channel: Channel, table: str) -> list[tuple[str, bytes]]:
     """Return chain and expressions of each rule of a table, in order."""
     messages = channel.dump(_GET_RULE, _NFGENMSG + text(1, table))
-    found = (attributes(each.body, _HEADER_SIZE) for each in messages)
-    return [(_string(each[2]), each.get(4, b"")) for each in found if _string(each[1]) == table]
+    found = (attributes(message.body, _HEADER_SIZE) for message in messages)
+    return [(_string(rule[2]), rule.get(4, b"")) for rule in found if _string(rule[1]) == table]
 
 
 def read_elements(channel: Channel, table: str, name: str) -> list[Element]:
@@ -404,17 +407,17 @@ def read_value(data: bytes) -> bytes:
 
 
 def read_goto(data: bytes) -> str:
-    """Return the chain that a map element's data leads to; "" if it leads to none."""
+    """Return the target chain of a map element's data, or ""."""
     found = attributes(attributes(data, 0).get(2, b""), 0)
     going = found.get(1, b"") == struct.pack(">i", _GOTO)
     return _string(found.get(2, b"")) if going else ""
 
 
 def same_expressions(wanted: Sequence[bytes], found: bytes) -> bool:
-    """Whether a rule as read from the kernel is the wanted one; the kernel adds attributes."""
+    """Whether a rule read from the kernel matches, ignoring attributes that it adds."""
     there = list(list_members(found))
     return len(wanted) == len(there) and all(
-        _includes(one, other) for one, other in zip(wanted, there, strict=True)
+        _includes(expression, other) for expression, other in zip(wanted, there, strict=True)
     )
 
 

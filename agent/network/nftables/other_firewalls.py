@@ -1,9 +1,9 @@
-"""Lets our traffic pass the host's other firewalls: Docker's, and firewalld.
+"""Allows Shoal's traffic through the host's other firewalls: Docker's and firewalld.
 
-If another table drops a packet, an accept in ours cannot save it. So if Docker's chain
-`DOCKER-USER` exists, it gets marked rules after the user's own. They pass on everything from
-and to our bridges, and our table decides; traffic to Docker's bridges is still Docker's
-decision. With firewalld, our bridges join the zone `trusted`, at run time only. All of it is
+If another table drops a packet, an accept in ours cannot override that. So if Docker's chain
+`DOCKER-USER` exists, marked rules are added after the user's own. They accept all traffic from
+and to our bridges, leaving the decision to our table; Docker still decides on traffic to its
+bridges. With firewalld, our bridges join the zone `trusted`, at run time only. All of it is
 checked at each repair and removed with the instance. `shoal doctor` reports any other firewall
 that drops our traffic.
 
@@ -37,11 +37,11 @@ def wanted_rules(
 ) -> list[str]:
     """Return our rules for `DOCKER-USER`; `links` are all links of the host.
 
-    `custom_bridges` are bridges of ours whose names users chose.
+    `custom_bridges` are our bridges with user-defined names.
     """
     mark = f"-m comment --comment {names.table} -j"
     docker_bridges = sorted(
-        each for each in links if _DOCKER_BRIDGES.fullmatch(each) and each not in custom_bridges
+        link for link in links if _DOCKER_BRIDGES.fullmatch(link) and link not in custom_bridges
     )
     return [
         rule
@@ -62,7 +62,7 @@ def _bridges(names: KernelNames, custom_bridges: Collection[str]) -> tuple[str, 
 def chain_changes(listing: str, wanted: Sequence[str], mark: str) -> list[str]:
     """Return lines for `iptables-restore` that correct our rules; empty if they are correct.
 
-    They come after all rules of others, but before a rule that ends the chain for all packets.
+    They go after all other rules, but before an unconditional RETURN.
     """
     rules = [line for line in listing.splitlines() if line.startswith("-A ")]
     ours = [rule for rule in rules if f"--comment {mark} " in rule]
@@ -99,7 +99,10 @@ class OtherFirewalls:
     def apply(
         self, links: Collection[str], *, changed: bool, custom_bridges: Collection[str] = ()
     ) -> None:
-        """Correct our settings; `changed`: another firewall has changed since the last call."""
+        """Correct our settings.
+
+        `changed` means that another firewall changed since the last call.
+        """
         for program in _PROGRAMS:
             self._set_rules(program, wanted_rules(self._names, links, custom_bridges))
         bridges = _bridges(self._names, custom_bridges)
@@ -107,20 +110,22 @@ class OtherFirewalls:
             for gone in {*self._bridges} - {*bridges}:
                 self._set_trusted("remove", gone)
             self._bridges = bridges
-            self._trusted = not [each for each in bridges if not self._set_trusted("add", each)]
+            self._trusted = not [
+                bridge for bridge in bridges if not self._set_trusted("add", bridge)
+            ]
 
     def remove(self) -> None:
         """Remove all our settings."""
         for program in _PROGRAMS:
             self._set_rules(program, [])
-        for each in self._bridges:
-            self._set_trusted("remove", each)
+        for bridge in self._bridges:
+            self._set_trusted("remove", bridge)
         self._trusted = False
 
     def _set_rules(self, program: str, wanted: Sequence[str]) -> None:
         listed = self._run((program, "-w", "-S", _CHAIN), "")
         if listed.status != 0:
-            return  # iptables is missing, or Docker's chain
+            return  # iptables or Docker's chain is missing
         changes = chain_changes(listed.output, wanted, self._names.table)
         if changes:
             text = "\n".join(("*filter", *changes, "COMMIT", ""))
@@ -140,7 +145,7 @@ class OtherFirewalls:
         return done.status == 0
 
     def _log_result(self, what: str, done: ProgramResult) -> None:
-        """Log a failure once, until it works again."""
+        """Log the result; a failure is logged only once until the next success."""
         if done.status == 0:
             self._failed.discard(what)
             _log.info("other firewall changed to allow our traffic", firewall=what)
@@ -166,4 +171,4 @@ def _namespaces_of(name: str) -> Iterator[int]:
                 if (process / "comm").read_text().strip() == name:
                     yield (process / "ns/net").stat().st_ino
             except OSError:
-                continue  # ended meanwhile
+                continue  # the process has exited

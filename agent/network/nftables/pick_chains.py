@@ -5,14 +5,14 @@
         dnat ip to numgen random mod 3 . meta l4proto . th dport map @targets4
     }
 
-The backend is random, because a counter would start again at the first backend with every
-change. A connection that the backend does not answer is forgotten before the client tries
-again, so that another one is picked. The kernel's default would keep it for two minutes,
-although the host may be lost. So is one that was reset: for ten seconds its entry would lead
-the next connection from that client port to the same backend.
+The backend is random, because a counter would restart at the first backend with every change. A
+connection that the backend does not answer expires before the client retries, so that another
+backend is picked; the kernel's default would keep it for two minutes, even if the host is lost.
+A reset connection expires early too: otherwise, for ten seconds, its entry would send the next
+connection from that client port to the same backend.
 
-The chains are netlink messages, since nftables before 1.1 has no text for such a map key.
-`port_publisher` sends them when the table's sets exist, and before any element leads to them.
+The chains are netlink messages, since nftables before 1.1 has no syntax for such a map key.
+`port_publisher` sends them once the table's sets exist, before any element references them.
 """
 
 import socket
@@ -39,7 +39,7 @@ def timeout_name(family: int) -> str:
 
 
 def declare_timeouts(table: str) -> str:
-    """Return text that creates the timeouts: a second for unanswered and reset connections."""
+    """Return text that creates the 1 s timeouts for unanswered and reset connections."""
     words = ((4, "ip"), (6, "ip6"))
     policy = f"syn_sent : 1, close : 1, close_wait : {HALF_CLOSED_SECONDS}"
     declared = (

@@ -1,7 +1,7 @@
-"""Computes the map elements of each published port, of containers here and of services. Pure.
+"""Computes the map elements of the published ports of local containers and services. Pure.
 
-A `PublishedPort` is kept while nothing about it changes, so a change of one port costs nothing
-for the others. `host_table` writes the table out of them.
+An unchanged `PublishedPort` is reused, so changing one port costs nothing for the others.
+`host_table` builds the table from them.
 """
 
 from collections.abc import Iterable, Iterator
@@ -30,7 +30,7 @@ class PublishedPort(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         key: unique on the host.
         number: the published port number.
-        picks: the chains it leads to: address family and number of backends.
+        picks: its backend selection chains, as address family and number of backends.
         udp_targets: for UDP ports, the current backends.
         proxy_target: for ports on some addresses only, the userland proxy's backend.
     """
@@ -60,7 +60,7 @@ class IngressPortRules:
             networks.add(int(subnet.network_address))
 
     def published_port(self, entry: IngressPort) -> PublishedPort:
-        """Lead the port to the host's own tasks, else to other hosts' tasks, else refuse."""
+        """Route the port to local tasks, else to other hosts' tasks, else refuse it."""
         ipv4 = sorted(self._choose_backends(entry))
         ipv6 = [(ipv6_of(self._prefix6, a), port) for a, port in ipv4] if self._prefix6 else []
         protocol, number = entry.protocol, entry.published_port
@@ -128,7 +128,7 @@ def _container_port(endpoint: Endpoint, binding: PortBinding) -> PublishedPort:
 
 
 def _backend_elements(protocol: str, number: int, targets: list[Target]) -> Iterator[Element]:
-    """Yield elements that lead a port to backends of one address family."""
+    """Yield elements that route a port to backends of one address family."""
     if not targets:
         return
     family = 6 if ":" in targets[0][0] else 4
