@@ -51,14 +51,18 @@ class AddressPools:
         Raises:
             FailedPrecondition: a network in `used` would be removed.
         """
-        new = {each.id: each for each in networks}
-        gone = [each for each in self._local if each not in new and each in {*used}]
+        new = {network.id: network for network in networks}
+        gone = [
+            network_id
+            for network_id in self._local
+            if network_id not in new and network_id in {*used}
+        ]
         if gone:
             name = self._local[gone[0]][0].name
             raise FailedPrecondition(f"network {name} has active endpoints")
         self._local = {
-            key: self._local[key] if key in self._local else (each, _make_pools(each))
-            for key, each in new.items()
+            key: self._local[key] if key in self._local else (network, _make_pools(network))
+            for key, network in new.items()
         }
 
     def set_gateway_network(
@@ -103,7 +107,7 @@ class AddressPools:
         Raises:
             ResourceExhausted: no address is left.
             FailedPrecondition: this host has no such network now.
-            InvalidArgument, Conflict: an address that the user asked for is not available.
+            InvalidArgument, Conflict: a requested address is not available.
         """
         network = attachment.network
         if network in self._local:
@@ -132,8 +136,8 @@ class AddressPools:
         for text in attachment.addresses:
             if ip_address(text.partition("/")[0]).version not in versions:
                 raise InvalidArgument(
-                    f"address {text} cannot be had on network {network.name}, which has no"
-                    " subnet of its family"
+                    f"address {text} is not available on network {network.name}, which has"
+                    " no subnet of its family"
                 )
         allocated: list[tuple[AddressPool, str]] = []
         try:
@@ -186,12 +190,12 @@ class AddressPools:
         for pool, address in self._own_addresses(interface):
             if not pool.take(container, ip_address(address)):
                 raise FailedPrecondition(
-                    f"address {address} of container {container} is another's or not in"
+                    f"address {address} of container {container} is in use or not in"
                     f" {pool.subnet}"
                 )
 
     def free(self, interface: Interface) -> None:
-        """Free an interface's addresses; those of cluster networks are the managers'."""
+        """Free an interface's addresses, except those that managers allocated."""
         for pool, address in self._own_addresses(interface):
             pool.free(ip_address(address))
 
@@ -201,12 +205,12 @@ class AddressPools:
         if pool is not None:
             return [(pool, interface.ipv4)]
         _, pools = self._local.get(interface.network, (None, ()))
-        addresses = [each.partition("/")[0] for each in interface.addresses]
+        addresses = [address.partition("/")[0] for address in interface.addresses]
         return [(p, a) for a in addresses for p in pools if ip_address(a) in p.subnet]
 
 
 def _make_pools(network: LocalNetwork) -> tuple[AddressPool, ...]:
-    return tuple(_make_pool(each) for each in network.pools)
+    return tuple(_make_pool(pool) for pool in network.pools)
 
 
 def _make_pool(pool: Pool) -> AddressPool:
@@ -214,7 +218,7 @@ def _make_pool(pool: Pool) -> AddressPool:
         pool.network,
         gateway=ip_address(pool.gateway) if pool.gateway else None,
         within=ip_network(pool.within) if pool.within else None,
-        reserved=[ip_address(each) for each in pool.reserved],
+        reserved=[ip_address(address) for address in pool.reserved],
     )
 
 
@@ -225,20 +229,20 @@ def _preferred(attachment: Attachment) -> list[Address]:
 def _allocate_address(
     network: LocalNetwork, pools: list[AddressPool], container: str, attachment: Attachment
 ) -> tuple[AddressPool, str]:
-    """Return the address asked for, or one of the first subnet that has any left."""
+    """Allocate the requested address, or one from the first subnet with room."""
     wanted = [
-        each
-        for each in (ip_address(text.partition("/")[0]) for text in attachment.addresses)
-        if each.version == pools[0].subnet.version
+        address
+        for address in (ip_address(text.partition("/")[0]) for text in attachment.addresses)
+        if address.version == pools[0].subnet.version
     ]
     if not wanted:
         preferred = _preferred(attachment)
         candidates = [pool for pool in pools if any(map(pool.is_free, preferred))] or pools
-        free = next((each for each in candidates if each.has_free_address), pools[-1])
+        free = next((pool for pool in candidates if pool.has_free_address), pools[-1])
         return free, str(free.allocate(container, preferred))
-    found = next((each for each in pools if wanted[0] in each.subnet), None)
+    found = next((pool for pool in pools if wanted[0] in pool.subnet), None)
     if found is None:
-        subnets = " or ".join(str(each.subnet) for each in pools)
+        subnets = " or ".join(str(pool.subnet) for pool in pools)
         raise InvalidArgument(
             f"address {wanted[0]} is not in {subnets}, the subnet of network {network.name}"
         )

@@ -1,4 +1,4 @@
-"""Which container is on which network, with which addresses. In memory only, no kernel calls.
+"""Tracks containers' networks and addresses. In memory only, with no kernel calls.
 
 After a restart `adopt` restores it from the containers' records. `reconciler` changes the
 kernel accordingly.
@@ -41,10 +41,10 @@ class AttachedEndpoints:
         return tuple(self._endpoints.values())
 
     def get(self, container: str) -> Endpoint:
-        """Return how a container is attached.
+        """Return a container's endpoint.
 
         Raises:
-            NotFound: it is not.
+            NotFound: it is not attached.
         """
         endpoint = self._endpoints.get(container)
         if endpoint is None:
@@ -53,32 +53,34 @@ class AttachedEndpoints:
 
     def networks(self) -> set[str]:
         """Return the networks that have containers."""
-        return {each.network for e in self._endpoints.values() for each in e.interfaces}
+        return {
+            interface.network for e in self._endpoints.values() for interface in e.interfaces
+        }
 
     def local_networks(self) -> tuple[LocalNetwork, ...]:
-        """Return the host's own networks, and those of the cluster on one of its links."""
+        """Return the local networks, and cluster networks on a host interface."""
         return (*self._pools.local, *self._cluster_networks.macvlan_ipvlan())
 
     def has_unknown_networks(self) -> bool:
-        """Whether containers are on networks that no manager has assigned since our start."""
+        """Whether containers use networks not assigned since the agent started."""
         local = (network.id for network in self.local_networks())
         return not self.networks() <= {BRIDGE, GWBRIDGE, *local, *self._cluster_networks.vnis()}
 
     def adopt(self, endpoint: Endpoint) -> bool:
-        """Take over an endpoint from the records; return False if it is known already."""
+        """Adopt an endpoint from the records; return False if it is already known."""
         if endpoint.container in self._endpoints:
             return False
         # older agents stored no link
         interfaces = tuple(
-            each
-            if each.link or each.network not in (BRIDGE, GWBRIDGE)
-            else replace(each, link=self._names.veth(each.ipv4))
-            for each in endpoint.interfaces
+            interface
+            if interface.link or interface.network not in (BRIDGE, GWBRIDGE)
+            else replace(interface, link=self._names.veth(interface.ipv4))
+            for interface in endpoint.interfaces
         )
-        for each in interfaces:
-            self._pools.restore(endpoint.container, each)
-            if each.network in self._cluster_networks.assigned.networks:
-                self._cluster_networks.activate(NetworkID(each.network))
+        for interface in interfaces:
+            self._pools.restore(endpoint.container, interface)
+            if interface.network in self._cluster_networks.assigned.networks:
+                self._cluster_networks.activate(NetworkID(interface.network))
         self._endpoints[endpoint.container] = replace(
             endpoint, netns_path="", interfaces=interfaces
         )
@@ -88,7 +90,7 @@ class AttachedEndpoints:
         """Add a container without networks.
 
         Raises:
-            AlreadyExists: it is attached.
+            AlreadyExists: it is already attached.
         """
         if container in self._endpoints:
             raise AlreadyExists(f"container {container} is already attached to a network")
@@ -107,7 +109,7 @@ class AttachedEndpoints:
             addressed = self._pools.allocate(container, attachment)
             interface = replace(addressed, name=name, priority=attachment.priority)
             if addressed.gateways and _takes_default_route(endpoint, attachment.priority):
-                others = tuple(replace(each, gateways=()) for each in endpoint.interfaces)
+                others = tuple(replace(other, gateways=()) for other in endpoint.interfaces)
                 endpoint = replace(endpoint, interfaces=others)
             else:
                 interface = replace(interface, gateways=())
@@ -141,7 +143,9 @@ class AttachedEndpoints:
         for each in endpoint.interfaces:
             if each.network == network:
                 self._pools.free(each)
-        left = tuple(each for each in endpoint.interfaces if each.network != network)
+        left = tuple(
+            interface for interface in endpoint.interfaces if interface.network != network
+        )
         self._endpoints[container] = replace(endpoint, interfaces=left)
 
     def move_default_route(self, container: str) -> Interface | None:
@@ -152,7 +156,7 @@ class AttachedEndpoints:
             if gateways:
                 gateway = replace(each, gateways=gateways)
                 interfaces = tuple(
-                    gateway if one is each else one for one in endpoint.interfaces
+                    gateway if other is each else other for other in endpoint.interfaces
                 )
                 self._endpoints[container] = replace(endpoint, interfaces=interfaces)
                 return gateway
@@ -164,27 +168,29 @@ class AttachedEndpoints:
 
     def free_addresses(self, endpoint: Endpoint) -> None:
         """Free the addresses of a removed container."""
-        for each in endpoint.interfaces:
-            self._pools.free(each)
+        for interface in endpoint.interfaces:
+            self._pools.free(interface)
 
     def without_unused_gateway_network(
         self, attachments: Sequence[Attachment]
     ) -> list[Attachment]:
-        """Leave out the gateway network if the task has no use for it."""
-        others = [each.network for each in attachments if each.network != GWBRIDGE]
+        """Omit the gateway network if the task does not need it."""
+        others = [
+            attachment.network for attachment in attachments if attachment.network != GWBRIDGE
+        ]
         return [
-            each
-            for each in attachments
-            if not (each.network == GWBRIDGE and each.service)
-            or self._cluster_networks.needs_gateway_network(others, each.service)
+            attachment
+            for attachment in attachments
+            if not (attachment.network == GWBRIDGE and attachment.service)
+            or self._cluster_networks.needs_gateway_network(others, attachment.service)
         ]
 
     def clear(self) -> None:
-        """Forget all containers; nobody needs their addresses any more."""
+        """Forget all containers, without freeing their addresses."""
         self._endpoints.clear()
 
     def _free_link_name(self, seed: str) -> str:
-        used = {each.link for e in self._endpoints.values() for each in e.interfaces}
+        used = {interface.link for e in self._endpoints.values() for interface in e.interfaces}
         number = zlib.crc32(seed.encode())
         while (link := self._names.link(number)) in used:
             number += 1
@@ -201,9 +207,9 @@ def _free_name(endpoint: Endpoint, attachment: Attachment) -> str:
     """Return the interface's name in the container.
 
     Raises:
-        AlreadyExists: another interface has the name that was asked for.
+        AlreadyExists: another interface has the requested name.
     """
-    used = {each.name for each in endpoint.interfaces}
+    used = {interface.name for interface in endpoint.interfaces}
     if attachment.interface in used:
         raise AlreadyExists(
             "error renaming interface: file exists: the container has an interface"

@@ -1,7 +1,7 @@
 """Cluster networks that have a container on this host, and the entries their devices need.
 
-`assign` takes what the managers assigned and returns only the differences, so a change costs
-the same in a small and in a large network. `overlay_plans` returns everything, for the full
+`assign` takes the managers' assignment and returns only the differences, so a change costs the
+same in a small and in a large network. `overlay_plans` returns everything, for the full
 comparison. No I/O.
 """
 
@@ -25,7 +25,7 @@ _NO_NETWORKS = ClusterNetworks(
 
 
 class EntryChange(msgspec.Struct, frozen=True, kw_only=True):
-    """Entries of one overlay network to remove and to add, of changed endpoints only."""
+    """VXLAN entries to remove and add for the changed endpoints of one overlay network."""
 
     vni: int
     removed: VxlanEntries
@@ -69,13 +69,13 @@ class ActiveClusterNetworks:
 
     @property
     def assigned(self) -> ClusterNetworks:
-        """Return what the managers assigned last."""
+        """Return the latest assignment from the managers."""
         return self._assigned
 
     def assign(self, new: ClusterNetworks) -> tuple[bool, list[EntryChange]]:
-        """Take a new assignment; return whether devices change, and which entries do.
+        """Apply an assignment; return whether devices change, and the entry changes.
 
-        A network that is no longer assigned stays as it is while a container is on it.
+        A network that is no longer assigned is kept unchanged while a container is on it.
         """
         old, self._assigned = self._assigned, new
         rebuilt = old.underlay != new.underlay and bool(self._active)
@@ -99,13 +99,13 @@ class ActiveClusterNetworks:
         known = self._assigned.networks.get(network)
         if known is None:
             raise Unavailable(
-                f"network {network} is not known on this host yet: no manager has told of it"
+                f"network {network} is not known on this host yet: no manager has assigned it"
             )
         active = self._active[network] = _ActiveNetwork(known)
         active.remote = {
-            key: each
-            for key, each in self._assigned.endpoints.items()
-            if each.network_id == network and each.node_id != self._assigned.node_id
+            key: endpoint
+            for key, endpoint in self._assigned.endpoints.items()
+            if endpoint.network_id == network and endpoint.node_id != self._assigned.node_id
         }
         return True
 
@@ -165,9 +165,9 @@ class ActiveClusterNetworks:
     def other_subnets(self, interface: Interface) -> tuple[str, ...]:
         """Return the network's subnets in which this interface has no address."""
         network = self._assigned.networks.get(NetworkID(interface.network))
-        own = [ip_interface(each).network for each in interface.addresses]
-        subnets = [ip_network(each.subnet) for each in network.subnets] if network else []
-        families = {each.version for each in own}
+        own = [ip_interface(address).network for address in interface.addresses]
+        subnets = [ip_network(pool.subnet) for pool in network.subnets] if network else []
+        families = {subnet.version for subnet in own}
         return tuple(str(s) for s in subnets if s not in own and s.version in families)
 
     def needs_gateway_network(self, networks: Collection[str], service: ServiceID) -> bool:
@@ -175,30 +175,30 @@ class ActiveClusterNetworks:
 
         It does unless all of them are internal and the service publishes no port.
         """
-        known = [self._assigned.networks.get(NetworkID(each)) for each in networks]
-        if not known or any(each is None or not each.internal for each in known):
+        known = [self._assigned.networks.get(NetworkID(network)) for network in networks]
+        if not known or any(network is None or not network.internal for network in known):
             return True
-        entries = (self._assigned.services.get(f"{each}/{service}") for each in networks)
+        entries = (self._assigned.services.get(f"{network}/{service}") for network in networks)
         return any(entry is not None and entry.ports for entry in entries)
 
     def _changes(self) -> list[EntryChange]:
         removed: dict[NetworkID, list[NetworkEndpoint]] = {}
         added: dict[NetworkID, list[NetworkEndpoint]] = {}
         active, assigned, own = self._active, self._assigned, self._assigned.node_id
-        for key, each in assigned.endpoints.items():
-            network = active.get(each.network_id)
+        for key, endpoint in assigned.endpoints.items():
+            network = active.get(endpoint.network_id)
             if network is None or network.macvlan_ipvlan:
                 continue
             known = network.remote.get(key)
-            if known is each or (each.node_id == own and known is None):
+            if known is endpoint or (endpoint.node_id == own and known is None):
                 continue
-            if known is not None and known != each:
-                removed.setdefault(each.network_id, []).append(known)
+            if known is not None and known != endpoint:
+                removed.setdefault(endpoint.network_id, []).append(known)
                 del network.remote[key]
-            if each.node_id != own:
-                if known is None or known != each:
-                    added.setdefault(each.network_id, []).append(each)
-                network.remote[key] = each
+            if endpoint.node_id != own:
+                if known is None or known != endpoint:
+                    added.setdefault(endpoint.network_id, []).append(endpoint)
+                network.remote[key] = endpoint
         for identity, network in active.items():
             if identity not in assigned.networks or network.macvlan_ipvlan:
                 continue
@@ -218,12 +218,20 @@ class ActiveClusterNetworks:
     ) -> VxlanEntries:
         """Return entries for endpoints; if encrypted, only for hosts with a tunnel address."""
         # versions before 0.3 let hosts join with an IPv6 data path, which VXLAN cannot reach
-        forwarding = {each.mac: each.underlay for each in endpoints if ":" not in each.underlay}
+        forwarding = {
+            endpoint.mac: endpoint.underlay
+            for endpoint in endpoints
+            if ":" not in endpoint.underlay
+        }
         if active.network.encrypted:
             inner = self._tunnel_addresses
             forwarding = {e.mac: inner[e.node_id] for e in endpoints if e.node_id in inner}
         return VxlanEntries(
-            neighbours={address: each.mac for each in endpoints for address in each.addresses},
+            neighbours={
+                address: endpoint.mac
+                for endpoint in endpoints
+                for address in endpoint.addresses
+            },
             forwarding=forwarding,
             in_bridge_fdb=True,
         )
@@ -235,7 +243,7 @@ def cluster_interface(attachment: Attachment, name: str, link: str) -> Interface
     Raises:
         InvalidArgument: neither an IPv4 address nor a MAC address is given.
     """
-    ipv4 = [each.partition("/")[0] for each in attachment.addresses if ":" not in each]
+    ipv4 = [address.partition("/")[0] for address in attachment.addresses if ":" not in address]
     if not attachment.mac and not ipv4:
         raise InvalidArgument(
             f"network {attachment.network}: an IPv4 address or a hardware address is needed"

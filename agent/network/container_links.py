@@ -1,4 +1,4 @@
-"""Connects a container's interfaces to the host's devices, or says why that is impossible."""
+"""Connects a container's interfaces to the host's devices."""
 
 from collections.abc import Mapping, Sequence
 
@@ -45,10 +45,10 @@ class ContainerLinks:
         facts: HostFacts,
         links: Mapping[str, rt.Link],
     ) -> None:
-        """Create the interfaces in a namespace, given by a channel into it and its descriptor.
+        """Create the interfaces in a namespace, given as a channel and a descriptor.
 
         Raises:
-            FailedPrecondition: a network's device is broken, or too small for IPv6.
+            FailedPrecondition: a network's device is broken, or its MTU is too small for IPv6.
         """
         bridge_of = bridges_by_network(self._names, self._cluster_networks.vnis(), local, facts)
         ports = {}

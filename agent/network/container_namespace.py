@@ -1,8 +1,8 @@
 """Creates a container's network namespace and its interfaces, by raw netlink.
 
-That takes about a millisecond. Nothing is mounted: when the last process has ended and our
-descriptor is closed, the kernel removes the namespace with its links (deleting a veth pair by
-request would take 19 ms).
+That takes about a millisecond. Nothing is mounted: once the last process has exited and our
+descriptor is closed, the kernel removes the namespace with its links (deleting a veth pair
+explicitly would take 19 ms).
 """
 
 import contextlib
@@ -79,10 +79,10 @@ def add_interfaces(
     """Create a container's interfaces with their addresses and routes.
 
     Args:
-        host_channel: into the host's namespace.
-        container_channel: into the container's.
+        host_channel: a netlink channel into the host's namespace.
+        container_channel: a netlink channel into the container's namespace.
         netns: the container's namespace.
-        interfaces: to create.
+        interfaces: the interfaces to create.
         ports: bridge ports, by the name of the host's end.
         bridges: existing bridges, by name.
         children: macvlan and ipvlan devices to create, by network.
@@ -103,10 +103,12 @@ def add_interfaces(
         except OSError as error:
             if error.errno != errno.EEXIST:
                 raise
-            # the kernel has not deleted the link of the address's last owner yet
+            # the kernel has not yet deleted the link of the address's previous owner
             host_channel.apply([link_requests.delete_link(each.link), *new])
     with_ipv6 = [
-        each.name for each in interfaces if each.ipv6 or any(":" in a for a in each.link_local)
+        interface.name
+        for interface in interfaces
+        if interface.ipv6 or any(":" in a for a in interface.link_local)
     ]
     if with_ipv6:
         _enable_ipv6(netns, with_ipv6)
@@ -115,8 +117,8 @@ def add_interfaces(
             _announce_addresses(netns, each)
         if each.sysctls:
             _set_sysctls(netns, each)
-    for each in interfaces:
-        _configure(container_channel, each)
+    for interface in interfaces:
+        _configure(container_channel, interface)
 
 
 def _configure(container_channel: Channel, interface: Interface) -> None:
@@ -124,7 +126,8 @@ def _configure(container_channel: Channel, interface: Interface) -> None:
     index = rt.parse_link(container_channel.get(*rt.link_named(interface.name))).index
     addresses = [*interface.addresses, *interface.link_local]
     if interface.ipv6 and interface.network != GWBRIDGE:
-        # The kernel's own would be unusable during a second of duplicate address detection.
+        # The kernel's own link-local address would be unusable for a second (duplicate address
+        # detection).
         addresses.append(link_local_of(interface.mac))
     up = link_requests.set_link(interface.name, index)
     add = [route_requests.new_address(index, address) for address in addresses]
@@ -157,8 +160,7 @@ def _add_child_device(
 ) -> None:
     """Create a macvlan or ipvlan device in the namespace, then give it its name.
 
-    It cannot have that name from the start: many kernels refuse one that a link of the host
-    has.
+    It cannot be created with that name: many kernels reject a name that a host link has.
     """
     name = f"{interface.name}{os.fstat(netns).st_ino:x}"
     host_channel.apply([link_requests.new_child_device(name, child, interface.mac, netns)])
@@ -167,7 +169,7 @@ def _add_child_device(
 
 
 def set_default_routes(container_channel: Channel, interface: Interface) -> None:
-    """Add the default routes of an interface that now has them."""
+    """Add the default routes through an interface's gateways."""
     index = rt.parse_link(container_channel.get(*rt.link_named(interface.name))).index
     container_channel.apply(
         [route_requests.default_route(index, gateway) for gateway in interface.gateways]
@@ -196,14 +198,14 @@ def _announce_addresses(netns: int, interface: Interface) -> None:
 
 def _set_sysctls(netns: int, interface: Interface) -> None:
     with in_namespace(netns):
-        for each in interface.sysctls:
-            name, _, value = each.partition("=")
+        for sysctl in interface.sysctls:
+            name, _, value = sysctl.partition("=")
             words = (interface.name if word == "IFNAME" else word for word in name.split("."))
             try:
                 _SYS.joinpath(*words).write_text(value)
             except OSError as error:
                 raise InvalidArgument(
-                    f"failed to set sysctl {each} of {interface.name}: {error.strerror}"
+                    f"failed to set sysctl {sysctl} of {interface.name}: {error.strerror}"
                 ) from error
 
 

@@ -1,4 +1,4 @@
-"""Subnet of Docker's default network `bridge`: chosen at the host's first start, kept on disk.
+"""The subnet of the default network `bridge`: chosen at the host's first start, and stored.
 
 It is 172.29.0.0/16, one of the last that a Docker daemon on the same host would choose, unless
 this host already has a route there. It never changes, because containers keep their addresses.
@@ -37,7 +37,7 @@ def choose_subnet(routes: Iterable[str]) -> str:
     """Return the default subnet, or the first alternative that overlaps no route."""
 
     def find(routed: Iterable[AnyNetwork]) -> str | None:
-        taken = [each for each in routed if each.version == 4]
+        taken = [subnet for subnet in routed if subnet.version == 4]
         clear = (
             s
             for s in (DEFAULT_SUBNET, *_ALTERNATIVES)

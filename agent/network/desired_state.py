@@ -1,7 +1,7 @@
-"""What callers ask of the host's network: attachments, endpoints, published ports, peers. Pure.
+"""The desired state of the host's network: attachments, endpoints, ports, peers. Pure.
 
-Addresses are text, because the engine's records and the agent's journal store these values as
-JSON: never rename a field.
+Addresses are strings, because the engine's records and the agent's journal store these values
+as JSON: never rename a field.
 """
 
 from collections.abc import Mapping
@@ -33,7 +33,7 @@ DEFAULT_VXLAN_PORT = 4789
 class PortBinding(msgspec.Struct, frozen=True, kw_only=True):
     """One published port of a container.
 
-    `host_port` 0 asks for any free port; with `last_host_port`, for the first free one of that
+    `host_port` 0 requests any free port; with `last_host_port`, the first free one of that
     range. `ANY_ADDRESS` publishes it on all addresses of the host, `ANY_ADDRESS6` on all IPv6
     ones.
     """
@@ -53,23 +53,23 @@ class PortBinding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Attachment(msgspec.Struct, frozen=True, kw_only=True):
-    """A network that a container is to join.
+    """A request to attach a container to a network.
 
     Attributes:
         network: `bridge`, `mesh` (the gateway network), or a network's id.
-        addresses: with prefix length, as a manager allocated them; on the host's own networks,
-            those that the user asked for.
+        addresses: with prefix length, as a manager allocated them; on local networks, those
+            that the user requested.
         mac: "" derives it from the first address.
         aliases: other names of the container on this network.
-        link_local: more addresses with prefix length; nobody checks whether they are unique.
+        link_local: additional addresses with prefix length; not checked for uniqueness.
         interface: its name in the container; "" is the next free `eth0`, `eth1`, ...
         prefix: replaces `eth` in that name.
-        priority: the network with the highest one gets the default route; of equals the first.
+        priority: the network with the highest one gets the default route; on a tie, the first.
         sysctls: settings of the interface, such as `net.ipv4.conf.IFNAME.forwarding=1`.
         service: for a task's gateway network, which is left out if all other networks are
             internal and this service publishes no port. "": it is always joined.
         preferred: on the host's own networks, addresses to use again if they are free.
-        ipv6: False: the container has turned IPv6 off, and gets no such address from this host.
+        ipv6: False if the container has disabled IPv6; this host then assigns no IPv6 address.
     """
 
     network: str
@@ -97,7 +97,7 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
         gateways: of the default routes, at most one of each family. Only one interface of a
             container has any.
         priority: for getting the default route.
-        sysctls: as asked for.
+        sysctls: as requested.
         beside: other subnets of the network, whose containers are on the same link.
     """
 
@@ -153,8 +153,8 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
         interfaces: in the order of their names; empty if the container has only loopback.
         netns_path: for the runtime to join; valid until `release_netns`, and never after a
             restart of the agent.
-        ports: as asked for, with each `host_port` filled in.
-        name_servers: asked instead of the host's for names that its networks do not have.
+        ports: as requested, with each `host_port` filled in.
+        name_servers: used instead of the host's for names outside its networks.
     """
 
     container: str
@@ -166,32 +166,36 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def dns_networks(self) -> tuple[str, ...]:
         """Return the networks on which containers have DNS names, in the order of lookup."""
-        networks = (each.network for each in self.interfaces)
-        return tuple(each for each in networks if each not in (BRIDGE, GWBRIDGE))
+        networks = (interface.network for interface in self.interfaces)
+        return tuple(network for network in networks if network not in (BRIDGE, GWBRIDGE))
 
     @property
     def default_interface(self) -> Interface:
         """Return the interface with default route and published ports, or `NO_INTERFACE`."""
-        return next((each for each in self.interfaces if each.gateways), NO_INTERFACE)
+        return next(
+            (interface for interface in self.interfaces if interface.gateways), NO_INTERFACE
+        )
 
     @property
     def first(self) -> Interface:
-        """Return the interface whose address the container calls its own, or `NO_INTERFACE`."""
+        """Return the container's primary interface, or `NO_INTERFACE`."""
         return self.interfaces[0] if self.interfaces else NO_INTERFACE
 
     @property
     def own_addresses(self) -> tuple[str, ...]:
-        """Return the addresses that its own hostname stands for.
+        """Return the addresses that the container's hostname resolves to.
 
         Those on the gateway network only count if it has no other network.
         """
-        others = [each for each in self.interfaces if each.network != GWBRIDGE]
+        others = [interface for interface in self.interfaces if interface.network != GWBRIDGE]
         found = (a for i in others or self.interfaces for a in (i.ipv4, i.ipv6))
-        return tuple(each for each in found if each)
+        return tuple(address for address in found if address)
 
     def on(self, network: str) -> Interface | None:
         """Return its interface on a network, or None."""
-        return next((each for each in self.interfaces if each.network == network), None)
+        return next(
+            (interface for interface in self.interfaces if interface.network == network), None
+        )
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):

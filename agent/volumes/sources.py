@@ -1,4 +1,4 @@
-"""Mounts what a volume's options name: an NFS or CIFS share, a device, a tmpfs.
+"""Mounts the source in a volume's options: an NFS or CIFS share, a device, a tmpfs.
 
 The options `type`, `o` and `device` are those of mount(8). As under Docker, the kernel mounts
 NFS and CIFS without a package on the host; it needs the server's address instead of its name.
@@ -43,14 +43,15 @@ _FLAGS = {
 _SERVER = re.compile(r"(?:(?P<share>//)(?:[^/@]*@)?)?(?P<host>\[[^\]]+\]|[^:/]+)(?=[:/])")
 _UNSAFE = re.compile(r"[\s\\#]")
 _MOUNT_SECONDS = MOUNT_SECONDS - 10
-"""A server may have to wake its disks. But mount(8) has to end before its caller gives up."""
+"""A server may need to spin up its disks, but mount(8) must exit before its caller times out.
+"""
 
 Resolve = Callable[[str], str]
 """Returns the address of a host name."""
 
 
 class MountSource(msgspec.Struct, frozen=True, kw_only=True):
-    """What to mount. `without_helper`: by the kernel alone, without a program `mount.TYPE`."""
+    """What to mount. `without_helper`: use only the kernel, not a `mount.TYPE` helper."""
 
     type: str
     device: str
@@ -79,7 +80,7 @@ def source_of(
     resolve: Resolve,
     has_helper: Callable[[str], bool] = lambda kind: shutil.which(f"mount.{kind}") is not None,
 ) -> MountSource:
-    """Return the mount that a volume's options ask for.
+    """Return the mount that a volume's options describe.
 
     Raises:
         OSError: the server's name cannot be resolved.
@@ -124,7 +125,10 @@ def mount(volume: str, options: Mapping[str, str], mountpoint: Path) -> None:
 
 
 def _mount_by_kernel(source: MountSource, mountpoint: Path) -> str:
-    """Return why it failed, or "". mount(8) would make one comma out of a password's two."""
+    """Mount by system call; return the error or "".
+
+    Unlike mount(8), this keeps a password's doubled comma.
+    """
     flags = sum({_FLAGS[option] for option in source.options if option in _FLAGS})
     data = ",".join(option for option in source.options if option not in _FLAGS)
     try:
@@ -135,7 +139,7 @@ def _mount_by_kernel(source: MountSource, mountpoint: Path) -> str:
 
 
 def _mount_by_program(source: MountSource, mountpoint: Path) -> str:
-    """Return why it failed, or ""."""
+    """Mount with mount(8); return the error or ""."""
     # In a file, because every user of the host can read command lines.
     words = (
         source.device,
@@ -153,7 +157,7 @@ def _mount_by_program(source: MountSource, mountpoint: Path) -> str:
         return ""
     # Only the first line: the second one just points to dmesg.
     reason, _, _ = source.mask_passwords(answer.output).partition("\n")
-    return reason or f"mount ended with status {answer.status}"
+    return reason or f"mount exited with status {answer.status}"
 
 
 def address_of(host: str) -> str:

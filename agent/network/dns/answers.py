@@ -6,8 +6,8 @@ whatever its family; answers of two networks are never mixed (as with Docker). `
 `name.network` are the same.
 
 A known name is never forwarded: without a record of the requested type, the answer is empty. A
-name with a search domain, such as `db.example.com`, is not ours: it may exist elsewhere, and
-with `ndots:0` the client's resolver asks for plain `db` first or next.
+name with a search domain, such as `db.example.com`, is not answered locally: it may exist
+elsewhere, and with `ndots:0` the client's resolver queries plain `db` before or after it.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -26,10 +26,10 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
         names: addresses of both families by name.
         pointers: the full name of each address.
         ports: named ports by `_port._protocol.service`.
-        aliases: names that stand for other names; only used in a container's first zone.
+        aliases: names that resolve to other names; only used in a container's first zone.
         subnets: first address and prefix length; reverse lookups in them are never forwarded.
         final: a name without addresses is not looked up in later zones.
-        ordered: addresses are answered in their order, not shuffled.
+        ordered: addresses are returned in order, not shuffled.
     """
 
     network: str
@@ -62,7 +62,7 @@ def answer(
         query_id: the two bytes of its id.
         zones: of the container's networks, in the order of lookup.
         shuffle: puts several addresses in random order.
-        max_size: how many bytes the answer may have.
+        max_size: the maximum size of the answer in bytes.
     """
     if messages.opcode(query):
         return messages.failure(query, query_id, messages.NOT_IMPLEMENTED)
@@ -95,9 +95,9 @@ def _exists(name: str, zones: Sequence[Zone]) -> bool:
 
 def _of_type(found: Sequence[bytes], kind: int) -> list[bytes]:
     if kind == messages.A:
-        return [each for each in found if len(each) == 4]
+        return [address for address in found if len(address) == 4]
     if kind == messages.AAAA:
-        return [each for each in found if len(each) == 16]
+        return [address for address in found if len(address) == 16]
     return list(found) if kind == messages.ANY else []
 
 

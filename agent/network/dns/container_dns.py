@@ -12,8 +12,8 @@ Order of the calls:
 After a restart, call `set_views` with the networks from the agent's journal before `open`:
 until all networks of a container are known, its rules stay as they are and its queries wait.
 
-Blocking work runs in one thread. What fails in one container is tried again every second; the
-others are not affected. The kernel reports changes of rules, so nothing is polled.
+Blocking work runs in one thread. A failure in one container is retried every second, and does
+not affect the others. The kernel reports rule changes, so nothing is polled.
 """
 
 import asyncio
@@ -64,12 +64,11 @@ class DescriptorKeeper(Protocol):
 
 
 class DnsForwarding(msgspec.Struct, frozen=True, kw_only=True):
-    """Which name servers answer what a container's networks do not know.
+    """The upstream name servers for names outside a container's networks.
 
     Attributes:
-        servers: asked from inside the container, instead of the host's name servers.
-        external: False if all networks are internal: then the host's name servers are not
-            asked.
+        servers: queried from inside the container, instead of the host's name servers.
+        external: False if all networks are internal: the host's name servers are then not used.
     """
 
     servers: tuple[str, ...] = ()
@@ -77,19 +76,19 @@ class DnsForwarding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 LIKE_HOST = DnsForwarding()
-"""Ask the host's name servers."""
+"""Forward to the host's name servers."""
 
 
 class _Container:
     """State of one container.
 
     Attributes:
-        app: whose names it resolves first.
-        addresses: its IPv4 addresses, by which views know the task.
+        app: the app whose names it resolves first.
+        addresses: its IPv4 addresses, which identify the task in views.
         overrides: virtual IPs whose backends in its rules differ from those of the views.
         sockets: of its DNS server; None while they cannot be opened.
         rules_applied: its virtual IPs are those of its networks.
-        rules_changed: somebody else changed rules since the last check.
+        rules_changed: another program changed its rules since the last check.
         served: the DNS server uses its sockets.
     """
 
@@ -117,7 +116,7 @@ class _Container:
 
     @property
     def failing(self) -> bool:
-        """Whether something is to be tried again."""
+        """Whether something failed and needs a retry."""
         return self.sockets is None or (not self.rules_applied and bool(self.problem))
 
     def close(self) -> None:
@@ -133,8 +132,8 @@ class ContainerDns:
 
     Args:
         keeper: keeps the sockets open while the agent is down.
-        inherited: descriptors that the keeper had at the agent's start; those of other parts of
-            the agent are not touched.
+        inherited: descriptors that the keeper held when the agent started; those of other
+            components are left alone.
         rng: for query ids and the order of answers; must not be predictable.
         host_servers: returns the host's name servers.
     """
@@ -164,13 +163,15 @@ class ContainerDns:
     async def set_views(self, source: str, views: Mapping[str, NetworkView]) -> list[str]:
         """Replace all networks of a source; returns when every container uses them.
 
-        Returns an error message for each container where that failed; it is tried again.
+        Returns an error message for each container that failed; those are retried.
         """
         async with self._lock:
             self._sources[source] = views
             old = self._views
             self._views = {
-                k: view for each in self._sources.values() for k, view in each.items()
+                k: view
+                for source_views in self._sources.values()
+                for k, view in source_views.items()
             }
             return await self._apply(_changed_vips(old, self._views))
 
@@ -194,12 +195,12 @@ class ContainerDns:
             addresses: its IPv4 addresses on those networks.
 
         Raises:
-            AlreadyExists: it is open.
+            AlreadyExists: it is already open.
             Internal: the kernel refused.
         """
         async with self._lock:
             if container in self._containers:
-                raise AlreadyExists(f"container {container} has its names already")
+                raise AlreadyExists(f"container {container} already has DNS set up")
             opened = await self._call(
                 _Container, container, descriptor, tuple(networks), forwarding
             )
@@ -225,7 +226,7 @@ class ContainerDns:
         async with self._lock:
             changed = self._containers.get(container)
             if changed is None:
-                raise NotFound(f"container {container} has no names")
+                raise NotFound(f"container {container} has no DNS set up")
             changed.networks, changed.forwarding = tuple(networks), forwarding
             changed.rules_applied = False
             await self._apply_or_raise(changed)
@@ -247,8 +248,8 @@ class ContainerDns:
         """Close inherited sockets of containers that no longer exist."""
         async with self._lock:
             inherited, self._inherited = self._inherited, {}
-            for name, each in inherited.items():
-                each.close()
+            for name, unclaimed in inherited.items():
+                unclaimed.close()
                 await self._keeper.drop_descriptor(name)
 
     async def run(self) -> None:
@@ -263,11 +264,11 @@ class ContainerDns:
                     await self._check_containers()
 
     async def stop(self) -> None:
-        """Close everything here; rules stay, and the keeper has the sockets. Idempotent."""
+        """Close local resources; rules and the keeper's sockets remain. Idempotent."""
         async with self._lock:
-            for each in self._containers.values():
-                self._server.remove(each.name)
-                self._stop_listening(each)
+            for container in self._containers.values():
+                self._server.remove(container.name)
+                self._stop_listening(container)
             self._containers.clear()
             for inherited in self._inherited.values():
                 inherited.close()
@@ -281,10 +282,12 @@ class ContainerDns:
                     await self._open_sockets(each)
                 except Internal as error:
                     self._log_problem(each, f"DNS sockets cannot be opened: {error}")
-        rules_changed = [each for each in self._containers.values() if each.rules_changed]
-        for each in rules_changed:
-            each.events.drain()
-            self._listen(each)
+        rules_changed = [
+            container for container in self._containers.values() if container.rules_changed
+        ]
+        for container in rules_changed:
+            container.events.drain()
+            self._listen(container)
         await self._call(self._repair, rules_changed)
         await self._apply({})
 
@@ -306,12 +309,14 @@ class ContainerDns:
         container.close()
 
     def _repair(self, rules_changed: Sequence[_Container]) -> None:
-        for each in rules_changed:
-            if each.rules_applied:
+        for container in rules_changed:
+            if container.rules_applied:
                 try:
-                    each.rules.repair(functools.partial(self._virtual_ips, each))
+                    container.rules.repair(functools.partial(self._virtual_ips, container))
                 except OSError:
-                    each.rules_applied = False  # `_apply` tries again and reports the reason
+                    container.rules_applied = (
+                        False  # `_apply` tries again and reports the reason
+                    )
 
     async def _open_sockets(self, container: _Container) -> None:
         names = _descriptor_names(container.name)
@@ -326,12 +331,12 @@ class ContainerDns:
             if not isinstance(cause, OSError) or cause.errno != errno.EADDRINUSE:
                 raise
             self._log_problem(
-                container, f"another process in it has port 53 of {RESOLVER}: no DNS"
+                container, f"another process in it uses port 53 of {RESOLVER}: no DNS"
             )
             return
         container.sockets = opened
-        for name, each in zip(names, (opened.datagrams, opened.listener), strict=True):
-            await self._keeper.keep_descriptor(name, each.fileno())
+        for name, dns_socket in zip(names, (opened.datagrams, opened.listener), strict=True):
+            await self._keeper.keep_descriptor(name, dns_socket.fileno())
 
     async def _apply_or_raise(self, container: _Container) -> None:
         if failed := await self._apply({}, only=container):
@@ -350,7 +355,7 @@ class ContainerDns:
             if each.sockets is not None and (each.rules_applied or each.served):
                 self._server.serve(each.name, each.sockets, zones, self._upstream(each))
                 each.served = True
-        if any(each.failing for each in chosen):
+        if any(container.failing for container in chosen):
             self._retry_needed.set()
         return failed
 
@@ -358,17 +363,17 @@ class ContainerDns:
         self, changed_vips: _ChangedVips, chosen: Sequence[_Container]
     ) -> list[str]:
         failed: list[str] = []
-        for each in chosen:
+        for container in chosen:
             try:
-                if each.rules_applied:
-                    self._update_rules(each, changed_vips)
-                elif all(n in self._views for n in each.networks):
-                    each.rules.replace_all(self._virtual_ips(each))
-                    each.rules_applied, each.problem = True, ""
+                if container.rules_applied:
+                    self._update_rules(container, changed_vips)
+                elif all(n in self._views for n in container.networks):
+                    container.rules.replace_all(self._virtual_ips(container))
+                    container.rules_applied, container.problem = True, ""
             except OSError as error:
-                each.rules_applied = False
-                self._log_problem(each, f"its virtual IPs cannot be changed: {error}")
-                failed.append(f"container {each.name}: {each.problem}")
+                container.rules_applied = False
+                self._log_problem(container, f"its virtual IPs cannot be changed: {error}")
+                failed.append(f"container {container.name}: {container.problem}")
         return failed
 
     def _update_rules(self, container: _Container, changed_vips: _ChangedVips) -> None:
@@ -383,7 +388,7 @@ class ContainerDns:
         container.rules.update({**wanted, **container.overrides})
 
     def _virtual_ips(self, container: _Container) -> dict[str, Backends]:
-        """Return all that the container's rules should have, and note its overrides."""
+        """Return all virtual IPs for the container's rules, and record its overrides."""
         views = self._views_of(container)
         container.overrides = virtual_ip_overrides(views, container.app, container.addresses)
         shared = {a: backends for view in views for a, backends in view.virtual_ips.items()}
@@ -393,7 +398,7 @@ class ContainerDns:
         return [self._views[n] for n in container.networks if n in self._views]
 
     def _upstream(self, container: _Container) -> Upstream | None:
-        servers = tuple(each for each in container.forwarding.servers if each != RESOLVER)
+        servers = tuple(server for server in container.forwarding.servers if server != RESOLVER)
         if servers:
             return Upstream(
                 lambda: servers, functools.partial(self._open_socket_inside, container)

@@ -1,8 +1,9 @@
-"""Which virtual IPs hold new TCP connections, because their only task is being replaced. Pure.
+"""Decides which virtual IPs hold new TCP connections during a task replacement. Pure.
 
-A container drops its SYN packets to such an address, so its kernel repeats them until the new
-task serves. Jobs and starting tasks are not held: the new task may need them to become ready.
-After `HOLD_SECONDS` nobody is.
+This applies when a service's only task is being replaced. A container drops its SYN packets to
+such an address, so its kernel retransmits them until the new task serves. Jobs and starting
+tasks are not held: the new task may need them to become ready. All holds expire after
+`HOLD_SECONDS`.
 """
 
 from collections.abc import Mapping
@@ -18,10 +19,10 @@ from shoal.model.defaults import HOLD_SECONDS
 
 
 class HeldVirtualIps:
-    """Remembers since when each service has had no task.
+    """Tracks how long each service has been without a task.
 
     Attributes:
-        next_end: when the first of the holds in the last views is over; None without any.
+        next_end: when the first hold in the last views expires; None if there is none.
     """
 
     def __init__(self) -> None:
@@ -31,7 +32,7 @@ class HeldVirtualIps:
     def added_to(
         self, views: Mapping[str, NetworkView], networks: ClusterNetworks, now: float
     ) -> Mapping[str, NetworkView]:
-        """Return the views with the holds that last at this time."""
+        """Return the views with the holds that are active at this time."""
         waiting = {key for key, service in networks.services.items() if service.holding}
         for endpoint in networks.endpoints.values() if waiting else ():
             if endpoint.serving:

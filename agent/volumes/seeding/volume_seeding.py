@@ -39,7 +39,7 @@ class SeedImages(Protocol):
 
 
 class SeedRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """What a task's mounts ask of a volume. `path` is the bind's source in the project."""
+    """A task's request to seed a volume. `path` is the bind's source in the project."""
 
     volume: str
     path: str
@@ -49,7 +49,10 @@ class SeedRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeSeeding:
-    """`other_users` tells how running containers use the volume; None if none does."""
+    """Seeds one volume.
+
+    `other_users` reports how running containers use it; None if none does.
+    """
 
     def __init__(
         self,
@@ -67,17 +70,17 @@ class VolumeSeeding:
         self._mount_points = frozenset[str]()
 
     def set_mount_points(self, paths: frozenset[str]) -> None:
-        """Name the paths that are created for the task's mounts, and so are no app's writes."""
+        """Set the task's mount points, which do not count as writes by the app."""
         self._mount_points = paths
 
     async def fetch(self) -> None:
-        """Get the images of a first seeding, so that no empty volume is created without."""
+        """Fetch the images for a first seeding before an empty volume is created."""
         if self.request.volume not in self._seeder.volumes:
             async with self._unpacked(self.request.seed, is_required=True):
                 pass
 
     async def prepare(self) -> None:
-        """Fill a new volume. For any other, get and read what `apply` will need."""
+        """Fill a new volume. For an existing one, prefetch what `apply` needs."""
         await self._seed(may_update=False)
 
     async def apply(self) -> None:
@@ -111,7 +114,7 @@ class VolumeSeeding:
         return True
 
     async def _rebuild_record(self, volume: Volume, file: RecordFile) -> None:
-        """Compare with the seed that the volume had before its move, or else with this one."""
+        """Rebuild the record from the seed before the move, or else the current one."""
         origin, current = await asyncio.to_thread(file.last_seed), self.request.seed
         is_other = origin is not None and origin.key != current.key
         for seed in (origin, current) if origin and is_other else (current,):
@@ -173,7 +176,7 @@ class VolumeSeeding:
     async def _unpacked(
         self, seed: Seed, *, skip_untracked: bool = False, is_required: bool = False
     ) -> AsyncIterator[UnpackedSeed]:
-        """Hold the images. Unless `is_required`, go on without a missing untracked one."""
+        """Hold the unpacked images. A missing untracked one is skipped unless `is_required`."""
         async with AsyncExitStack() as stack:
             tracked = untracked = None
             if seed.tracked:
@@ -189,7 +192,7 @@ class VolumeSeeding:
                         raise RuntimeFailure(self._lost_data()) from error
             if not all(path.is_dir() for path in (tracked, untracked) if path is not None):
                 raise RuntimeFailure(
-                    f"the seed of volume {self.request.volume} is no directory"
+                    f"the seed of volume {self.request.volume} is not a directory"
                 )
             directories = SeedDirectories(tracked=tracked, untracked=untracked)
             yield UnpackedSeed(seed=seed, directories=directories)
