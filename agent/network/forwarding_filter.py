@@ -1,7 +1,7 @@
-"""Keeps the host from routing for other machines just because containers need IP forwarding.
+"""Stops other machines from routing through the host when Shoal enables IP forwarding.
 
-The kernel does not say who turned forwarding on. So a file in the run directory, which a reboot
-empties, lists the address families for which the agent did.
+The kernel does not record who enabled forwarding. So a file in the run directory, which a
+reboot clears, lists the address families for which the agent did.
 """
 
 import contextlib
@@ -23,7 +23,7 @@ class ForwardingFilter:
 
     Args:
         record: the file that remembers these families across restarts of the agent.
-        always: drop them whoever enabled forwarding.
+        always: drop them regardless of who enabled forwarding.
     """
 
     def __init__(self, record: Path, *, always: bool = False) -> None:
@@ -34,7 +34,7 @@ class ForwardingFilter:
 
     @contextlib.contextmanager
     def recording(self) -> Iterator[None]:
-        """Record the families whose forwarding the block turns on."""
+        """Record the address families whose forwarding the `with` block enables."""
         before = forwarded_families()
         try:
             yield
@@ -44,7 +44,7 @@ class ForwardingFilter:
                 replace_file(self._record, " ".join(sorted(self._families)).encode(), 0o644)
 
     def rules(self, physical: Sequence[int]) -> tuple[str, ...]:
-        """Return the end of the chain `forward`, which has accepted published ports before.
+        """Return the last rules of the `forward` chain, after published ports.
 
         IPsec gateways have no device of their own, so their packets are exempt.
         """
@@ -59,11 +59,11 @@ class ForwardingFilter:
 
 
 def forwarding_filter_of(config: HostConfig) -> ForwardingFilter | None:
-    """Return the filter that the host's settings ask for; upgraded hosts must opt in."""
+    """Return the configured filter, or None. Upgraded hosts must opt in."""
     if config.filter_forwarding is None and not is_new_host(config):
         _log.warning(
-            "this upgraded host may route packets of other machines on its link;"
-            " set filter_forwarding in host.toml to true to drop them, or to false"
+            "this upgraded host may route packets for other machines on its link; set"
+            " filter_forwarding in host.toml to true to drop them, or to false to allow them"
         )
         return None
     if config.filter_forwarding is False:

@@ -8,7 +8,7 @@ from shoal.model.errors import InvalidArgument
 
 
 def check_gateway_network(network: GatewayNetwork, local_subnet: IPv4Network) -> None:
-    """Refuse settings of the gateway network that cannot work.
+    """Validate the gateway network's addresses and subnets.
 
     Raises:
         InvalidArgument: a malformed address, or subnets that overlap.

@@ -23,7 +23,7 @@ def read_host_facts(
     underlay: str,
     mtu_setting: int,
 ) -> HostFacts:
-    """Read the host's properties; `underlay` is the address that peers send to, or ""."""
+    """Read the host's properties. `underlay` is its data path address, or ""."""
     indexes = {a.index for a in addresses if a.address.partition("/")[0] == underlay}
     vxlan, bridge = links.get(names.vxlan), links.get(names.local_bridge)
     addressed = {a.index for a in addresses if not a.address.startswith("fe80:")}
@@ -43,7 +43,7 @@ def read_host_facts(
 
 
 def _default_route_mtu() -> int:
-    """Return the MTU towards the internet, also by policy routing; 0 without a route.
+    """Return the default route's MTU, honoring policy routing; 0 without one.
 
     No packet is sent.
     """

@@ -1,7 +1,7 @@
-"""Reads DNS queries and writes answers, as far as containers need them. Pure.
+"""Parses DNS queries and encodes the responses that containers need. Pure.
 
-Of the answers from other name servers, only header and question are read. `answers` decides
-what to answer.
+Only the header and question of an upstream response are parsed. `answers` decides what to
+respond.
 """
 
 import struct
@@ -19,8 +19,9 @@ RESOLVER = "127.0.0.11"
 """Address of the DNS server inside each container, as with Docker."""
 
 TTL = 1
-"""Seconds. Clients should ask again at once, since tasks come and go and a query takes 0.1 ms.
-With 0, some resolvers would not use the answer at all."""
+"""Seconds. Short, because tasks come and go and a query takes only 0.1 ms. With 0, some
+resolvers would not use the answer at all.
+"""
 MIN_UDP, MAX_UDP = 512, 4096
 MAX_TCP = 65535
 
@@ -46,9 +47,9 @@ class Query(msgspec.Struct, frozen=True, kw_only=True):
         name: in lower case, without the last dot.
         type: of the records asked for.
         qclass: IN in practice.
-        question: as in the message.
+        question: the raw question section.
         size: the largest UDP answer that the client accepts; 0 without EDNS.
-        version: of EDNS.
+        version: the EDNS version.
     """
 
     name: str
@@ -61,7 +62,7 @@ class Query(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def max_size(self) -> int:
-        """Return how large a UDP answer may be."""
+        """Return the maximum size of a UDP response."""
         return min(max(self.size, MIN_UDP), MAX_UDP)
 
 
@@ -82,13 +83,13 @@ def parse(message: bytes) -> Query:
     try:
         return _parse(message)
     except (struct.error, IndexError) as error:
-        raise Malformed("it ends too early") from error
+        raise Malformed("the message is truncated") from error
 
 
 def _parse(message: bytes) -> Query:
     _, flags, questions, answers, authorities, additional = _HEADER.unpack_from(message)
     if flags & _RESPONSE or questions != 1:
-        raise Malformed("not a query of one question")
+        raise Malformed("not a query with exactly one question")
     name, offset = _read_name(message, 12)
     kind, qclass = struct.unpack_from(">HH", message, offset)
     end = offset + 4
@@ -99,7 +100,7 @@ def _parse(message: bytes) -> Query:
         record, payload, extended, length = _RECORD.unpack_from(message, offset)
         offset += _RECORD.size + length
         if offset > len(message):
-            raise Malformed("a record ends too early")
+            raise Malformed("a record is truncated")
         if record == OPT:
             size, version = payload, extended >> 16 & 0xFF
     return Query(
@@ -136,7 +137,7 @@ def _skip_name(message: bytes, offset: int) -> int:
 
 
 def address_of(name: str) -> bytes | None:
-    """Return the address that a reverse lookup asks for; None if the name is no address."""
+    """Return the IP address in a reverse lookup name; None for other names."""
     labels = name.split(".")
     try:
         if name.endswith(".in-addr.arpa") and len(labels) == 6:
@@ -150,7 +151,7 @@ def address_of(name: str) -> bytes | None:
 
 def addresses(query: Query, query_id: bytes, found: Sequence[bytes], max_size: int) -> bytes:
     """Return an answer with as many of these addresses as fit."""
-    records = [_POINTER_TO_QUESTION + _address(each) for each in found]
+    records = [_POINTER_TO_QUESTION + _address(address) for address in found]
     return _answer(query, query_id, records, (), max_size)
 
 
@@ -165,11 +166,11 @@ def services(query: Query, query_id: bytes, found: Sequence[SrvRecord], max_size
     """Return an answer with named ports (SRV), and the hosts' addresses if they fit."""
     records: list[bytes] = []
     additional: list[bytes] = []
-    for each in found:
-        name = encode_name(each.target)
-        data = struct.pack(">HHH", 0, 1, each.port) + name
+    for record in found:
+        name = encode_name(record.target)
+        data = struct.pack(">HHH", 0, 1, record.port) + name
         records.append(_POINTER_TO_QUESTION + _RECORD.pack(SRV, IN, TTL, len(data)) + data)
-        additional += [name + _address(address) for address in each.addresses]
+        additional += [name + _address(address) for address in record.addresses]
     return _answer(query, query_id, records, additional, max_size)
 
 
@@ -185,7 +186,7 @@ def bad_version(query: Query, query_id: bytes) -> bytes:
 
 
 def malformed(message: bytes) -> bytes | None:
-    """Return the answer to an unreadable message; None if it must not be answered."""
+    """Return a FORMERR response, or None if the message must be ignored."""
     if len(message) < 12 or message[2] & 0x80:
         return None
     return message[:2] + struct.pack(">5H", _RESPONSE | FORMAT_ERROR, 0, 0, 0, 0)
@@ -229,7 +230,7 @@ def _address(address: bytes) -> bytes:
 
 
 def is_name(name: str) -> bool:
-    """Whether `encode_name` accepts it."""
+    """Whether this is a valid DNS name for `encode_name`."""
     raw = name.encode()
     return len(raw) < 254 and all(0 < len(label) < 64 for label in raw.split(b"."))
 
@@ -261,7 +262,7 @@ def response_code(response: bytes) -> int:
 
 
 def is_truncated(response: bytes) -> bool:
-    """Whether the answer was too long to be complete."""
+    """Whether the response has the truncation flag (TC)."""
     return bool(response[2] & 0x02)
 
 

@@ -1,4 +1,4 @@
-"""Opens sockets in a container's network namespace. The calling thread enters it and returns.
+"""Opens sockets in a container's network namespace, by entering it temporarily.
 
 A socket stays in the namespace where it was created, and keeps that alive until it is closed.
 """
@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 def open_rules_channel(descriptor: int) -> Channel:
-    """Return a channel to a namespace's rules and flows, and prepare it for virtual IPs."""
+    """Open a netfilter channel in a namespace, and tune its conntrack timeouts."""
     return _run_inside(descriptor, _prepare_rules)
 
 
@@ -35,7 +35,7 @@ def _prepare_rules() -> Channel:
 
 
 def open_rule_events(rules: Channel) -> Events:
-    """Return a socket with events of rules that others change in a channel's namespace.
+    """Subscribe to other programs' nftables changes in a channel's namespace.
 
     Its buffer is small, because only the fact that something changed matters.
     """
@@ -60,7 +60,7 @@ def open_dns_sockets(sibling: int) -> Sockets:
 
 
 def open_socket_beside(sibling: int, family: int, kind: int) -> socket.socket:
-    """Open a socket in the namespace of another one."""
+    """Open a socket in the network namespace of another socket."""
     flags = socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
     return run_beside(sibling, lambda: socket.socket(family, kind | flags))
 

@@ -1,7 +1,7 @@
-"""What containers can look up on a network: DNS names, and virtual IPs with backends. Pure.
+"""The DNS names and virtual IPs that containers see on each network. Pure.
 
-A view is built once for all containers of the network. An unchanged network keeps the same view
-object, and an unchanged service its part of it.
+A view is built once for all containers on the network. An unchanged network keeps the same view
+object, and an unchanged service keeps its part.
 """
 
 from collections import defaultdict
@@ -32,8 +32,8 @@ class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         app: the app or stack that created the network; "" for none.
-        app_zones: by app, the names of its services alone.
-        app_virtual_ips: by app, the virtual IPs that lead its tasks to starting ones.
+        app_zones: for each app, a zone with only its services.
+        app_virtual_ips: for each app, the virtual IPs that route its tasks to starting tasks.
         tasks: the views of this node's tasks, by their IPv4 addresses.
     """
 
@@ -48,11 +48,11 @@ class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
 def lookup_order(
     views: Sequence[NetworkView], app: str, addresses: Sequence[str] = ()
 ) -> list[Zone]:
-    """Return the zones that answer a container of an app ("" for none), in order.
+    """Return the zones to search for a container of an app ("" for none).
 
-    The app's services come first and its networks next, so that another app on a shared network
-    cannot take over a name such as `db`. Before both come the names of the container's own
-    service, which its `addresses` identify.
+    The container's own service, identified by `addresses`, comes first. The app's services and
+    then its networks follow, so another app on a shared network cannot shadow a name such as
+    `db`.
     """
     if not app:
         return [view.zone for view in views]
@@ -65,7 +65,7 @@ def lookup_order(
 def virtual_ip_overrides(
     views: Sequence[NetworkView], app: str, addresses: Sequence[str]
 ) -> dict[str, Backends]:
-    """Return the virtual IPs that have other backends in this container than in the rest."""
+    """Return the virtual IPs whose backends are specific to this container."""
     found: dict[str, Backends] = {}
     for view in views:
         found.update(view.app_virtual_ips.get(app, {}))
@@ -79,7 +79,7 @@ def _task_views(views: Sequence[NetworkView], addresses: Sequence[str]) -> list[
 
 
 def app_of_container(endpoint: Endpoint, networks: ClusterNetworks) -> str:
-    """Return the app of the service that a container is a task of; "" if there is none."""
+    """Return the app that a task's container belongs to; "" if there is none."""
     addresses = {interface.network: interface.ipv4 for interface in endpoint.interfaces}
     for task in networks.endpoints.values():
         if addresses.get(task.network_id) in task.addresses:
@@ -88,9 +88,9 @@ def app_of_container(endpoint: Endpoint, networks: ClusterNetworks) -> str:
 
 
 def _app_of(service: NetworkService | None) -> str:
-    """Return a service's app: `shoal deploy` and `docker stack` give `APP_KEY` the alias `KEY`.
+    """Return a service's app, inferred from `APP_KEY` and its alias if needed.
 
-    Managers name the app only for `shoal deploy`, and those before 0.3 never.
+    Managers send the app only for `shoal deploy`, and only since 0.3.
     """
     if service is None:
         return ""
@@ -123,7 +123,7 @@ class _CachedView(msgspec.Struct, frozen=True):
 
 
 class ClusterViews:
-    """The views of the cluster's networks on this host; unchanged parts are used again."""
+    """Builds this node's views of the cluster networks, reusing unchanged parts."""
 
     def __init__(self) -> None:
         self._cache: dict[NetworkID, _CachedView] = {}
@@ -137,14 +137,14 @@ class ClusterViews:
         for service in networks.services.values():
             services[service.network_id].append(service)
         self._cache = {
-            each.id: _cached_view(
+            network.id: _cached_view(
                 networks.node_id,
-                each,
-                services[each.id],
-                endpoints[each.id],
-                self._cache.get(each.id),
+                network,
+                services[network.id],
+                endpoints[network.id],
+                self._cache.get(network.id),
             )
-            for each in networks.networks.values()
+            for network in networks.networks.values()
         }
         return {key: known.view for key, known in self._cache.items()}
 

@@ -1,8 +1,8 @@
 """DNS server for all containers of a host: two sockets in each namespace, one event loop.
 
-Known names are answered at once, from memory. Other queries are forwarded, up to a limit for
-each container and for all together. `container_dns` opens the sockets. The host process keeps
-copies of them, so queries wait in their buffers while the agent restarts.
+Known names are answered from memory. Other queries are forwarded, with a per-container and a
+total limit. `container_dns` opens the sockets. The supervisor keeps copies of them, so queries
+wait in their buffers while the agent restarts.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from agent.network.dns.upstream import OpenSocket, query_servers
 
 _log = structlog.get_logger(__name__)
 _MAX_BATCH = 32
-"""Queries of one container that are answered before other containers get their turn."""
+"""Maximum queries handled for one container before the others get a turn."""
 _MAX_FORWARDED = 100
 _MAX_FORWARDED_ALL = 1000
 _MAX_CONNECTIONS = 16
@@ -27,7 +27,7 @@ _IDLE_SECONDS = 10.0
 
 
 class Upstream(msgspec.Struct, frozen=True):
-    """Name servers for forwarded queries, read anew for each one, and how to reach them."""
+    """The upstream name servers, read for each query, and how to connect to them."""
 
     servers: Callable[[], Sequence[str]]
     open_socket: OpenSocket
@@ -45,7 +45,7 @@ class Sockets(msgspec.Struct, frozen=True):
 
 
 class _Client:
-    """One container."""
+    """The DNS state of one container."""
 
     def __init__(self, sockets: Sockets) -> None:
         self.sockets = sockets
@@ -57,7 +57,7 @@ class _Client:
 
 
 class DnsServer:
-    """Answers queries while `run` runs."""
+    """Serves the DNS queries of all containers while `run` is running."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -119,7 +119,7 @@ class DnsServer:
                 _send(datagrams, reply, sender)
 
     def _answer(self, client: _Client, message: bytes, sender: tuple[str, int]) -> bytes | None:
-        """Return the answer; None if it comes later (forwarded) or never."""
+        """Return the response; None if the query is forwarded or ignored."""
         try:
             query = messages.parse(message)
         except messages.Malformed:
@@ -224,6 +224,6 @@ def _send(datagrams: socket.socket, reply: bytes, receiver: tuple[str, int]) -> 
 
 def _stop_listening(client: _Client) -> None:
     loop = asyncio.get_running_loop()
-    for each in (client.sockets.datagrams, client.sockets.listener):
-        if each.fileno() >= 0:
-            loop.remove_reader(each)
+    for sock in (client.sockets.datagrams, client.sockets.listener):
+        if sock.fileno() >= 0:
+            loop.remove_reader(sock)

@@ -1,4 +1,4 @@
-"""Service discovery: gives containers DNS names and virtual IPs for what is on their networks.
+"""Service discovery: gives containers the DNS names and virtual IPs of their networks.
 
 `HostNetwork` calls `ServiceDiscovery` whenever a container or a network changes.
 `DnsServiceDiscovery` implements it: it turns the cluster's networks into views and passes them
@@ -28,7 +28,7 @@ _CLUSTER, _HOST = "cluster", "host"
 
 
 class ServiceDiscovery(Protocol):
-    """What `HostNetwork` calls. If a method raises, the call of `HostNetwork` fails too."""
+    """The hooks that `HostNetwork` calls. Their errors propagate to its caller."""
 
     async def update_container(self, endpoint: Endpoint, netns: str) -> None:
         """Set a container's networks; `netns` is the path of its namespace.
@@ -40,12 +40,12 @@ class ServiceDiscovery(Protocol):
     async def resume_container(self, endpoint: Endpoint, netns: str) -> None:
         """Take over a running container after a restart of the agent.
 
-        A failure raises no error but is tried again, because the container runs in any case.
+        A failure is retried instead of raised, because the container is already running.
         """
         ...
 
     async def remove_container(self, container: str) -> None:
-        """Call this before the container's namespace is to vanish. Idempotent."""
+        """Release a container before its namespace is deleted. Idempotent."""
         ...
 
     async def set_networks(self, networks: ClusterNetworks) -> None:
@@ -99,7 +99,7 @@ class DnsServiceDiscovery:
         await self._remember(endpoint)
 
     async def _redirect_inbound(self, endpoint: Endpoint, netns: int, app: str) -> None:
-        """Let a task that listens on its name get the connections of its published ports."""
+        """Redirect published ports to a task that listens on its service name."""
         gateway_side = endpoint.on(GWBRIDGE)
         if gateway_side is None or self._networks is None:
             return
@@ -120,9 +120,9 @@ class DnsServiceDiscovery:
         await self._route_to_new_subnets([endpoint])
 
     async def _route_to_new_subnets(self, endpoints: Iterable[Endpoint]) -> None:
-        """A name must not point to an address that the container has no route to.
+        """Add routes to new subnets, so that every resolved address is reachable.
 
-        What fails is tried again at the next change of the networks.
+        Failures are retried at the next network change.
         """
         subnets = several_subnets(self._networks) if self._networks else {}
         for endpoint in list(endpoints) if subnets else ():
@@ -167,7 +167,10 @@ class DnsServiceDiscovery:
         return views
 
     async def _end_holds(self) -> None:
-        """A later hold ends later, so one sleep is enough. `ContainerDns` retries failures."""
+        """Release expired holds on virtual IPs. Holds expire in order, so one sleep is enough.
+
+        `ContainerDns` retries failures.
+        """
         while True:
             await self._has_holds.wait()
             self._has_holds.clear()
@@ -185,7 +188,7 @@ class DnsServiceDiscovery:
             raise Unavailable("; ".join(failed))
 
     async def run(self) -> None:
-        """Answer queries, repair, and retry what failed, until cancelled."""
+        """Serve queries, repair rules and retry failures until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._dns.run(), name="answers")
             group.create_task(self._end_holds(), name="held virtual IPs")
@@ -199,10 +202,9 @@ class DnsServiceDiscovery:
 
 
 class OptionalDescriptorKeeper:
-    """Passes descriptors to the host process for safekeeping, if there is one.
+    """Passes file descriptors to the supervisor, if there is one, to survive restarts.
 
-    If that fails, containers have no DNS during the agent's next restart, but none of them
-    fails.
+    If that fails, containers have no DNS during the agent's next restart, but keep running.
     """
 
     def __init__(self, keeper: DescriptorKeeper | None) -> None:

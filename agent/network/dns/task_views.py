@@ -1,8 +1,9 @@
 """How a task sees its own service, where that differs from what other containers see. Pure.
 
-A program cannot listen on a virtual IP, and during an update that leads to the old task. So in
-an app of `shoal deploy` a task resolves its service's names to its own address, unless it
-serves beside other replicas. Any other task reaches itself by the virtual IP while none serves.
+A program cannot listen on a virtual IP, and during an update the virtual IP routes to the old
+task. So in an app from `shoal deploy`, a task resolves its service's names to its own address,
+unless it is serving alongside other replicas. Any other task reaches itself through the virtual
+IP while no task is serving.
 """
 
 from collections.abc import Mapping, Sequence
@@ -23,7 +24,7 @@ class TaskView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def reachable_in_app(endpoints: Sequence[NetworkEndpoint]) -> list[NetworkEndpoint]:
-    """Return the tasks that the app's other tasks reach: starting ones only if none serves."""
+    """Return the serving tasks or, if there are none, the starting ones."""
     serving = [endpoint for endpoint in endpoints if endpoint.serving]
     return serving or [endpoint for endpoint in endpoints if endpoint.starting]
 
@@ -54,7 +55,7 @@ def _own_zone(
     task: NetworkEndpoint,
     reachable: Sequence[NetworkEndpoint],
 ) -> Zone:
-    """Names that list tasks have the task first, then the other replicas, for discovery."""
+    """Return a task's zone for its own service. Task lists have that task first."""
     replicas = [other for other in reachable if _slot(other) != _slot(task)]
     own = tuple(map(packed, task.addresses))
     with_replicas = own + tuple(packed(a) for other in replicas for a in other.addresses)
@@ -66,5 +67,5 @@ def _own_zone(
 
 
 def _slot(endpoint: NetworkEndpoint) -> int | str:
-    """Return what an old task and its replacement have in common."""
+    """Return the slot number, or the node ID for a global service."""
     return endpoint.slot or endpoint.node_id

@@ -3,9 +3,9 @@
 Queries go by UDP. If the client used TCP and the answer is truncated, they are repeated by TCP;
 a UDP client gets the truncated answer and repeats the query by TCP itself.
 
-The host's name servers are asked from the host's namespace, where those on its loopback can be
-reached. Servers that a user set for a container are asked from inside it: they may be
-containers on its networks, and it learns nothing that it could not reach itself.
+The host's name servers are queried from the host's namespace, so loopback resolvers work.
+Servers that a user set for a container are queried from inside it: they may be containers on
+its networks, and it gains no access that it lacks itself.
 """
 
 import asyncio
@@ -22,12 +22,12 @@ from agent.network.dns import messages
 
 _log = structlog.get_logger(__name__)
 _TOTAL_SECONDS = 4.0
-"""For all attempts; a client usually waits for 5 seconds."""
+"""Timeout for all attempts together; a client usually waits for 5 seconds."""
 _MAX_SERVERS = 3
 _PORT = 53
 
 OpenSocket = Callable[[int, int], Awaitable[socket.socket]]
-"""Opens a socket of an address family and a type in the namespace to ask from."""
+"""Opens a socket, given family and type, in the namespace to query from."""
 
 
 async def open_here(family: int, kind: int) -> socket.socket:
@@ -72,11 +72,11 @@ async def query_servers(
     *,
     by_tcp: bool,
 ) -> bytes | None:
-    """Ask the servers in turn; return the first useful answer, or None.
+    """Query the servers in order; return the first useful response, or None.
 
     An error code is returned only if no server has a better answer.
     """
-    chosen = [each for each in servers if is_address(each)][:_MAX_SERVERS]
+    chosen = [server for server in servers if is_address(server)][:_MAX_SERVERS]
     if len(chosen) == 1:
         chosen *= 2  # a packet may get lost
     loop = asyncio.get_running_loop()
@@ -104,7 +104,7 @@ async def query_servers(
 
 
 def is_address(server: str) -> bool:
-    """Whether it is an IP address. A name would need a lookup first, perhaps by this server."""
+    """Whether the server is an IP address. Resolving a name could loop back here."""
     try:
         ip_address(server.partition("%")[0])
     except ValueError:
@@ -146,5 +146,5 @@ async def _by_tcp(made: socket.socket, message: bytes, query: messages.Query) ->
     finally:
         writer.close()
     if not messages.is_answer_to(answer, query, message[:2]):
-        raise EOFError("the answer is to another question")
+        raise EOFError("the response is for another question")
     return answer

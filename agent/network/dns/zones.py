@@ -1,7 +1,7 @@
 """Builds the DNS zone of a network out of the names of its services and containers. Pure.
 
-The caller keeps the part of each service while the service and its endpoints do not change.
-Merging the parts of 1,000 endpoints takes a fraction of the time of building them.
+The caller caches each service's part while the service and its endpoints are unchanged. Merging
+the parts of 1,000 endpoints is much faster than building them.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -19,7 +19,7 @@ Addresses = tuple[bytes, ...]
 
 
 class NamedContainer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A container on a local network: its names, its own first, and its addresses."""
+    """A container on a local network: its names (container name first) and addresses."""
 
     names: tuple[str, ...]
     addresses: tuple[str, ...]
@@ -36,7 +36,7 @@ class _HasNames(Protocol):
 
 
 class ZonePart(msgspec.Struct, frozen=True, kw_only=True):
-    """The names that one service with its endpoints adds to a zone, or some containers.
+    """The DNS records that one service, or a set of containers, adds to a zone.
 
     Attributes:
         services: addresses by name of the service.
@@ -61,7 +61,7 @@ def zone_part(
     hosts = _container_names(network, endpoints)
     if service is None:
         return hosts
-    serving = [each for each in endpoints if each.serving]
+    serving = [endpoint for endpoint in endpoints if endpoint.serving]
     virtual = tuple(packed(a) for a in service.virtual_ips)
     full = f"{service.name}.{network}"
     own = dict.fromkeys(virtual, full) if messages.is_name(full) else {}
@@ -76,7 +76,7 @@ def zone_part(
 def service_names(
     service: NetworkService, reachable: Sequence[NetworkEndpoint]
 ) -> dict[str, Addresses]:
-    """Return the addresses of a service's names, given the tasks that they may lead to."""
+    """Map a service's DNS names to addresses, given its reachable tasks."""
     tasks = tuple(packed(a) for endpoint in reachable for a in endpoint.addresses)
     stable = tuple(packed(a) for a in (*service.virtual_ips, *service.fixed_addresses))
     names: dict[str, Addresses] = {}
@@ -94,13 +94,13 @@ def local_zone(
 
 
 def alias_zone(aliases: Mapping[str, tuple[str, ...]]) -> Zone:
-    """Return a zone for one container alone, with its own names for others (links)."""
+    """Return a zone with one container's `--link` aliases."""
     return Zone(network="", names={}, pointers={}, aliases=aliases)
 
 
 def cluster_zone(network: AssignedNetwork, parts: Sequence[ZonePart]) -> Zone:
-    """Return the zone of a cluster network; of two services with one name, the first counts."""
-    return _merge(network.name, parts, (each.subnet for each in network.subnets))
+    """Return a cluster network's zone. If services share a name, the first wins."""
+    return _merge(network.name, parts, (pool.subnet for pool in network.subnets))
 
 
 def app_zone(network: AssignedNetwork, parts: Sequence[ZonePart]) -> Zone:
@@ -119,7 +119,7 @@ def app_zone(network: AssignedNetwork, parts: Sequence[ZonePart]) -> Zone:
 def _merge(network: str, parts: Sequence[ZonePart], subnets: Iterable[str]) -> Zone:
     """Merge parts into a zone. A service's name takes precedence over a container's.
 
-    Of several containers with one name, those that serve count, if there are any.
+    If several containers share a name, the serving ones are preferred.
     """
     hosts: dict[str, tuple[Addresses, Addresses]] = {}
     pointers: dict[bytes, str] = {}
@@ -149,9 +149,9 @@ def _container_names(network: str, hosts: Iterable[_HasNames]) -> ZonePart:
     found: dict[str, tuple[Addresses, Addresses]] = {}
     pointers: dict[bytes, str] = {}
     for host in hosts:
-        addresses = tuple(packed(each) for each in host.addresses)
+        addresses = tuple(packed(address) for address in host.addresses)
         serving = addresses if host.serving else ()
-        for name in dict.fromkeys(each.lower() for each in host.names):
+        for name in dict.fromkeys(host_name.lower() for host_name in host.names):
             before = found.get(name, ((), ()))
             found[name] = (before[0] + serving, before[1] + addresses)
         full = f"{host.names[0]}.{network}" if host.names else ""
@@ -168,9 +168,9 @@ def _named_ports(
         if not port.name or not messages.is_name(f"{service.name}.{network}"):
             continue
         tasks = tuple(
-            _srv_record(port.target_port, f"{each.names[0]}.{network}", each.addresses)
-            for each in serving
-            if each.names and messages.is_name(f"{each.names[0]}.{network}")
+            _srv_record(port.target_port, f"{endpoint.names[0]}.{network}", endpoint.addresses)
+            for endpoint in serving
+            if endpoint.names and messages.is_name(f"{endpoint.names[0]}.{network}")
         )
         own = _srv_record(port.target_port, f"{service.name}.{network}", service.virtual_ips)
         prefix = f"_{port.name}._{port.protocol or 'tcp'}."
@@ -181,9 +181,9 @@ def _named_ports(
 
 
 def _srv_record(port: int, target: str, found: Iterable[str]) -> messages.SrvRecord:
-    return messages.SrvRecord(port, target, tuple(packed(each) for each in found))
+    return messages.SrvRecord(port, target, tuple(packed(address) for address in found))
 
 
 def _prefixes(subnets: Iterable[str]) -> tuple[tuple[bytes, int], ...]:
-    networks = [ip_network(each, strict=False) for each in subnets if each]
-    return tuple((each.network_address.packed, each.prefixlen) for each in networks)
+    networks = [ip_network(subnet, strict=False) for subnet in subnets if subnet]
+    return tuple((network.network_address.packed, network.prefixlen) for network in networks)

@@ -1,9 +1,8 @@
-"""Whether this host can carry encrypted networks now, and if not, why.
+"""Sets up the tunnel for encrypted networks, and reports why it is unavailable.
 
-Keeps the WireGuard tunnel (`tunnel_device`) up while an encrypted network is on this host. If
-that fails, `reason` says why, no host can be reached on encrypted networks, and every repair
-tries again; the rest of the host's network is not affected. Blocking; runs in the network's
-thread.
+Keeps the WireGuard tunnel (`tunnel_device`) up while this host has an encrypted network. If
+that fails, `reason` says why, no node is reachable on encrypted networks, and each
+reconciliation retries. Other networks are not affected. Blocking; runs in the network's thread.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,7 +22,7 @@ from shoal.model.objects import TunnelKey
 
 _log = structlog.get_logger(__name__)
 HANDSHAKE_SECONDS = 15.0
-"""How long after a change other hosts' handshakes are checked all the time."""
+"""How long to poll for peers' handshakes after a change."""
 
 _NO_GATEWAY_NETWORK = (
     "this host has no part in the cluster's network yet: no manager has assigned one"
@@ -31,13 +30,13 @@ _NO_GATEWAY_NETWORK = (
 
 
 class NetworkEncryption:
-    """The WireGuard tunnel of this host, as far as its encrypted networks need one.
+    """Manages this host's WireGuard tunnel while an encrypted network needs it.
 
     Attributes:
         reason: why there is no tunnel although one is needed; "" if there is no problem.
-        keys: what other hosts need to know, oldest first.
-        destinations: hosts that answered a handshake, and the address to send their VXLAN
-            packets to.
+        keys: the public keys to distribute to other nodes, oldest first.
+        destinations: for each node that completed a handshake, the address for its VXLAN
+            packets.
     """
 
     def __init__(
@@ -55,7 +54,7 @@ class NetworkEncryption:
 
     @property
     def awaiting_handshakes(self) -> bool:
-        """Whether a peer may answer its first handshake at any moment."""
+        """Whether a peer's first handshake is still expected."""
         return (
             self._wanted is not None
             and not self.reason
@@ -90,7 +89,7 @@ class NetworkEncryption:
         self._log_silent_hosts()
 
     def _log_silent_hosts(self) -> None:
-        """Log each host that should have answered by now once, and again when it answers."""
+        """Log each peer once when its handshake is overdue, and when it recovers."""
         if self._wanted is None or self.reason or self._clock() < self._poll_until:
             return
         silent = frozenset(
@@ -138,12 +137,12 @@ def vnis_in_use(
     since the agent's start. Devices of encrypted networks have no source address.
     """
     active = cluster_networks.vnis()
-    encrypted = {active[each] for each in cluster_networks.encrypted()}
+    encrypted = {active[network] for network in cluster_networks.encrypted()}
     unknown = {
         n: v for n in kernel_links if (v := names.vni_of(n)) not in (0, *active.values())
     }
     kinds = ((kernel_links[name], vni) for name, vni in unknown.items())
-    encrypted |= {vni for each, vni in kinds if each.kind == "vxlan" and not each.local}
+    encrypted |= {vni for link, vni in kinds if link.kind == "vxlan" and not link.local}
     return sorted({*active.values(), *unknown.values()}), encrypted
 
 
@@ -153,12 +152,12 @@ def _tunnel_spec(gateway_network: GatewayNetwork, underlay_mtu: int) -> TunnelSp
         mtu=underlay_mtu - overhead(gateway_network.underlay),
         peers=tuple(
             TunnelPeer(
-                node_id=NodeID(each.node),
-                underlay=each.underlay,
-                subnet=each.subnet,
-                keys=each.tunnel,
+                node_id=NodeID(peer.node),
+                underlay=peer.underlay,
+                subnet=peer.subnet,
+                keys=peer.tunnel,
             )
-            for each in gateway_network.peers
-            if each.subnet != gateway_network.subnet
+            for peer in gateway_network.peers
+            if peer.subnet != gateway_network.subnet
         ),
     )

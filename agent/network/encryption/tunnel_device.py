@@ -1,9 +1,9 @@
 """Creates the WireGuard devices for encrypted networks, changes their keys, and removes them.
 
-Private keys exist in the kernel's devices only, never on disk: a restarted agent reads them
-back. Traffic of encrypted networks never leaves the host outside of the tunnel:
-`encryption_rules` drops it, and `destinations` has only hosts that answered. Blocking; runs in
-the network's thread.
+Private keys exist only in the kernel's devices, never on disk, and a restarted agent reads them
+back. Traffic of encrypted networks never leaves the host outside the tunnel: `encryption_rules`
+drops it, and `destinations` has only peers that completed a handshake. Blocking; runs in the
+network's thread.
 """
 
 from collections.abc import Callable, Mapping
@@ -40,7 +40,7 @@ _log = structlog.get_logger(__name__)
 NO_ROUTES = TunnelRoutes(routes={}, destinations={})
 FIRST_PORT = 51820
 _ALIAS_PREFIX = "key since "
-"""A device's alias is this with the time of its key in Unix seconds, for a restarted agent."""
+"""Prefix of a device's alias. The key's creation time follows, for a restarted agent."""
 
 
 class TunnelSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,14 +69,14 @@ class TunnelDevices:
 
     @property
     def keys(self) -> tuple[TunnelKey, ...]:
-        """Return what other hosts need to know, oldest first; empty if there is no tunnel."""
+        """Return the public keys for peers, oldest first; empty without a tunnel."""
         return tuple(
-            each.tunnel_key for each in sorted(self._devices, key=lambda d: d.created_at)
+            device.tunnel_key for device in sorted(self._devices, key=lambda d: d.created_at)
         )
 
     @property
     def stable(self) -> bool:
-        """Whether every host with a key has answered, and no key is being changed."""
+        """Whether all peers completed a handshake and no key rotation is running."""
         return self._stable
 
     def apply(self, wanted: TunnelSpec | None) -> TunnelRoutes:
@@ -85,7 +85,7 @@ class TunnelDevices:
         Called again until `stable`, and at each repair.
 
         Raises:
-            FailedPrecondition: this host cannot encrypt; the message says what would help.
+            FailedPrecondition: this host cannot encrypt; the message says how to fix it.
         """
         if wanted is None:
             self._remove_devices()
@@ -166,7 +166,7 @@ class TunnelDevices:
         )
 
     def _rotate(self, wanted: TunnelSpec, now: float) -> None:
-        """Add a device with a new key if it is time. A failure does not affect the old one."""
+        """Add a device with a new key when due. On failure, the old key stays."""
         if not is_rotation_due(self._devices, now):
             return
         other = SLOTS - 1 - self._devices[0].slot
@@ -181,7 +181,7 @@ class TunnelDevices:
             _log.info("new WireGuard key added", slot=other)
 
     def _sync_device(self, device: TunnelDevice, wanted: TunnelSpec) -> Mapping[str, float]:
-        """Have the device up with exactly these peers; return when each answered last."""
+        """Configure the device and its peers; return their last handshake times."""
         name = self._names.tunnel(device.slot)
         found = self._wireguard.find(name)
         if found is None:
@@ -195,7 +195,7 @@ class TunnelDevices:
         elif found.peers != peers or self._configured.get(device.slot) != text:
             self._configured.pop(device.slot, None)
             self._wireguard.change_peers(name, text, sorted(found.peers.keys() - peers))
-        else:  # it may have learnt peers' new endpoints, which stay
+        else:  # unchanged; keep any peer endpoints that the device has learned
             return found.handshakes
         self._configured[device.slot] = text
         found = self._wireguard.find(name)
@@ -209,9 +209,10 @@ class TunnelDevices:
         link = self._link(device.slot)
         inner = f"{inner_address(wanted.subnet, device.slot)}/32"
         addresses = map(rt.parse_address, self._channel.dump(*rt.ADDRESSES))
-        found = {each.address for each in addresses if each.index == link.index}
+        found = {address.address for address in addresses if address.index == link.index}
         requests = [
-            route_requests.delete_address(link.index, each) for each in sorted(found - {inner})
+            route_requests.delete_address(link.index, address)
+            for address in sorted(found - {inner})
         ]
         if (link.up, link.mtu) != (True, wanted.mtu):
             requests.append(link_requests.set_link(link.name, link.index, mtu=wanted.mtu))
@@ -227,7 +228,7 @@ class TunnelDevices:
 
     def _sync_routes(self, chosen: TunnelRoutes) -> None:
         """Route each peer's inner addresses over the chosen device, and nothing else."""
-        indexes = {each.slot: self._link(each.slot).index for each in self._devices}
+        indexes = {device.slot: self._link(device.slot).index for device in self._devices}
         wanted = {(indexes[slot], address) for address, slot in chosen.routes.items()}
         found = {
             route
@@ -249,7 +250,7 @@ class TunnelDevices:
 
     def _delete_device(self, old: TunnelDevice) -> None:
         """Delete a device and with it its routes."""
-        self._devices = [each for each in self._devices if each.slot != old.slot]
+        self._devices = [device for device in self._devices if device.slot != old.slot]
         self._configured.pop(old.slot, None)
         self._wireguard.delete(self._names.tunnel(old.slot))
 

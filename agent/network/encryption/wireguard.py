@@ -1,7 +1,7 @@
-"""Creates and configures WireGuard devices, of the kernel or of the program `wireguard-go`.
+"""Creates and configures WireGuard devices, in the kernel or with `wireguard-go`.
 
-The program is used where the kernel has no WireGuard. It outlives the agent, as a kernel device
-does, and ends when its device is deleted. Both kinds are configured by `wg`. Blocking; runs in
+`wireguard-go` is used if the kernel has no WireGuard. Like a kernel device it outlives the
+agent, and it exits when its device is deleted. `wg` configures both kinds. Blocking; runs in
 the network's thread, and so in the host's network namespace.
 """
 
@@ -53,9 +53,9 @@ class DeviceState(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         private_key: "" while it has none.
-        port: that it listens on; 0 while it listens on none.
+        port: the listen port; 0 if it is not listening.
         peers: public key -> the addresses that it may send from.
-        handshakes: public key -> time of its last answer in Unix seconds; 0 is never.
+        handshakes: public key -> Unix time of its last handshake; 0 is never.
     """
 
     private_key: str
@@ -81,7 +81,7 @@ class WireGuard:
             raise FailedPrecondition(f"encrypted networks need the program wg: {_INSTALL_HINT}")
         if self._answers(name):
             return
-        self.delete(name)  # its program has ended, or it is no WireGuard device
+        self.delete(name)  # its wireguard-go has exited, or it is not a WireGuard device
         try:
             self._channel.apply([link_requests.new_device(name, "wireguard", mtu)])
         except OSError as error:
@@ -93,7 +93,7 @@ class WireGuard:
         program = which("wireguard-go")
         if program is None:
             raise FailedPrecondition(
-                "encrypted networks need WireGuard, which this host's kernel has not: "
+                "encrypted networks need WireGuard, which this host's kernel lacks: "
                 + _INSTALL_HINT
             )
         # setsid: it must outlive the agent. `-f`: it stays our child, so we see its exit code.
@@ -102,7 +102,8 @@ class WireGuard:
             [program, "-f", name],
             {"PATH": os.environ.get("PATH", ""), "WG_I_PREFER_BUGGY_USERSPACE": "1"},
             file_actions=[
-                (os.POSIX_SPAWN_OPEN, each, os.devnull, os.O_RDWR, 0) for each in range(3)
+                (os.POSIX_SPAWN_OPEN, descriptor, os.devnull, os.O_RDWR, 0)
+                for descriptor in range(3)
             ],
             setsid=True,
         )
@@ -113,11 +114,11 @@ class WireGuard:
             if code is not None:
                 del self._programs[name]
                 raise FailedPrecondition(
-                    f"wireguard-go ended with code {code} as it should make {name}:"
-                    " is /dev/net/tun there?"
+                    f"wireguard-go exited with code {code} while creating {name}: check that"
+                    " /dev/net/tun exists"
                 )
             if time.monotonic() > deadline:
-                raise FailedPrecondition(f"wireguard-go did not make {name} in time")
+                raise FailedPrecondition(f"wireguard-go timed out while creating {name}")
             time.sleep(0.01)
 
     def _answers(self, name: str) -> bool:
@@ -132,16 +133,16 @@ class WireGuard:
         if "in use" in said:
             port = text.partition("ListenPort = ")[2].partition("\n")[0]
             raise FailedPrecondition(
-                f"encrypted networks need UDP port {port}, which another program has on this"
-                " host"
+                f"encrypted networks need UDP port {port}, which another program is using on"
+                " this host"
             )
         raise Internal(f"wg refused the configuration of {name}: {said}")
 
     def change_peers(self, name: str, text: str, removed: Iterable[str]) -> None:
         """Add or update the peers in the text, and remove those with these keys.
 
-        Unlike `configure` it names no port: `wireguard-go` would open it anew, and lose the
-        packets that come meanwhile.
+        Unlike `configure`, this sets no port, because `wireguard-go` would reopen it and lose
+        packets.
         """
         removals = [word for key in removed for word in ("peer", key, "remove")]
         done = _wg("addconf", name, "/dev/stdin", stdin=text)
@@ -164,7 +165,7 @@ class WireGuard:
         )
 
     def delete(self, name: str) -> None:
-        """Delete a device, whose program then ends. Idempotent."""
+        """Delete a device, which also stops its `wireguard-go`. Idempotent."""
         self._channel.apply([link_requests.delete_link(name)])
         running = self._programs.pop(name, None)
         if running is not None:
@@ -197,6 +198,6 @@ def _wg(*words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
             check=False,
         )
     except FileNotFoundError:
-        return subprocess.CompletedProcess(command, 127, "", "there is no program wg")
+        return subprocess.CompletedProcess(command, 127, "", "wg is not installed")
     except subprocess.TimeoutExpired:
-        return subprocess.CompletedProcess(command, 124, "", "no answer in time")
+        return subprocess.CompletedProcess(command, 124, "", "timed out")

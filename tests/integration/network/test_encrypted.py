@@ -400,16 +400,16 @@ async def test_a_task_waits_until_there_can_be_a_tunnel(
         await sealed.managers.run("one", "a", 10, "secret")
     (tmp_path / "wg").symlink_to(wg)
     if not in_kernel:
-        with pytest.raises(Unavailable, match="which this host's kernel has not"):
+        with pytest.raises(Unavailable, match="which this host's kernel lacks"):
             await sealed.managers.run("one", "a", 10, "secret")
         (tmp_path / "wireguard-go").write_text("#!/bin/sh\nexit 1\n")
         (tmp_path / "wireguard-go").chmod(0o755)
-        with pytest.raises(Unavailable, match="is /dev/net/tun there"):
+        with pytest.raises(Unavailable, match="check that /dev/net/tun exists"):
             await sealed.managers.run("one", "a", 10, "secret")
     monkeypatch.undo()
     with (
         inside(namespace("a"), _port_51820),
-        pytest.raises(Unavailable, match="UDP port 51820, which another program has"),
+        pytest.raises(Unavailable, match="UDP port 51820, which another program is using"),
     ):
         await sealed.managers.run("one", "a", 10, "secret")
     assert sealed.keys("a") == set()
