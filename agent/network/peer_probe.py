@@ -1,7 +1,8 @@
-"""Finds other nodes that this host cannot reach through VXLAN, although they may be `Ready`.
+"""Finds nodes that this host cannot reach through VXLAN, even if they are `Ready`.
 
-A probe is a TCP connection to the peer's address on the gateway network. The peer's own table
-resets it before any other firewall sees it, so an answer proves the path in both directions.
+A probe is a TCP connection to the peer's IP address on the gateway network. The peer's own
+table resets it before any other firewall sees it, so a response proves the path in both
+directions.
 """
 
 import asyncio
@@ -26,7 +27,7 @@ _PING_BYTES = 64
 
 
 class PeerProbe:
-    """Probes new and silent peers every few seconds, and the others every half minute.
+    """Probes new and unresponsive peers every few seconds, and the others every 30 s.
 
     Attributes:
         unreachable: ids of the nodes that missed two probes in a row.
@@ -53,12 +54,12 @@ class PeerProbe:
                 self.unreachable = tuple(found)
 
     async def require_path_to(self, managers: Collection[str]) -> None:
-        """Wait until one of these nodes answers; call it after this host has joined.
+        """Wait until one of these nodes responds; call it after this host has joined.
 
         A cluster without the network `ingress` has no gateway network to probe.
 
         Raises:
-            Unavailable: none answers.
+            Unavailable: none responds.
         """
         loop = asyncio.get_running_loop()
         began, seconds = loop.time(), _JOIN_ATTEMPT_SECONDS
@@ -79,9 +80,9 @@ class PeerProbe:
 
 
 def neighbours(network: GatewayNetwork) -> Sequence[Peer]:
-    """Return the peers to probe: in a large cluster, those next to this host on a ring.
+    """Return the peers to probe: in a large cluster, this host's neighbours on a ring.
 
-    Two nodes either probe each other, or neither probes the other.
+    The relation is symmetric.
     """
     others = (peer for peer in network.peers if peer.subnet != network.subnet)
     ring = sorted(others, key=lambda peer: (peer.subnet < network.subnet, peer.subnet))

@@ -1,4 +1,4 @@
-"""Lets the ingress proxy reach routed ports of tasks over the gateway network, and no others.
+"""Lets the ingress proxy reach only the routed ports of tasks over the gateway network.
 
 Its packets always go through the host, where `nftables.host_table` has the rules. The bridge
 would not pass them to a task on the same host, because its ports are isolated.
@@ -19,7 +19,7 @@ Backends = frozenset[tuple[str, int]]
 def routed_elements(
     access: Mapping[str, Backends], endpoints: Iterable[Endpoint]
 ) -> tuple[str, ...]:
-    """Return the elements of the set `routed`; `access` is by the proxy's container."""
+    """Return the elements of the set `routed`; `access` is keyed by proxy container."""
     return tuple(
         f"{interface.ipv4} . {address} . {port}"
         for endpoint in endpoints

@@ -1,10 +1,10 @@
-"""Brings one host's network to the desired state, and keeps it there.
+"""Reconciles one host's network with the desired state.
 
-All calls come from the one thread of `host_network`, so none of them sees another half done.
-The desired state is kept in memory only; after a restart `adopt` restores it from the
-containers' records. `attached_endpoints` knows which container is on which network,
-`link_reconciler` changes links, `port_publisher` firewall rules and published ports,
-`container_namespace` the interfaces in containers.
+All calls come from the single thread of `host_network`, so they never overlap. The desired
+state is kept in memory only; after a restart, `adopt` restores it from the container records.
+`attached_endpoints` tracks which container is on which network, `link_reconciler` changes
+links, `port_publisher` firewall rules and published ports, and `container_namespace` the
+interfaces in containers.
 """
 
 import contextlib
@@ -95,7 +95,10 @@ class NetworkReconciler:
         return (*self._events.filenos(), self.port_publisher.freed_ports.fileno())
 
     def adopt_if_clean(self) -> None:
-        """Create the network if nothing of ours exists, else change nothing until `adopt`."""
+        """Create the network on a clean host.
+
+        If leftovers exist, change nothing until `adopt`.
+        """
         if self._adopted:
             self.repair()
             return
@@ -107,17 +110,17 @@ class NetworkReconciler:
     # -- containers ---------------------------------------------------------------------------
 
     def adopt(self, endpoints: Sequence[Endpoint]) -> None:
-        """Take over these endpoints as the only ones, and remove everything else of ours."""
-        for each in endpoints:
-            if self._attached.adopt(each):
-                for binding in each.ports:
+        """Adopt exactly these endpoints, and remove all our other leftovers."""
+        for endpoint in endpoints:
+            if self._attached.adopt(endpoint):
+                for binding in endpoint.ports:
                     self.port_publisher.reserve_or_retry(binding)
         self._adopted = True
         self._apply()
         self._update_other_firewalls()
 
     def endpoint(self, container: str) -> Endpoint:
-        """Return how a container is attached; raises `NotFound` if it is not."""
+        """Return a container's endpoint; raises `NotFound` if it is not attached."""
         return self._attached.get(container)
 
     def attach(
@@ -132,7 +135,7 @@ class NetworkReconciler:
         self._attached.add(container, name_servers)
         try:
             needed = self._attached.without_unused_gateway_network(attachments)
-            activated = [self._attached.join(container, each) for each in needed]
+            activated = [self._attached.join(container, attachment) for attachment in needed]
             endpoint = self._reserve_ports(container, ports)
             if any(activated):
                 self._apply()
@@ -180,7 +183,7 @@ class NetworkReconciler:
         return endpoint
 
     def disconnect(self, container: str, path: str, network: str) -> Endpoint:
-        """Remove a running container from a network; another may get the default route."""
+        """Disconnect a running container from a network, moving its default route if needed."""
         self._require_adopted()
         if self.endpoint(container).on(network) is None:
             raise NotFound(f"container {container} is not connected to network {network}")
@@ -188,7 +191,7 @@ class NetworkReconciler:
             return self._remove_interface(container, network, container_channel)
 
     def release_netns(self, container: str) -> None:
-        """Close our descriptor, so that the namespace ends with the container's processes."""
+        """Close our descriptor, so that the namespace is freed when the container exits."""
         self._namespaces.release(container)
 
     def detach(self, container: str) -> None:
@@ -216,11 +219,11 @@ class NetworkReconciler:
         self._pools.set_local_networks(networks, used)
         if self._adopted:
             self._apply()
-            if any(each.bridge for each in networks):
+            if any(network.bridge for network in networks):
                 self._update_other_firewalls()
 
     def probe(self, network: LocalNetwork) -> None:
-        """Refuse a network that the kernel cannot create, or not on this parent link."""
+        """Reject a network that the kernel cannot create on its parent link."""
         links = self._link_reconciler.links()
         if not network.has_bridge:
             probe(self._channel, self._names.link(-1), network, links)
@@ -230,7 +233,7 @@ class NetworkReconciler:
             )
 
     def refresh_routes(self) -> HostRoutes:
-        """Read the host's routes from the kernel and keep them."""
+        """Read and cache the host's routes."""
         self.routes = read_host_routes(
             self._channel, self._names, self._link_reconciler.links()
         )
@@ -248,8 +251,8 @@ class NetworkReconciler:
     def set_networks(self, networks: ClusterNetworks) -> None:
         """Apply the cluster networks that managers assign."""
         rebuilt, changes = self._cluster_networks.assign(networks)
-        for each in self._attached.networks() & networks.networks.keys():
-            rebuilt = self._cluster_networks.activate(NetworkID(each)) or rebuilt
+        for network_id in self._attached.networks() & networks.networks.keys():
+            rebuilt = self._cluster_networks.activate(NetworkID(network_id)) or rebuilt
         if self._adopted:
             if rebuilt or self._update_pending:
                 self._apply()
@@ -259,9 +262,9 @@ class NetworkReconciler:
     def _change_entries(self, changes: Sequence[EntryChange]) -> None:
         self._update_pending = True  # until every change has succeeded
         with self._own_link_changes():
-            for each in changes:
-                device = self._links[self._names.overlay_vxlan(each.vni)]
-                self._link_reconciler.change_entries(device.index, each.removed, each.added)
+            for change in changes:
+                device = self._links[self._names.overlay_vxlan(change.vni)]
+                self._link_reconciler.change_entries(device.index, change.removed, change.added)
         self._update_pending = False
 
     def set_ingress(self, entries: Sequence[IngressPort]) -> None:
@@ -279,7 +282,7 @@ class NetworkReconciler:
     # -- the kernel ---------------------------------------------------------------------------
 
     def handle_events(self) -> None:
-        """Repair what others have changed, if it concerns us."""
+        """Handle kernel events, repairing external changes that affect our network."""
         links = self._events.links_changed(self._links)
         ports_freed = self.port_publisher.freed_ports.any_freed()
         if (
@@ -325,7 +328,7 @@ class NetworkReconciler:
         self._adopted = False
 
     def close(self) -> None:
-        """Close all descriptors; the kernel's state stays."""
+        """Close all descriptors, leaving the kernel's state in place."""
         self._namespaces.close()
         self.port_publisher.close()
         self._events.close()
@@ -370,10 +373,10 @@ class NetworkReconciler:
                 keep_overlays=self._attached.has_unknown_networks(),
             )
             if self._link_reconciler.changes_sent == before:
-                break  # later events are changes by others: `handle_events` sees them
+                break  # later events are external changes, for `handle_events`
 
     def _follow_host(self) -> None:
-        """Follow changes of the host's own links, addresses and routes."""
+        """React to changes of the host's own links, addresses and routes."""
         if self._events.routes_changed():
             self.refresh_routes()
             if self._adopted and self._read_host_facts() != self._host_facts:
@@ -393,7 +396,7 @@ class NetworkReconciler:
     def _apply_encryption(self) -> bool:
         """Set up or remove the tunnel; return whether peers have new addresses inside it."""
         if not self._cluster_networks.encrypted() and self._attached.has_unknown_networks():
-            return False  # networks that are not assigned again yet may need the tunnel
+            return False  # networks that are not yet reassigned may need the tunnel
         needed, mtu = bool(self._cluster_networks.encrypted()), self._host_facts.underlay_mtu
         self.encryption.apply(self._gateway_network, mtu, needed=needed)
         return self._cluster_networks.set_tunnel_addresses(self.encryption.destinations)
@@ -411,7 +414,7 @@ class NetworkReconciler:
 
     @contextlib.contextmanager
     def _own_link_changes(self) -> Iterator[None]:
-        """Ignore the link events of the block; repair what others changed before it."""
+        """Ignore the block's link events, but repair earlier external changes."""
         changed_by_others = self._events.links_changed(self._links)
         yield
         self._events.links_changed(self._links)
@@ -421,7 +424,7 @@ class NetworkReconciler:
     # -- one container ------------------------------------------------------------------------
 
     def _reserve_ports(self, container: str, ports: Sequence[PortBinding]) -> Endpoint:
-        """Reserve a container's ports; without an interface for them, they wait for one."""
+        """Reserve a container's ports; this is deferred until it has an interface."""
         if not self.endpoint(container).default_interface.link:
             return self.endpoint(container)
         for binding in ports:
@@ -438,7 +441,7 @@ class NetworkReconciler:
     def _remove_interface(
         self, container: str, network: str, container_channel: Channel
     ) -> Endpoint:
-        """Remove a container's interface on a network, if it exists, and what only it used."""
+        """Remove a container's interface on a network, and anything only it used."""
         endpoint = self.endpoint(container)
         interface = endpoint.on(network)
         if interface is None:
@@ -478,13 +481,17 @@ class NetworkReconciler:
             try:
                 add()
             except (OSError, FailedPrecondition):
-                self._apply()  # somebody may have deleted a bridge, or removed an obstacle
+                self._apply()  # a bridge may have been deleted, or an obstacle removed
                 add()
 
     def _require_encryption(self, attachments: Sequence[Attachment]) -> None:
         """Refuse to join an encrypted network while this host has no tunnel."""
         encrypted = self._cluster_networks.encrypted()
-        names = [n for each in attachments if (n := encrypted.get(NetworkID(each.network)))]
+        names = [
+            n
+            for attachment in attachments
+            if (n := encrypted.get(NetworkID(attachment.network)))
+        ]
         if names and self.encryption.reason:
             self._apply()  # the tunnel may work by now
             self.encryption.require(names[0])

@@ -1,4 +1,4 @@
-"""Routes running containers to a subnet that their network has got since they started."""
+"""Adds routes in running containers to subnets that their network gained later."""
 
 import contextlib
 from collections.abc import Mapping, Sequence
@@ -23,7 +23,7 @@ def several_subnets(networks: ClusterNetworks) -> dict[str, tuple[str, ...]]:
 
 
 def missing_routes(endpoint: Endpoint, subnets: Mapping[str, Sequence[str]]) -> list[Route]:
-    """Return the routes that the container did not get with its interfaces."""
+    """Return the routes to subnets added after the container's interfaces were created."""
     return [
         (interface.name, subnet)
         for interface in endpoint.interfaces
@@ -34,7 +34,7 @@ def missing_routes(endpoint: Endpoint, subnets: Mapping[str, Sequence[str]]) -> 
 
 
 def add_routes(routes: Sequence[Route]) -> None:
-    """Add routes in the namespace of the calling thread. Existing ones are no error."""
+    """Add routes in the namespace of the calling thread. Idempotent."""
     with contextlib.closing(Channel()) as channel:
         for name, subnet in routes:
             index = rt.parse_link(channel.get(*rt.link_named(name))).index

@@ -1,7 +1,7 @@
 """Kernel settings under /proc/sys/net that the host's network needs.
 
-Most of them send no event when somebody changes them, so every repair sets them again. They
-apply to the network namespace of the calling thread.
+Most of them emit no event when changed, so every repair sets them again. They apply to the
+network namespace of the calling thread.
 """
 
 from collections.abc import Collection
@@ -26,19 +26,18 @@ def has_ipv6() -> bool:
 
 
 def loosen_reverse_path_filter(device: str) -> None:
-    """Accept packets on this device even if the answers leave by another one.
+    """Accept packets on this device even if the replies leave by another one.
 
-    While a WireGuard key is changed, the two directions between hosts may use different
-    devices.
+    During a WireGuard key rotation, the two directions between hosts may use different devices.
     """
     _set(_NET / "ipv4/conf" / device / "rp_filter", "2")
 
 
 def shorten_conntrack_timeouts() -> None:
-    """Forget a connection that is not answered, or was reset, after a second.
+    """Expire unanswered and reset connections after a second.
 
-    The virtual IP then leads the next try from that port to another backend. The kernel's
-    defaults would keep it at one whose host may be lost. A value that the user set is kept.
+    The virtual IP then routes the next attempt from that port to another backend. The kernel's
+    defaults would keep it on a backend whose host may be lost. A user-defined value is kept.
     """
     for state, default in _DEFAULT_TIMEOUTS.items():
         seconds = _NET / f"netfilter/nf_conntrack_tcp_timeout_{state}"
@@ -47,10 +46,10 @@ def shorten_conntrack_timeouts() -> None:
 
 
 def keep_half_closed_connections() -> None:
-    """Track a connection whose client has closed its sending side for an hour, not a minute.
+    """Track half-closed connections for an hour instead of a minute.
 
-    Otherwise a slow answer finds no NAT entry and is lost. A value that the user set is kept.
-    The setting exists once a rule tracks connections.
+    Otherwise a slow response finds no NAT entry and is lost. A user-defined value is kept. The
+    setting exists only once a rule tracks connections.
     """
     seconds = _NET / "netfilter/nf_conntrack_tcp_timeout_close_wait"
     if seconds.exists() and seconds.read_text().strip() == "60":
@@ -66,7 +65,7 @@ def forwarded_families() -> set[str]:
 
 
 def set_up_gateway(device: str, *, ipv6: bool) -> None:
-    """Let 127.0.0.1 reach published ports by a device (`input` rules guard it); allow IPv6."""
+    """Enable `route_localnet` (guarded by `input` rules) and IPv6 on a gateway device."""
     _set(_NET / "ipv4/conf" / device / "route_localnet", "1")
     if ipv6:
         _set(_NET / "ipv6/conf" / device / "disable_ipv6", "0")

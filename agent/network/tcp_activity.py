@@ -1,4 +1,4 @@
-"""When each TCP connection of a container last carried data, from sock_diag(7). Blocking."""
+"""Reads the activity of a container's TCP connections from sock_diag(7). Blocking."""
 
 import errno
 import os
@@ -26,7 +26,7 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
     """An established connection, as the container sees it.
 
     Attributes:
-        key: identifies it to the kernel, and is never used again.
+        key: identifies it to the kernel, and is never reused.
         is_inbound: it goes to a port that the container listens on.
         sent_ago: seconds since the container last sent data, or since it was opened.
         received_ago: the same for received data.
@@ -55,7 +55,7 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_answered(self) -> bool:
-        """Whether the container has sent data since it last received any, or received none."""
+        """Whether the container has replied to the last data that it received, if any."""
         return not self.received or (self.has_sent and self.sent_ago <= self.received_ago)
 
 
@@ -95,7 +95,7 @@ def connections_of(pid: int) -> list[Connection]:
 
 
 def reset(pid: int, connections: list[Connection]) -> None:
-    """Abort connections in a process's network namespace; those that have ended are skipped."""
+    """Abort connections in a process's network namespace, skipping closed ones."""
     gone = (errno.ENOENT, errno.ESTALE)
     with closing(_channel(pid)) as channel:
         channel.apply(

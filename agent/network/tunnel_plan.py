@@ -1,12 +1,12 @@
-"""WireGuard tunnel for encrypted networks: peers, routes, and when to change the key. Pure.
+"""WireGuard tunnel for encrypted networks: peers, routes and key rotation. Pure.
 
 A host has one WireGuard device per key and two at most, in slots 0 and 1, each with its own
-port and inner address. So a key changes without a lost packet: the new device is added beside
-the old one, peers learn its key from the managers, and each host sends to a peer's newest inner
-address that has answered a handshake.
+port and inner address. So a key rotates without packet loss: the new device is added beside the
+old one, peers receive its key from the managers, and each host sends to a peer's newest inner
+address that has completed a handshake.
 
-The inner addresses are the two highest of the host's subnet on the gateway network, so nobody
-has to allocate them. `encryption.tunnel_device` carries the decisions out.
+The inner addresses are the two highest of the host's subnet on the gateway network, so they
+need no allocation. `encryption.tunnel_device` applies the decisions.
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,7 +21,7 @@ SLOTS = 2
 KEEPALIVE_SECONDS = 25
 ROTATE_SECONDS = 12 * 3600.0
 RETIRE_SECONDS = 600.0
-"""How long an old key stays for peers that have not answered the new one."""
+"""How long an old key is kept for peers without a handshake on the new one."""
 
 
 class TunnelPeer(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,12 +44,12 @@ class TunnelDevice(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def tunnel_key(self) -> TunnelKey:
-        """Return what peers need to know of it."""
+        """Return the public part, for peers."""
         return TunnelKey(slot=self.slot, public_key=self.public_key, port=self.port)
 
 
 def overhead(underlay: str) -> int:
-    """Return how many bytes WireGuard adds to a packet between hosts with such addresses."""
+    """Return WireGuard's overhead per packet, in bytes, for this underlay address."""
     return 80 if ":" in underlay else 60
 
 
@@ -89,12 +89,12 @@ def _endpoint(address: str, port: int) -> str:
 
 
 class TunnelRoutes(msgspec.Struct, frozen=True, kw_only=True):
-    """Where packets for peers go.
+    """The routes to peers through the tunnel.
 
     Attributes:
-        routes: inner address of a peer -> slot of our own device that leads there.
-        destinations: node -> the inner address to send to; a node that has not answered yet is
-            missing.
+        routes: inner address of a peer -> slot of the local device that reaches it.
+        destinations: node -> the inner address to send to; nodes without a handshake are
+            omitted.
     """
 
     routes: Mapping[str, int]
@@ -106,11 +106,11 @@ def choose_routes(
     peers: Iterable[TunnelPeer],
     handshakes: Mapping[tuple[int, str], float],
 ) -> TunnelRoutes:
-    """Choose how to reach each peer, by the handshakes that were answered.
+    """Choose a route to each peer, based on completed handshakes.
 
-    `handshakes`: (our slot, the peer's public key) -> time of the last answer; 0 is never. Our
-    newest device comes first, and the peer's newest key. A pair without an answer is no
-    destination.
+    `handshakes`: (our slot, the peer's public key) -> time of the last handshake; 0 is never.
+    Our newest device and the peer's newest key are preferred. A pair without a handshake is not
+    a destination.
     """
     routes: dict[str, int] = {}
     destinations: dict[NodeID, str] = {}
@@ -139,7 +139,7 @@ def device_to_retire(
     handshakes: Mapping[tuple[int, str], float],
     now: float,
 ) -> TunnelDevice | None:
-    """Return the old device once all peers answered the new one, or had time enough."""
+    """Return the old device once all peers use the new one, or after a timeout."""
     found = sorted(devices, key=lambda each: each.created_at)
     if len(found) < SLOTS:
         return None

@@ -1,4 +1,4 @@
-"""The images that a build starts from or takes files from: found, pulled, and protected."""
+"""Finds, pulls and protects the images that a build uses in FROM and `--from`."""
 
 import asyncio
 import platform as machine
@@ -30,14 +30,14 @@ class BaseImages:
         self._request = request
         self.platform = parse_platform(request.platform or f"linux/{machine.machine()}")
         self._owners: list[str] = []
-        # Stages that run side by side must not pull the same image twice.
+        # Concurrent stages must not pull the same image twice.
         self._pulls: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._pulled: dict[tuple[str, str], Image] = {}
 
     async def find_or_pull(
         self, name: str, platform: Platform | None, output: BuildOutput
     ) -> Image:
-        """Return an image of this host, else one that a manager has made, else pull it."""
+        """Return a local image, else one built on a manager, else pull it."""
         wanted = platform or (self.platform if self._request.platform else None)
         async with self._pulls[name]:
             image = self._find(name, wanted)
@@ -53,7 +53,10 @@ class BaseImages:
         return image
 
     async def _copy_from_manager(self, name: str) -> str:
-        """Return the name with a digest. A tag on the copy would hide later builds."""
+        """Copy an image from a manager and return its pinned name.
+
+        A tag on the copy would hide later builds.
+        """
         if self._request.pull:
             return ""
         others = self._images.other_hosts
@@ -64,9 +67,9 @@ class BaseImages:
         return pinned
 
     def _expected_of(self, image: Image) -> Platform | None:
-        """Return the platform that an image must have even though the client names none.
+        """Return the platform that an image must have when the client specifies none.
 
-        A build for another platform may have pulled it, and moved the name to it.
+        A build for another platform may have pulled it and moved the tag to it.
         """
         return self.platform if self._request.is_buildkit and image.is_in_registry else None
 

@@ -1,4 +1,4 @@
-"""What a build may ask its client for while it runs. `agent.build.buildkit` implements it."""
+"""The requests that a running build can send its client; see `agent.build.buildkit`."""
 
 import asyncio
 from typing import Protocol
@@ -7,18 +7,18 @@ from shoal.model.errors import NotFound
 
 
 class BuildClient(Protocol):
-    """The client of a build by BuildKit's protocol."""
+    """The client of a build that uses the BuildKit protocol."""
 
     async def secret(self, name: str) -> bytes:
         """Return the value of a `--secret`.
 
         Raises:
-            NotFound: the client has none of that name.
+            NotFound: the client has no such secret.
         """
         ...
 
     async def check_ssh_agent(self, name: str) -> None:
-        """Check that the client forwards this SSH agent, as `--ssh` says.
+        """Check that the client forwards this SSH agent (`--ssh`).
 
         Raises:
             NotFound: it does not.
@@ -28,12 +28,12 @@ class BuildClient(Protocol):
     async def forward_ssh_agent(
         self, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Connect a stream with the client's SSH agent until one of them ends."""
+        """Connect a stream to the client's SSH agent until either side closes."""
         ...
 
 
 class NoBuildClient:
-    """A client that has nothing: that of a build by the classic protocol."""
+    """The client of a classic build, which provides no secrets or SSH agents."""
 
     async def secret(self, name: str) -> bytes:
         raise NotFound(f"secret {name}: not found")

@@ -14,12 +14,13 @@
                     ip daddr @virtual4 goto refuse }
     chain refuse  { meta l4proto tcp reject with tcp reset; reject }
 
-IPv6 has the same. A service only adds elements, so a change costs the same beside ten services
-and a thousand. The first service with a new number of backends also adds a chain (the kernel
-checks the whole table for a new rule or an element with a verdict). The connection's mark
-carries the number from rule to rule, because nftables before 1.1 crashes when it lists a map of
-a map. Ports do not matter: all protocols pass, ping too. A virtual IP without backends leads to
-`refuse`. One that holds connections has the number `HELD`, whose chain drops TCP packets first.
+IPv6 has the same rules. A service only adds elements, so a change costs the same with ten
+services as with a thousand. The first service with a new number of backends also adds a chain
+(the kernel checks the whole table for a new rule or an element with a verdict). The
+connection's mark carries the number from rule to rule, because nftables before 1.1 crashes when
+it lists a map of a map. Ports do not matter: all protocols pass, including ping. A virtual IP
+without backends goes to `refuse`. One that holds connections has the number `HELD`, whose chain
+drops TCP packets first.
 
 **`ct status dnat accept` must never be removed**: the kernel tracks connections only while a
 rule needs it. Without that rule, removing the last service would reset all established
@@ -70,7 +71,7 @@ class Family(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def choose(self) -> str:
-        """Return the chain that all virtual IPs lead to."""
+        """Return the chain that handles all virtual IPs."""
         return f"choose{self.number}"
 
     @property
@@ -96,20 +97,20 @@ FAMILIES = {
 
 
 def replacement(vips: Sequence[VipState]) -> list[Request]:
-    """Return requests that create the table again, in place of whatever it has."""
+    """Return requests that recreate the table from scratch."""
     requests = [nft.add_table(TABLE), nft.delete_table(TABLE), nft.add_table(TABLE)]
     mark = (nft.MARK, 4)
-    for each in FAMILIES.values():
-        address = (each.type, each.length)
-        both = (each.type << _TYPE_BITS | nft.MARK, each.length + 4)
-        base = each.number * 10
+    for kind in FAMILIES.values():
+        address = (kind.type, kind.length)
+        both = (kind.type << _TYPE_BITS | nft.MARK, kind.length + 4)
+        base = kind.number * 10
         requests += [
-            nft.add_map(TABLE, each.sizes, base, address, mark),
-            nft.add_map(TABLE, each.backends, base + 1, both, address),
-            nft.add_verdict_map(TABLE, each.picks, base + 2, mark),
-            nft.add_set(TABLE, each.virtual, base + 3, address),
-            nft.add_dynamic_set(TABLE, each.non_tcp, base + 4, address),
-            nft.add_chain(TABLE, each.choose),
+            nft.add_map(TABLE, kind.sizes, base, address, mark),
+            nft.add_map(TABLE, kind.backends, base + 1, both, address),
+            nft.add_verdict_map(TABLE, kind.picks, base + 2, mark),
+            nft.add_set(TABLE, kind.virtual, base + 3, address),
+            nft.add_dynamic_set(TABLE, kind.non_tcp, base + 4, address),
+            nft.add_chain(TABLE, kind.choose),
         ]
     requests += [
         nft.add_chain(TABLE, _REFUSE),
@@ -118,7 +119,7 @@ def replacement(vips: Sequence[VipState]) -> list[Request]:
     ]
     requests += [nft.add_rule(TABLE, chain, rule) for chain, rule in _fixed_rules()]
     requests += pick_chain_requests(pick_chains_for(vips))
-    return requests + change_requests([VipChange(None, each) for each in vips])
+    return requests + change_requests([VipChange(None, vip) for vip in vips])
 
 
 def pick_chains_for(vips: Iterable[VipState]) -> set[PickChain]:
@@ -131,7 +132,7 @@ def _count(vip: VipState) -> int:
 
 
 def change_requests(changes: Sequence[VipChange]) -> list[Request]:
-    """Return requests for the changes, to be sent in one transaction when all chains exist."""
+    """Return the requests for one transaction; all chains must already exist."""
     requests: list[Request] = []
     by_family: dict[int, list[VipChange]] = {4: [], 6: []}
     for change in changes:
@@ -144,9 +145,9 @@ def change_requests(changes: Sequence[VipChange]) -> list[Request]:
 
 
 def pick_chain_requests(picks: Iterable[PickChain]) -> list[Request]:
-    """Return requests that create chains, to be sent in an earlier transaction than their use.
+    """Return requests that create chains. Send them in a transaction before their use.
 
-    In the same transaction, a packet that is being handled could still find a chain empty.
+    Within one transaction, a packet in flight could still find a chain empty.
     """
     return [request for pick in sorted(picks) for request in _pick_chain_requests(pick)]
 
@@ -171,12 +172,12 @@ def _family_requests(kind: Family, changes: Sequence[VipChange]) -> Iterator[Req
         (packed(change.new.address), b"") for change in changes if change.new and not change.old
     ]
     yield from nft.delete_elements(TABLE, kind.virtual, removed)
-    yield from nft.delete_elements(TABLE, kind.sizes, [packed(each.address) for each in old])
+    yield from nft.delete_elements(TABLE, kind.sizes, [packed(vip.address) for vip in old])
     yield from nft.delete_elements(TABLE, kind.backends, list(_unused(changes)))
     backends = [
-        (_key(each, each.half, n), nft.value_data(packed(backend)))
-        for each in new
-        for n, backend in enumerate(each.backends)
+        (_key(vip, vip.half, n), nft.value_data(packed(backend)))
+        for vip in new
+        for n, backend in enumerate(vip.backends)
     ]
     yield from nft.add_elements(TABLE, kind.backends, backends)
     sizes = [(packed(vip.address), nft.value_data(_size(vip.half, _count(vip)))) for vip in new]
@@ -218,7 +219,7 @@ def parse_pick_chain(kind: Family, key: bytes, chain: str) -> PickChain:
     """Return the chain from an element of `picks`.
 
     Raises:
-        ValueError: it leads to another chain than it should.
+        ValueError: it points to an unexpected chain.
     """
     half, count = parse_size(key)
     pick = (kind.number, half, count)
@@ -250,14 +251,14 @@ def _fixed_rules() -> Iterator[tuple[str, list[bytes]]]:
     yield _REFUSE, [nft.reject()]
     status = [nft.load_ct_status(), nft.mask(TRANSLATED), nft.differs(bytes(4))]
     yield _GUARD, [*status, nft.verdict(nft.ACCEPT)]
-    for each in FAMILIES.values():
-        virtual = [*destination(each), nft.is_in_set(each.virtual)]
-        yield _OUT, [*virtual, nft.goto_chain(each.choose)]
+    for kind in FAMILIES.values():
+        virtual = [*destination(kind), nft.is_in_set(kind.virtual)]
+        yield _OUT, [*virtual, nft.goto_chain(kind.choose)]
         yield _GUARD, [*virtual, nft.goto_chain(_REFUSE)]
         non_tcp = [nft.load_protocol(), nft.differs(bytes([socket.IPPROTO_TCP]))]
-        yield each.choose, [*non_tcp, *destination(each), nft.add_to_set(each.non_tcp)]
-        yield each.choose, [*destination(each), nft.look_up(each.sizes), nft.set_ct_mark()]
-        yield each.choose, [nft.load_ct_mark(), nft.look_up_verdict(each.picks)]
+        yield kind.choose, [*non_tcp, *destination(kind), nft.add_to_set(kind.non_tcp)]
+        yield kind.choose, [*destination(kind), nft.look_up(kind.sizes), nft.set_ct_mark()]
+        yield kind.choose, [nft.load_ct_mark(), nft.look_up_verdict(kind.picks)]
 
 
 def destination(kind: Family) -> list[bytes]:
@@ -270,7 +271,7 @@ def destination(kind: Family) -> list[bytes]:
 
 
 def all_rules(picks: Iterable[PickChain]) -> Iterator[tuple[str, list[bytes]]]:
-    """Yield chain and expressions of every rule that should exist, in order within a chain."""
+    """Yield the chain and expressions of every expected rule, in order."""
     yield from _fixed_rules()
     for pick in picks:
         for rule in _pick_rules(pick):
@@ -279,5 +280,5 @@ def all_rules(picks: Iterable[PickChain]) -> Iterator[tuple[str, list[bytes]]]:
 
 def all_chains(picks: Iterable[PickChain]) -> set[str]:
     """Return every chain that should exist."""
-    choosing = (each.choose for each in FAMILIES.values())
-    return {_OUT, _GUARD, _REFUSE, *choosing, *(chain_name(each) for each in picks)}
+    choosing = (kind.choose for kind in FAMILIES.values())
+    return {_OUT, _GUARD, _REFUSE, *choosing, *(chain_name(pick) for pick in picks)}

@@ -11,7 +11,7 @@ _CONNECT_SECONDS = 10.0
 
 
 class RequestedPort(NamedTuple):
-    """What a client connected to: protocol, address of this host, published port."""
+    """The protocol, host IP address and published port that a client connected to."""
 
     protocol: Protocol
     address: str

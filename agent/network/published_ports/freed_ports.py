@@ -1,9 +1,8 @@
-"""Notices when another process closes a port that is to be published here.
+"""Detects when another process closes a port that should be published here.
 
-The kernel reports every closed socket (multicast groups of `sock_diag`). A filter in the kernel
-passes only those of the watched ports; without any, we are not subscribed. If the kernel cannot
-report them, the repair every 30 s finds free ports. Runs in the namespace of the thread that
-creates it.
+The kernel reports every closed socket (multicast groups of `sock_diag`). A kernel filter passes
+only the watched ports; without any, there is no subscription. If the kernel cannot report them,
+the repair every 30 s finds free ports. Runs in the namespace of the thread that creates it.
 """
 
 import ctypes
@@ -24,14 +23,14 @@ _MAX_PORTS = 1000  # a filter's size is limited; with more ports, it passes ever
 
 
 class FreedPorts:
-    """Tells whether a watched port may have become free."""
+    """Reports whether a watched port may have become free."""
 
     def __init__(self) -> None:
         self._events = Events(_NETLINK_SOCK_DIAG, ())
         self._watched: frozenset[int] = frozenset()
 
     def fileno(self) -> int:
-        """Return the descriptor, which is readable when a watched port's socket was closed."""
+        """Return a descriptor that is readable once a watched port's socket is closed."""
         return self._events.fileno()
 
     def watch(self, ports: Collection[int]) -> None:

@@ -1,8 +1,7 @@
 """Publishes ports: reserves them by sockets and keeps the host's nftables table up to date.
 
-`reservation` holds the sockets, `nftables.host_table` writes the table as text. The ruleset
-that was applied last is remembered, and trusted until somebody else changes our table. Runs in
-the network's thread.
+`reservation` holds the sockets, and `nftables.host_table` writes the table as text. The last
+applied ruleset is cached until another program changes our table. Runs in the network's thread.
 """
 
 import socket
@@ -71,9 +70,9 @@ class PortPublisher:
         self._netfilter = Channel(NETLINK_NETFILTER)
         self.listeners = Listeners()
         self.proxy_access: dict[str, Backends] = {}
-        """What each container of the ingress proxy may connect to."""
+        """The backends that each ingress proxy container may connect to."""
         self.forwarding_rules: tuple[str, ...] = ()
-        """The last rules of the chain `forward`."""
+        """Rules appended to the chain `forward`."""
         self._reserved = ReservedPorts(self.listeners)
         self._ingress: dict[_IngressKey, IngressPort] = {}
         self._unreserved: dict[PortBinding, str] = {}
@@ -94,7 +93,7 @@ class PortPublisher:
 
     @property
     def taken_ports(self) -> tuple[TakenPort, ...]:
-        """Return services' ports that another process uses on this host, and which process."""
+        """Return the services' ports that another process uses here, with that process."""
         reasons = {key: self._unreserved.get(_binding(key)) for key in self._ingress}
         return tuple(
             TakenPort(protocol=protocol, port=port, reason=reason)
@@ -103,7 +102,7 @@ class PortPublisher:
         )
 
     def reserve_or_retry(self, binding: PortBinding) -> None:
-        """Reserve a port that is to be published anyway; if it is in use, try again later."""
+        """Reserve a port that must be published; if it is in use, retry later."""
         try:
             self._reserved.reserve(binding)
         except ClusterError as error:
@@ -115,7 +114,7 @@ class PortPublisher:
         self._watch_unreserved()
 
     def _watch_unreserved(self) -> None:
-        self.freed_ports.watch({each.host_port for each in self._unreserved})
+        self.freed_ports.watch({unreserved.host_port for unreserved in self._unreserved})
 
     def retry_reservations(self) -> None:
         """Try again to reserve the ports that were in use."""
@@ -123,7 +122,7 @@ class PortPublisher:
             self.reserve_or_retry(binding)
 
     def release(self, binding: PortBinding) -> None:
-        """Release a port, unless it never was ours but another process's."""
+        """Release a port, unless its reservation never succeeded."""
         if self._unreserved.pop(binding, None) is None:
             self._reserved.release(binding)
         self._watch_unreserved()
@@ -134,7 +133,7 @@ class PortPublisher:
         Returns the removed ports, to be passed to `release_ingress` after that.
         """
         wanted: dict[_IngressKey, IngressPort] = {}
-        wanted |= {(each.protocol, each.published_port): each for each in entries}
+        wanted |= {(entry.protocol, entry.published_port): entry for entry in entries}
         if len(wanted) != len(entries):
             raise InvalidArgument("an ingress port is given twice", field="entries")
         gone = [_binding(key) for key in self._ingress if key not in wanted]
@@ -150,7 +149,7 @@ class PortPublisher:
             self.release(binding)
 
     def others_changed_rules(self) -> bool:
-        """Whether somebody else changed our table since it was last applied."""
+        """Whether another program changed our table since it was last applied."""
         if self._events.rules_changed():
             self._ruleset = None
         return self._ruleset is None
@@ -206,7 +205,7 @@ class PortPublisher:
             self._events.rules_changed()  # discard the events of our own change
         if not text or self._events.generation() == before + transactions:
             self._ruleset = new
-        # else: somebody changed rules meanwhile, maybe ours: the next `apply` replaces all
+        # else: another program may have changed our rules, so the next `apply` replaces all
         if text:
             self._delete_stale_flows(old, new)
 
@@ -225,7 +224,7 @@ class PortPublisher:
         return 1
 
     def _ingress_ports(self, gateway_network: GatewayNetwork | None) -> Iterator[PublishedPort]:
-        """Yield the services' ports that are reserved here; only changed ones are computed."""
+        """Yield the services' reserved ports, recomputing only changed ones."""
         if gateway_network != self._gateway_network:
             self._gateway_network, self._ingress_rules, self._ingress_cache = (
                 gateway_network,
@@ -265,7 +264,7 @@ class PortPublisher:
         """Open a socket to a published port's backend; None if it has none."""
         ports = self._ruleset.ports if self._ruleset is not None else {}
         key = f"{requested.protocol} . {requested.port}"
-        # 127.0.0.1: from there the nftables rules lead on
+        # the nftables rules forward it from 127.0.0.1
         target: Target | None = ("127.0.0.1", requested.port)
         for address in (requested.address, ANY_ADDRESS6):
             own = ports.get(f"{address} . {key}")
@@ -289,7 +288,7 @@ class PortPublisher:
         self._ingress.clear()
 
     def close(self) -> None:
-        """Close all descriptors; the kernel's state stays."""
+        """Close all descriptors, leaving the kernel's state in place."""
         self._reserved.close()
         self.listeners.close()
         self.freed_ports.close()

@@ -1,11 +1,12 @@
-"""Reserves published ports by bound sockets, so that no other process on the host can use them.
+"""Reserves published ports by binding sockets, so that no other process can use them.
 
 Without that, our DNAT rules could take another process's traffic. TCP and SCTP sockets listen:
 then the kernel refuses any other bind, even with SO_REUSEADDR, which we set to take a port that
 another process has just closed. UDP sockets are bound without SO_REUSEADDR.
 
-`userland_proxy` serves what reaches the sockets. Nobody reads the UDP sockets of IPv4, because
-the rules redirect all their traffic. The sockets are in the namespace of the calling thread.
+`userland_proxy` serves the traffic that reaches the sockets. The IPv4 UDP sockets are never
+read, because the rules redirect all their traffic. The sockets are in the namespace of the
+calling thread.
 """
 
 import errno
@@ -48,8 +49,8 @@ class ReservedPorts:
             opened = None if self._is_reserved(taken) else _bind(taken)
             if opened is not None:
                 self._reserved[_key(taken)] = opened
-                for each in opened.listening:
-                    self._listeners.add(taken.protocol, each)
+                for listening in opened.listening:
+                    self._listeners.add(taken.protocol, listening)
                 return taken
         if binding.last_host_port:
             raise FailedPrecondition(
@@ -67,7 +68,7 @@ class ReservedPorts:
         )
 
     def release(self, binding: PortBinding) -> None:
-        """Release a port; one that is not reserved is no error."""
+        """Release a port if it is reserved."""
         reserved = self._reserved.pop(_key(binding), None)
         if reserved is not None:
             self._close(reserved)
@@ -79,8 +80,8 @@ class ReservedPorts:
         self._reserved.clear()
 
     def _close(self, reserved: "_BoundSockets") -> None:
-        for each in reserved.sockets:
-            self._listeners.discard(each)
+        for bound in reserved.sockets:
+            self._listeners.discard(bound)
         reserved.close()
 
     def _holder(self, binding: PortBinding) -> str:
@@ -110,12 +111,12 @@ class _BoundSockets(msgspec.Struct, frozen=True):
         )
 
     def close(self) -> None:
-        for each in self.sockets:
-            each.close()
+        for bound in self.sockets:
+            bound.close()
 
 
 def check_available(binding: PortBinding) -> None:
-    """Raise what keeps a port from being reserved now. Blocking."""
+    """Raise an error if a port cannot be reserved now. Blocking."""
     if (opened := _bind(binding)) is not None:
         opened.close()
         return

@@ -1,8 +1,8 @@
-"""Userland proxy for UDP: forwards each client's datagrams through a socket of its own.
+"""Userland proxy for UDP: forwards each client's datagrams through a separate socket.
 
-The answers come from the address that the client sent to. A flow begins with a client's first
-datagram. It ends when neither side has sent anything for 90 s, or when the port is no longer
-published. Datagrams over the limits are dropped.
+Replies come from the address that the client sent to. A flow starts with a client's first
+datagram. It ends after 90 s of inactivity, or when the port is no longer published. Datagrams
+over the limits are dropped.
 """
 
 import asyncio
@@ -78,14 +78,14 @@ class UdpProxy:
             if backend is not None:
                 with backend:
                     await _relay(key, queue, backend)
-        except* OSError as gone:  # no backend answers, or the port is no longer published
+        except* OSError as gone:  # no backend responds, or the port is no longer published
             _log.debug("UDP flow ended", port=key.client[1], reason=str(gone))
         finally:
             del self._flows[key]
 
 
 async def _relay(key: _FlowKey, queue: asyncio.Queue[bytes], backend: socket.socket) -> None:
-    """Forward datagrams both ways until both sides have been silent for a while."""
+    """Forward datagrams both ways until the idle timeout."""
     loop = asyncio.get_running_loop()
 
     def on_traffic() -> None:

@@ -1,10 +1,10 @@
 """Userland proxy for published ports that nftables rules cannot serve.
 
-Those are `[::1]`, because answers from another interface cannot come back to it, and IPv6
-clients of containers with only an IPv4 address. The sockets that reserve the ports accept the
-connections, and the proxy copies the data to the port's backend: TCP and SCTP here, UDP in
-`udp_proxy`. All other traffic is redirected by the rules and never gets here. While the rules
-are missing, connections are reset and datagrams lost.
+Those are `[::1]`, because replies from another interface cannot return to it, and IPv6 clients
+of IPv4-only containers. The sockets that reserve the ports accept the connections, and the
+proxy copies the data to the port's backend: TCP and SCTP here, UDP in `udp_proxy`. The rules
+redirect all other traffic before it gets here. While the rules are missing, connections are
+reset and datagrams are lost.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ class Listeners:
         self._sockets: dict[int, tuple[Protocol, socket.socket]] = {}
 
     def fileno(self) -> int:
-        """Return the descriptor, which is readable when a connection or datagram waits."""
+        """Return a descriptor that is readable when a connection or datagram is pending."""
         return self._epoll.fileno()
 
     def add(self, protocol: Protocol, listening: socket.socket) -> None:
@@ -44,12 +44,12 @@ class Listeners:
         self._epoll.register(listening.fileno(), select.EPOLLIN)
 
     def discard(self, listening: socket.socket) -> None:
-        """Remove a socket before it is closed; an unknown one is no error."""
+        """Remove a socket, if registered, before it is closed."""
         if self._sockets.pop(listening.fileno(), None) is not None:
             self._epoll.unregister(listening.fileno())
 
     def ready(self) -> Iterator[tuple[Protocol, socket.socket]]:
-        """Yield the sockets on which something waits."""
+        """Yield the readable sockets."""
         for fileno, _ in self._epoll.poll(0):
             known = self._sockets.get(fileno)
             if known is not None:
