@@ -147,7 +147,7 @@ REFUSALS = [
     ("FROM busybox\nCOPY a.txt b.txt /x", "end it with a /"),
     ("FROM busybox\nCOPY a.txt /etc/passwd/x", "cannot copy to non-directory"),
     ("FROM busybox\nCOPY deep /etc/passwd", "cannot copy to non-directory"),
-    ("FROM busybox\nARG i=busybox\nCOPY --from=$i / /x", "variables are not replaced"),
+    ("FROM busybox\nARG i=busybox\nCOPY --from=$i / /x", "variables are not expanded"),
     ("FROM busybox\nCOPY https://h/x /x", "use ADD"),
     ("FROM busybox\nADD git@127.0.0.1:x.git /x", "no SSH keys"),
     ("FROM busybox\nADD --checksum=sha256:00 a.txt /x", "--checksum needs"),

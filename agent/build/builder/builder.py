@@ -78,10 +78,10 @@ class Builder:
         self._shared = SharedSteps()
 
     async def open(self) -> Self:
-        """Remove what builds of an earlier agent process have left.
+        """Clean up after the builds of an earlier agent process.
 
-        Call it after the engine has found its containers again: those of such builds are
-        removed, too.
+        Call it after the engine has recovered its containers: those of such builds are removed
+        too.
         """
 
         def clean() -> None:
@@ -106,13 +106,13 @@ class Builder:
         """Build an image and tag it.
 
         Raises:
-            ClusterError: a step has failed. The images of earlier steps stay, as a cache.
+            ClusterError: a step failed. The images of earlier steps are kept as a cache.
         """
         try:
             return await self._build(request, context, work, output)
         finally:
             if len(context.dockerfile) > _LARGE_DOCKERFILE:
-                # An error refers to the parsed Dockerfile until the client has its answer.
+                # An error references the parsed Dockerfile until the response is sent.
                 asyncio.get_running_loop().call_later(_ANSWER_SECONDS, return_free_memory)
 
     async def _build(
@@ -144,7 +144,7 @@ class Builder:
         return self._images.find(image.id)
 
     async def tag(self, image: Image, tag: str) -> None:
-        """Give a built image a full name."""
+        """Tag a built image with a full name."""
         await self._images.tag(image.id, tag)
         labels = image.config.labels
         self._engine.events.publish_image("tag", image.id, familiar(tag), labels)
@@ -205,7 +205,7 @@ class Builder:
         return BuildCache(self._images, self._maker, sources, remote, managers, fresh=fresh)
 
     def _cache_sources(self, request: BuildRequest) -> list[Image] | None:
-        """Return the images of `--cache-from`, without those that are not on this host."""
+        """Return the `--cache-from` images that exist on this host."""
         if not request.cache_from:
             return None
         found = []

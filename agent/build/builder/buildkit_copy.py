@@ -1,6 +1,6 @@
 """ADD and COPY for BuildKit's clients: more kinds of sources and more options.
 
-`copy_step` has the rules of Docker's classic builder, and what both share.
+`copy_step` has the rules of Docker's classic builder, and the shared code.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ _RECORDED_FLAGS = ("chown", "chmod", "parents", "link")
 
 
 class FoundSources:
-    """The sources of one instruction. As a string, they are shown as in the image history."""
+    """The sources of one instruction. `str()` gives their form in the image history."""
 
     def __init__(self, instruction: Instruction, located: Sequence[LocatedSource]) -> None:
         self._flags = instruction.flags
@@ -48,27 +48,27 @@ class FoundSources:
     @override
     def __str__(self) -> str:
         flags = [f"--{n}={self._flags[n]} " for n in _RECORDED_FLAGS if self._flags.get(n)]
-        digest = sources.combined_digest([each.source for each in self._located])
+        digest = sources.combined_digest([located.source for located in self._located])
         return f"{''.join(flags)}{digest}"
 
     @property
     def warnings(self) -> list[str]:
-        if "chmod" in self._flags and any(each.is_archive for each in self._located):
+        if "chmod" in self._flags and any(located.is_archive for located in self._located):
             return ["--chmod does not change the modes of files that ADD unpacks"]
         return []
 
     async def copy_to(
         self, image: MountedImage, target: str, owner: tuple[int, int] | None
     ) -> None:
-        """Copy all sources to a path in an image; `owner` is what `--chown` means."""
+        """Copy all sources to a path in an image; `owner` is the resolved `--chown`."""
         await asyncio.to_thread(self._check_target, image.root, target)
         for each in self._located:
             if each.is_archive:
                 await unpack(each, image, target, owner)
         items = [
-            CopyItem(root=each.root, source=each.source, destination=target)
-            for each in self._located
-            if not each.is_archive
+            CopyItem(root=located.root, source=located.source, destination=target)
+            for located in self._located
+            if not located.is_archive
         ]
         if owner is None and "from" not in self._flags:
             owner = (0, 0)
@@ -78,8 +78,8 @@ class FoundSources:
             await image.make_directory(target, owner)
 
     def _check_target(self, root: Path, target: str) -> None:
-        """Refuse to copy several files to the path of one."""
-        files = [each for each in self._located if each.source.kind == "file"]
+        """Refuse to copy several files to a single file path."""
+        files = [located for located in self._located if located.source.kind == "file"]
         if len(files) < 2 or target.endswith("/"):
             return
         try:
@@ -94,9 +94,9 @@ class FoundSources:
 async def find_owner(
     files: BuildFiles, image: Image | None, name: str
 ) -> tuple[int, int] | None:
-    """Return the ids that `--chown` or USER means in an image; None for an empty name.
+    """Resolve `--chown` or USER to a uid and gid in an image; None if empty.
 
-    A user's name alone stands for the user's own group, a number for the same group number.
+    A user name alone implies that user's primary group; a number implies the same gid.
     """
     if not name:
         return None
@@ -113,13 +113,13 @@ async def find_sources(
     """Find the sources of an ADD or COPY.
 
     Raises:
-        InvalidArgument: a source does not exist, or an option does not fit it.
+        InvalidArgument: a source does not exist, or an option does not apply to it.
     """
     origin = instruction.flags.get("from")
     if origin is not None and "$" in origin:
         raise InvalidArgument(
-            f"--from={origin}: variables are not replaced here. Begin a stage with"
-            f" FROM {origin} AS NAME, and copy from NAME"
+            f"--from={origin}: variables are not expanded here. Begin a stage with FROM"
+            f" {origin} AS NAME, and copy from NAME"
         )
     finder = _Finder(files, instruction, client)
     async with AsyncExitStack() as stack:
@@ -174,7 +174,7 @@ class _Finder:
             self._instruction, origin, query, lambda root: find(root, wanted, self._excludes)
         )
         unpacks = name == "ADD" and self._flags.get("unpack") != _FALSE
-        return [await self._located(origin.root, each, unpacks=unpacks) for each in matches]
+        return [await self._located(origin.root, source, unpacks=unpacks) for source in matches]
 
     async def write(self, document: Heredoc) -> LocatedSource:
         """Write a here-document into a file."""
@@ -226,11 +226,11 @@ class _Finder:
         source = await self._files.reader.read(
             selected_sources.find_sources, found.root, "", self._excludes
         )
-        if keeps_git:  # the content of `.git` differs from time to time
+        if keeps_git:  # the content of `.git` is not reproducible
             what = f"{found.commit}:{repository.directory}:{self._instruction.excludes}"
             what += f":{repository.has_submodules}"
             digest = hashlib.sha256(what.encode()).hexdigest()
-            source = [replace(each, digest=digest) for each in source]
+            source = [replace(checked_out, digest=digest) for checked_out in source]
         return LocatedSource(root=found.root, source=source[0])
 
 

@@ -1,9 +1,9 @@
 """The build cache: finds the image that an earlier build made with the same step.
 
 The cache has no storage of its own: it consists of the images that builds leave, each with its
-parent and the step that made it, until somebody removes them. Images from registries and
-archives lack both. If `--cache-from` names such an image, its history is compared instead, and
-the image of the matching step is made again from the source's layers.
+parent and its step, until they are removed. Images from registries and archives lack both. If
+`--cache-from` names such an image, its history is compared instead, and the matching step's
+image is recreated from the source's layers.
 """
 
 import asyncio
@@ -26,9 +26,9 @@ class BuildCache:
 
     Args:
         images: the store to search.
-        maker: makes images out of the layers of a source.
+        maker: creates images from a source's layers.
         sources: if not None, only steps of these images count.
-        remote: finds steps in images that are elsewhere.
+        remote: finds steps in remote images.
         managers: finds steps on other managers, unless there are `sources`.
         fresh: with `--no-cache`: the only steps that count, as in `SharedSteps.fresh`.
     """
@@ -55,7 +55,8 @@ class BuildCache:
     ) -> Image | None:
         """Return the newest image that the draft's step has made from the parent, or None.
 
-        A step that `is_constant` cannot give another result, so `--no-cache` does not renew it.
+        A step that `is_constant` always gives the same result, so `--no-cache` does not rerun
+        it.
         """
         if self._fresh is not None and not is_constant:
             image_id = self._fresh.get(keys_of_draft(draft)[0])
@@ -78,8 +79,8 @@ class BuildCache:
 
     def _find_built(self, draft: Draft) -> Image | None:
         keys = keys_of_draft(draft)
-        built = (each for each in self._images.list() if each.built_at or each.parent)
-        children = [each for each in built if each.parent == draft.base]
+        built = (image for image in self._images.list() if image.built_at or image.parent)
+        children = [image for image in built if image.parent == draft.base]
         for image in sorted(children, key=lambda each: each.built_at, reverse=True):
             if self._is_allowed(image) and key_of_image(image) in keys:
                 return image
@@ -90,7 +91,7 @@ class BuildCache:
         return self._sources is None or any(_is_built_on(s, image) for s in self._sources)
 
     async def _find_in_history(self, parent: Image | None, draft: Draft) -> Image | None:
-        """Return the image of the same step in a source's history, made again if necessary."""
+        """Find the step in a source's history, recreating its image if necessary."""
         length = len(parent.history) if parent is not None else 0
         for source in self._sources or ():
             if len(source.history) <= length or not _is_built_on(source, parent):
@@ -107,7 +108,7 @@ class BuildCache:
     async def _rebuild_step(
         self, source: Image, parent: Image | None, entry: HistoryEntry, draft: Draft
     ) -> Image:
-        """Make the image of a step again, from the source's layer and history entry."""
+        """Recreate a step's image from the source's layer and history entry."""
         manifest, _ = self._images.manifest_and_config(source.id)
         draft = msgspec.structs.replace(
             draft,
@@ -123,7 +124,7 @@ class BuildCache:
 
 
 def _is_built_on(image: Image, base: Image | None) -> bool:
-    """Whether an image has all layers and history of another below its own."""
+    """Whether an image's layers and history start with those of `base`."""
     return base is None or (
         image.layers[: len(base.layers)] == base.layers
         and image.history[: len(base.history)] == base.history

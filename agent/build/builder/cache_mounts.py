@@ -1,9 +1,9 @@
 """The directories of `RUN --mount=type=cache`, which outlive builds, restarts and reboots.
 
-A cache belongs to a key, which the step's options make. There are several with the same key if
-builds that must not share one ran at the same time. Commands write to these directories as they
-like, so nothing here follows a link in them. `agent.build.builder.run_mounts` mounts them.
-Copies of build contexts are kept in the same way, as caches of another kind.
+A cache has a key derived from the step's options. Several have the same key if builds that must
+not share one ran concurrently. Commands write freely to these directories, so nothing here
+follows symlinks in them. `agent.build.builder.run_mounts` mounts them. Copies of build contexts
+are stored the same way, as caches of another kind.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ Fill = Callable[[Path], Awaitable[None]]
 
 
 class _Record(msgspec.Struct, frozen=True, kw_only=True):
-    """What is stored of a cache, beside its files."""
+    """A cache's stored metadata."""
 
     key: str
     description: str
@@ -56,26 +56,29 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _Cache:
-    """A cache. `users` are the steps that have it mounted; `is_shared` is for them."""
+    """A cache. `users` counts the steps that mount it; `is_shared` is their sharing mode."""
 
     def __init__(self, directory: Path, record: _Record) -> None:
         self.directory = directory
         self.record = record
         self.users = 0
         self.is_shared = False
-        self._saving = threading.Lock()  # steps that share the cache may end at once
+        # steps that share the cache may finish at the same time
+        self._saving = threading.Lock()
 
     @property
     def files(self) -> Path:
         return self.directory / _FILES
 
     def save(self) -> None:
-        """Store the record. On a full disk the previous one stays, which does no harm."""
+        """Store the record. On a full disk the previous one is kept, which is harmless."""
         try:
             with self._saving:
                 state_files.replace(self.directory / _RECORD, msgspec.json.encode(self.record))
         except OSError as error:
-            _log.warning("cache record not stored", path=str(self.directory), reason=str(error))
+            _log.warning(
+                "failed to store cache record", path=str(self.directory), reason=str(error)
+            )
 
 
 class CacheMounts:
@@ -90,14 +93,14 @@ class CacheMounts:
         self._sizes = TreeSizes()
 
     async def open(self) -> Self:
-        """Find the caches again; remove what an earlier agent has not finished."""
+        """Load the caches, and remove those that an earlier agent left unfinished."""
         found = await asyncio.to_thread(self._load)
         for directory in found:
             await _remove(directory)
         return self
 
     def _load(self) -> list[Path]:
-        """Load the caches, and return the directories that are none."""
+        """Load the caches, and return the directories that are unusable."""
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         unusable = []
         for directory in self._directory.iterdir():
@@ -122,11 +125,11 @@ class CacheMounts:
         fill: Fill | None = None,
         kind: str = CACHE_MOUNT,
     ) -> AsyncIterator[Path]:
-        """Yield the directory of a cache; it is made and filled if there is none.
+        """Yield a cache's directory, creating and filling it if necessary.
 
-        Steps with `shared` use the same directory at the same time. With `locked`, a step waits
-        until no other uses it. With `private`, it gets another one instead.
-        Deployers have their own caches, or they would write into the builds of admins.
+        Steps with `shared` use the same directory concurrently. With `locked`, a step waits
+        until no other uses it. With `private`, it gets another one instead. Deployers have
+        separate caches, so they cannot write into admins' builds.
         """
         key = f"deployer:{key}" if caller_is_limited() else key
         now = self._clock.now()
@@ -162,8 +165,8 @@ class CacheMounts:
         lock = self._creating.setdefault(key, asyncio.Lock())
         while True:
             released = self._released
-            async with lock:  # of two steps that find no cache, one makes it
-                caches = [each for each in self._caches.values() if each.record.key == key]
+            async with lock:  # if two steps find no cache, only one creates it
+                caches = [known for known in self._caches.values() if known.record.key == key]
                 cache = _choose(caches, sharing)
                 if cache is None and not (caches and sharing == "locked"):
                     cache = await self._create(new, fill)
@@ -218,13 +221,13 @@ class CacheMounts:
         """Remove caches that no step uses, and return them."""
         usage, free = await self.usage(), await self.free_bytes()
         chosen = caches_to_remove(usage, rules, self._clock.now(), free)
-        return [each for each in chosen if await self.remove(each.id)]
+        return [cache for cache in chosen if await self.remove(cache.id)]
 
     async def free_bytes(self) -> int:
         return (await asyncio.to_thread(shutil.disk_usage, self._directory)).free
 
     async def trim(self, kind: str, count: int, age: timedelta) -> None:
-        """Keep `count` caches of a kind at most, and none that was unused for `age`."""
+        """Keep at most `count` caches of a kind, and remove those unused for `age`."""
         caches = [each for each in self._caches.values() if each.record.kind == kind]
         caches.sort(key=lambda each: each.record.last_used_at, reverse=True)
         for number, cache in enumerate(caches):
@@ -232,7 +235,7 @@ class CacheMounts:
                 await self.remove(cache.directory.name)
 
     async def remove(self, cache_id: str) -> bool:
-        """Remove a cache unless it is gone or in use, and return whether that was done."""
+        """Remove a cache unless it is missing or in use; return whether it was removed."""
         cache = self._caches.get(cache_id)
         return cache is not None and not cache.users and await self._discard(cache)
 
@@ -244,7 +247,7 @@ class CacheMounts:
 
 
 def _choose(caches: Sequence[_Cache], sharing: Sharing) -> _Cache | None:
-    """Return the cache that a step gets; None if all of them are in use by others."""
+    """Choose a cache for a step; None if all are in use by others."""
     if sharing == "shared":
         for cache in caches:
             if cache.users and cache.is_shared:
@@ -253,9 +256,9 @@ def _choose(caches: Sequence[_Cache], sharing: Sharing) -> _Cache | None:
 
 
 async def _remove(directory: Path) -> bool:
-    """Remove a directory, and return whether that worked; the next start tries again.
+    """Remove a directory; return whether that worked. The next start retries.
 
-    `rm` can do that however deep commands have nested others in it.
+    Uses `rm`, which handles any nesting depth.
     """
     command = ("rm", "-rf", "--one-file-system", "--", str(directory))
     async with child_process(
@@ -264,5 +267,5 @@ async def _remove(directory: Path) -> bool:
         _, stderr = await process.communicate()
     if process.returncode:
         reason = stderr.decode(errors="replace").strip()[:500]
-        _log.warning("build cache not removed", path=str(directory), reason=reason)
+        _log.warning("failed to remove build cache", path=str(directory), reason=reason)
     return process.returncode == 0

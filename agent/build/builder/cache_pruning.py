@@ -1,7 +1,7 @@
 """Decides which caches `docker builder prune` and `buildx prune` remove. Pure.
 
-Filters are BuildKit's: `id~=abc,type==exec.cachemount`, where all parts of a text must match,
-and one text of several. Sizes are limits for the cache as a whole.
+Filters are BuildKit's: `id~=abc,type==exec.cachemount`. All parts of a filter must match, and
+any one of several filters. Sizes are limits for the cache as a whole.
 """
 
 import re
@@ -14,7 +14,7 @@ from shoal.common.engine_http.query import Filters
 from shoal.model.errors import InvalidArgument
 
 CACHE_MOUNT, LOCAL_SOURCE, STEP = "exec.cachemount", "source.local", "regular"
-"""BuildKit's types of records: a cache mount, a copy of a context, the result of a step."""
+"""BuildKit's record types: a cache mount, a copy of a context, the result of a step."""
 
 _MAX_LENGTH = 1000
 _SELECTOR = re.compile(
@@ -25,7 +25,7 @@ _SELECTOR = re.compile(
 
 
 class CacheUsage(msgspec.Struct, frozen=True, kw_only=True):
-    """What a part of the build cache takes, and how it is used."""
+    """The size and usage of one build cache record."""
 
     id: str
     description: str
@@ -44,8 +44,8 @@ class PruneRules(msgspec.Struct, frozen=True, kw_only=True):
         filters: only caches that match one of them; empty: all.
         unused_for: keep caches that were used more recently.
         reserved_space: never go below this many bytes.
-        max_used_space: remove caches, those first that were used the longest ago, until they
-            take less than this many bytes; 0: no such limit.
+        max_used_space: remove caches, least recently used first, until they take less than this
+            many bytes; 0: no limit.
         min_free_space: remove caches in the same order until the disk has this many free bytes.
     """
 
@@ -59,32 +59,32 @@ class PruneRules(msgspec.Struct, frozen=True, kw_only=True):
 def caches_to_remove(
     caches: Sequence[CacheUsage], rules: PruneRules, now: datetime, free: int
 ) -> list[CacheUsage]:
-    """Return the caches to remove, in order. `free` are the free bytes of the disk.
+    """Return the caches to remove, in order. `free` is the free disk space in bytes.
 
     Raises:
-        InvalidArgument: a filter cannot be read.
+        InvalidArgument: a filter is invalid.
     """
     removable = [
-        each
-        for each in caches
-        if not each.in_use
-        and (not rules.unused_for or each.last_used_at <= now - rules.unused_for)
-        and matches(each, rules.filters)
+        cache
+        for cache in caches
+        if not cache.in_use
+        and (not rules.unused_for or cache.last_used_at <= now - rules.unused_for)
+        and matches(cache, rules.filters)
     ]
     removable.sort(key=lambda each: each.last_used_at)
-    total = sum(each.size for each in caches)
+    total = sum(cache.size for cache in caches)
     kept = _bytes_to_keep(total, rules, free)
     found = []
-    for each in removable:
+    for cache in removable:
         if kept and total < kept:
             break
-        found.append(each)
-        total -= each.size
+        found.append(cache)
+        total -= cache.size
     return found
 
 
 def _bytes_to_keep(total: int, rules: PruneRules, free: int) -> int:
-    """Return the size that the caches may keep together; 0: remove all that match."""
+    """Return the total size that the caches may keep; 0: remove all that match."""
     limits = [rules.max_used_space] if rules.max_used_space else []
     if rules.min_free_space:
         missing = rules.min_free_space - free

@@ -1,7 +1,7 @@
 """The build cache as `buildx du` shows it and `buildx prune` removes it.
 
-It consists of cache mounts, copies of contexts, and the images of steps that no listed image
-is made of: those of failed builds, and of builds whose results went to the client's files.
+It consists of cache mounts, copies of contexts, and step images that no listed image depends
+on: those of failed builds, and of builds that exported their results to the client.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ _ID = slice(len("sha256:"), 32)
 
 
 class BuildCacheUsage:
-    """Lists and removes the parts of this host's build cache."""
+    """Lists and prunes this host's build cache records."""
 
     def __init__(self, caches: CacheMounts, images: ImageStore, clock: Clock) -> None:
         self._caches = caches
@@ -33,35 +33,37 @@ class BuildCacheUsage:
         self._clock = clock
 
     async def usage(self, filters: Sequence[str] = ()) -> list[CacheUsage]:
-        """Return the parts that match the filters."""
+        """Return the records that match the filters."""
         found = await self._caches.usage()
         for image in _unneeded_steps(self._images.list()):
             try:
                 found.append(await self._describe(image))
             except (NotFound, FileNotFoundError):
                 continue  # removed meanwhile
-        return await asyncio.to_thread(lambda: [one for one in found if matches(one, filters)])
+        return await asyncio.to_thread(
+            lambda: [record for record in found if matches(record, filters)]
+        )
 
     async def prune(self, rules: PruneRules) -> list[CacheUsage]:
-        """Remove parts that no build uses, and return them."""
+        """Remove records that no build uses, and return them."""
         usage, free = await self.usage(), await self._caches.free_bytes()
         chosen = await asyncio.to_thread(
             caches_to_remove, usage, rules, self._clock.now(), free
         )
         removed: list[CacheUsage] = []
-        # A step can only go after those that were made from it.
-        while gone := [each for each in reversed(chosen) if await self._remove(each)]:
+        # A step can only be removed after its children.
+        while gone := [record for record in reversed(chosen) if await self._remove(record)]:
             removed += gone
         return removed
 
     async def _describe(self, image: Image) -> CacheUsage:
-        """Describe a step. The image's own time may be SOURCE_DATE_EPOCH."""
+        """Describe a step. Uses the blob's mtime: the image's time may be SOURCE_DATE_EPOCH."""
         status = await asyncio.to_thread(self._images.blob_path(image.id).stat)
         made_at = datetime.fromtimestamp(status.st_mtime, UTC)
         below = len(self._images.find(image.parent).layers) if image.parent else 0
         return CacheUsage(
             id=image.id[_ID],
-            description="".join(each.created_by or "" for each in image.history[-1:]),
+            description="".join(entry.created_by or "" for entry in image.history[-1:]),
             size=sum(image.layer_sizes[below:]),
             created_at=made_at,
             last_used_at=made_at,
@@ -88,9 +90,9 @@ def _is_listed(image: Image) -> bool:
 
 
 def _unneeded_steps(images: Sequence[Image]) -> list[Image]:
-    """Return the images that are not listed, and that no listed one was made from or with."""
-    left = {each.id: each for each in images}
-    needed = [each.id for each in images if _is_listed(each)]
+    """Return the unlisted images that no listed image depends on."""
+    left = {image.id: image for image in images}
+    needed = [image.id for image in images if _is_listed(image)]
     while needed:
         if (image := left.pop(needed.pop(), None)) is not None:
             needed += (image.parent, *image.stages)

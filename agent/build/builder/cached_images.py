@@ -1,4 +1,4 @@
-"""Reads the documents of images that are elsewhere, for `remote_cache`."""
+"""Reads the manifests and configs of remote images, for `remote_cache`."""
 
 import hashlib
 from collections.abc import AsyncIterator
@@ -24,7 +24,7 @@ _FOREIGN_CACHE = (
 
 
 class ImageSource(Protocol):
-    """Where images are. Errors are `ClusterError`s."""
+    """A source of remote images. Errors are `ClusterError`s."""
 
     async def manifest(self, name: str) -> bytes: ...
 
@@ -69,19 +69,21 @@ async def read_images(source: ImageSource, name: str, platform: Platform) -> lis
     """Return the image with a name or digest, or all images of an index for a platform."""
     parsed = documents.parse_manifest(await source.manifest(name))
     parts = parsed.manifests if isinstance(parsed, documents.Index) else (parsed.config,)
-    if any(each.media_type == _BUILDKIT_CACHE for each in parts):
+    if any(part.media_type == _BUILDKIT_CACHE for part in parts):
         raise Unimplemented(_FOREIGN_CACHE)
     manifests = [parsed]
     if isinstance(parsed, documents.Index):
-        # Others are of no use, and may be attestations instead of images.
+        # Skip other platforms; such entries may be attestations instead of images.
         digests = [
-            each.digest
-            for each in parsed.manifests
-            if each.platform is not None and is_same(each.platform, platform)
+            entry.digest
+            for entry in parsed.manifests
+            if entry.platform is not None and is_same(entry.platform, platform)
         ]
         if len(digests) > _MAX_IMAGES:
             raise InvalidArgument(f"{name} has more than {_MAX_IMAGES} images")
-        manifests = [documents.parse_manifest(await source.manifest(each)) for each in digests]
+        manifests = [
+            documents.parse_manifest(await source.manifest(digest)) for digest in digests
+        ]
     found = []
     for manifest in manifests:
         if isinstance(manifest, documents.Index):

@@ -1,4 +1,4 @@
-"""Limits the image configurations of a build: each step's stays in the agent's memory."""
+"""Limits the size of a build's image configurations, which stay in the agent's memory."""
 
 import msgspec
 
@@ -9,7 +9,7 @@ from shoal.model.errors import InvalidArgument
 
 _MAX_TOTAL = 16 << 20
 _ENTRY_SIZE = 48
-"""Counted for each port, label or variable: it takes more memory than its text."""
+"""Memory overhead counted for each port, label or variable."""
 
 
 class ConfigLimit:

@@ -1,4 +1,4 @@
-"""The build context: received or downloaded, and unpacked in a process that cannot leave it."""
+"""The build context: received or downloaded, and unpacked in a chrooted process."""
 
 import asyncio
 import os
@@ -34,7 +34,7 @@ _COMPRESSED = (b"\x1f\x8b", b"BZh", b"\xfd7zXZ\x00")
 
 
 class ContextFiles(Protocol):
-    """Gives the files of a build context."""
+    """Provides the files of a build context."""
 
     async def directory(self, paths: Sequence[str] = ()) -> Origin | None:
         """Return a directory that has at least these paths; without any, all of them.
@@ -44,7 +44,7 @@ class ContextFiles(Protocol):
         ...
 
     def plan(self, paths: Collection[str] | None) -> None:
-        """Take which absolute paths the Dockerfile will read; None: possibly all."""
+        """Announce the absolute paths that the Dockerfile will read; None: possibly all."""
         ...
 
 
@@ -62,7 +62,7 @@ class ReceivedFiles:
 
 
 NamedContext = ContextFiles | Image | str
-"""Files, an image that the trust policy need not judge any more, or the name of an image."""
+"""Files, an image that has already passed the trust policy, or an image name."""
 
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,10 +70,10 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         root: directory of the files for ADD and COPY; None if there is only a Dockerfile.
-        files: gives the files instead of `root` if they are not all here yet.
+        files: provides the files instead of `root` if they are transferred on demand.
         dockerfile: its text.
         name: path of the Dockerfile in the context.
-        named: further contexts by name.
+        named: additional contexts by name.
     """
 
     root: Path | None = None
@@ -109,7 +109,7 @@ async def fetch(url: str, directory: Path, dockerfile: str) -> Context:
     """Download a context: a git repository, an archive, or a single Dockerfile.
 
     Raises:
-        InvalidArgument: the address has nothing of these.
+        InvalidArgument: the URL points to none of these.
     """
     repository = parse_repository(url)
     if repository is not None:
@@ -139,10 +139,10 @@ async def _prepend(head: bytes, rest: AsyncIterable[bytes]) -> AsyncIterator[byt
 async def fetch_files(url: str, directory: Path) -> Path:
     """Download the files of a context into a new directory, and return where they are.
 
-    A file that is no archive is called `context` there.
+    A file that is not an archive is saved as `context`.
     """
     if not http_sources.is_url(url):
-        raise InvalidArgument(f"{url} is neither a git repository nor a web address")
+        raise InvalidArgument(f"{url} is neither a git repository nor an HTTP URL")
     async with http_sources.http_get(url) as response:
         body = http_sources.body_chunks(response)
         head = await anext(body, b"")
@@ -166,7 +166,7 @@ async def unpack(
 ) -> None:
     """Unpack an open archive into a directory below `root`. It cannot write outside `root`.
 
-    With `owner` None, each file gets the owner that the archive has for it.
+    If `owner` is None, files keep their owners from the archive.
     """
     order: dict[str, Any] = {
         "do": "unpack",
@@ -189,7 +189,7 @@ def _add_end_marker(file: Path) -> None:
 
 
 def open_context(root: Path, dockerfile: str) -> Context:
-    """Read the Dockerfile, and remove files that only had to be sent for the builder."""
+    """Read the Dockerfile; remove it and `.dockerignore` if they are ignored."""
     name = dockerfile
     text = read_text(root, name)
     if text is None and name == _DOCKERFILE:
@@ -216,7 +216,7 @@ def read_text(root: Path, name: str) -> str | None:
         raise InvalidArgument(f"{name} cannot be read: {error.strerror}") from error
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         os.close(descriptor)
-        raise InvalidArgument(f"{name} is no file")
+        raise InvalidArgument(f"{name} is not a file")
     with open(descriptor, "rb") as content:
         data = content.read(_MAX_TEXT_SIZE + 1)
     if len(data) > _MAX_TEXT_SIZE:
@@ -225,7 +225,7 @@ def read_text(root: Path, name: str) -> str | None:
 
 
 def _remove(root: Path, name: str) -> None:
-    """Remove a file or directory. `open_inside` keeps links in the path from leading out."""
+    """Remove a file or directory. `open_inside` keeps symlinks from escaping."""
     directory, _, base_name = name.rpartition("/")
     parent = open_inside(root, f"/{directory}", os.O_RDONLY | os.O_DIRECTORY)
     try:

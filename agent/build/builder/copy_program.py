@@ -1,8 +1,8 @@
 """A program that copies files into an image's root directory, run for each ADD or COPY.
 
 It gets the sources as open file descriptors, and confines itself to the image's root before it
-looks at anything there. From then on it follows symbolic links of the image only, which cannot
-lead out, and never those of the sources. It imports everything first: it must not load code
+reads anything there. From then on it follows only the image's symbolic links, which cannot
+escape, and never those of the sources. It imports everything first, so that it never loads code
 from the image.
 
     python -I -S -X utf8 copy_program.py ORDER_AS_JSON
@@ -53,11 +53,11 @@ class Copier:
     """Copies files and directories.
 
     Args:
-        owner: of all files; None: each keeps its own owner.
-        mode: of all files; None: each keeps its own, with the changes.
+        owner: the owner for all files; None: each keeps its own.
+        mode: the mode for all files; None: each keeps its own, with `changes` applied.
         changes: as `shoal.model.dockerfile.file_modes.ModeChange`.
-        is_buildkit: follow BuildKit's rules: a file never replaces a directory or a directory
-            something else, and the copy of a directory gets its mode, too.
+        is_buildkit: follow BuildKit's rules: a file never replaces a directory, a directory
+            never replaces anything else, and a copied directory keeps its mode.
     """
 
     def __init__(
@@ -80,8 +80,8 @@ class Copier:
     ) -> None:
         """Copy the content of a directory, or a file, to the destination.
 
-        If the destination is a directory, a file is copied into it under its own name. Of a
-        directory, only the selected paths are copied, or all if that is None.
+        If the destination is a directory, a file is copied into it under its own name. For a
+        directory, only the `selected` paths are copied, or all if that is None.
         """
         self._selected = selected
         status = os.fstat(source)
@@ -101,7 +101,7 @@ class Copier:
 
     @contextlib.contextmanager
     def _open_directory(self, path: str) -> Iterator[int]:
-        """Open a directory, and make those on its path that are missing."""
+        """Open a directory, creating it and any missing parents."""
         target_dir = os.open("/", _DIRECTORY)
         try:
             for part in [part for part in path.split("/") if part]:
@@ -126,7 +126,7 @@ class Copier:
             os.close(target_dir)
 
     def _copy_tree(self, source: int, target_dir: int, path: str) -> None:
-        """Copy what is in a directory; `path` is its own path below the copied one."""
+        """Copy a directory's contents; `path` is relative to the copied root."""
         if path.count("/") > _MAX_DEPTH:
             raise Failure("InvalidArgument", f"directories are nested over {_MAX_DEPTH} deep")
         for name in sorted(os.listdir(source)):
@@ -200,7 +200,7 @@ class Copier:
         os.utime(name, ns=times, dir_fd=target_dir, follow_symlinks=False)
 
     def _remove_replaced(self, target_dir: int, name: str) -> None:
-        """Remove what a new file, which is no directory, replaces."""
+        """Remove the existing entry that a new non-directory replaces."""
         if self._is_buildkit and _is_directory(target_dir, name):
             raise Failure("InvalidArgument", f"cannot replace the directory {name!r} by a file")
         _remove_existing(target_dir, name)
@@ -230,7 +230,7 @@ class Copier:
 
 
 def _permission_bits(mode: int, permissions: str, *, is_executable: bool) -> int:
-    """Return the bits that the letters of a `chmod` stand for, for all classes of users."""
+    """Return the bits for a symbolic `chmod` mode, for all classes of users."""
     bits = 0
     for letter in permissions:
         if letter in _SHIFTS:  # the permissions that a class has already
@@ -241,7 +241,7 @@ def _permission_bits(mode: int, permissions: str, *, is_executable: bool) -> int
 
 
 def _copy_content(source: int, target: int) -> None:
-    """Copy all bytes, and keep holes."""
+    """Copy a file's content, preserving holes."""
     size, at = os.fstat(source).st_size, 0
     os.ftruncate(target, size)
     while at < size:
@@ -287,7 +287,7 @@ def _remove_existing(target_dir: int, name: str) -> None:
 
 
 def _read_paths(descriptor: int) -> frozenset[str]:
-    """Return the paths in a file, each of which ends with a zero byte."""
+    """Read NUL-terminated paths from a file."""
     with open(descriptor, "rb") as content:
         content.seek(0)
         return frozenset(map(os.fsdecode, content.read().split(b"\0")))
@@ -302,7 +302,7 @@ def _failure_of(error: OSError) -> Failure:
 def main() -> NoReturn:
     """Confine the process, copy, and report one JSON object.
 
-    Ends with `os._exit`, because exit handlers might need files that are out of reach.
+    Exits with `os._exit`, because exit handlers might need files outside the new root.
     """
     order: dict[str, Any] = json.loads(sys.argv[1])
     outcome: dict[str, Any] = {}

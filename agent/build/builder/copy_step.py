@@ -32,7 +32,7 @@ from shoal.model.dockerfile.instructions import Instruction
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 
 _ROOT = (0, 0)
-_HEAD_SIZE = 1 << 20  # enough for a block of bzip2, which cannot be decompressed in part
+_HEAD_SIZE = 1 << 20  # enough for a bzip2 block, which cannot be partly decompressed
 _BLOCK = 512
 _MAX_MEMORY = 1 << 28
 _NOT_IN_CONTEXT = "file not found in build context or excluded by .dockerignore: "
@@ -53,7 +53,7 @@ class LocatedSource(msgspec.Struct, frozen=True, kw_only=True):
 class CopySources:
     """The sources of one instruction.
 
-    As a string, they are shown like in the image history.
+    `str()` gives their form in the image history.
     """
 
     def __init__(self, located_sources: Sequence[LocatedSource], *, keeps_owners: bool) -> None:
@@ -62,7 +62,7 @@ class CopySources:
 
     @override
     def __str__(self) -> str:
-        return sources.combined_digest([each.source for each in self._located_sources])
+        return sources.combined_digest([located.source for located in self._located_sources])
 
     async def copy_to(self, image: MountedImage, target: str, owner: str) -> None:
         """Copy all sources to a path in an image.
@@ -77,16 +77,16 @@ class CopySources:
             if each.is_archive:
                 await unpack(each, image, target, None)
         items = [
-            CopyItem(root=each.root, source=each.source, destination=target)
-            for each in self._located_sources
-            if not each.is_archive
+            CopyItem(root=located.root, source=located.source, destination=target)
+            for located in self._located_sources
+            if not located.is_archive
         ]
         if items:
             await image.copy(items, owner_ids)
 
 
 async def _resolve_owner(image: MountedImage, owner: str) -> tuple[int, int]:
-    """Return the ids that a `--chown` means in an image."""
+    """Resolve a `--chown` value to a uid and gid in an image."""
     owner_and_group = owner if ":" in owner else f"{owner}:{owner}"
     user = await asyncio.to_thread(rootfs.resolve_user, image.root, owner_and_group)
     return user.uid, user.gid
@@ -95,7 +95,7 @@ async def _resolve_owner(image: MountedImage, owner: str) -> tuple[int, int]:
 async def unpack(
     located: LocatedSource, image: MountedImage, target: str, owner: tuple[int, int] | None
 ) -> None:
-    """Unpack an archive. With `owner` None, files get the owners that it has for them."""
+    """Unpack an archive. If `owner` is None, files keep the archive's owners."""
     await asyncio.to_thread(rootfs.create_workdir, image.root, target)
     archive = rootfs.open_inside(located.root, f"/{located.source.path}", os.O_RDONLY)
     try:
@@ -109,7 +109,7 @@ class BuildFiles:
 
     Args:
         directory: for downloads and mounts.
-        context_files: those of the build context.
+        context_files: the files of the build context.
         images: the store whose images can be mounted.
         resolve_from: returns the image of a `--from`, or None for a stage without files.
     """
@@ -131,7 +131,7 @@ class BuildFiles:
 
     @asynccontextmanager
     async def mount_image(self, image: Image | None) -> AsyncIterator[MountedImage]:
-        """Mount an image's files. What is written there becomes a new layer."""
+        """Mount an image's files. Writes become a new layer."""
         layers = await self._images.layers(image.id) if image is not None else ()
         async with mounted_image.mount_layers(self.new_directory(), layers) as mounted:
             yield mounted
@@ -140,7 +140,7 @@ class BuildFiles:
     async def source_root(
         self, origin: str | None, paths: Sequence[str] = ()
     ) -> AsyncIterator[Origin | None]:
-        """Yield the directory that a `--from` names; None: that of the build context, if any.
+        """Yield the root of a `--from`, or of the build context if `origin` is None.
 
         `paths` are those that will be read there; empty: possibly all.
 
@@ -155,7 +155,7 @@ class BuildFiles:
 
     @asynccontextmanager
     async def mount_origin(self, origin: str) -> AsyncIterator[Origin]:
-        """Mount the stage or image that a `from` names. What is written there is dropped."""
+        """Mount the stage or image that a `from` names. Writes are discarded."""
         try:
             image = await self._resolve_from(origin)
         except ClusterError as error:
@@ -167,7 +167,7 @@ class BuildFiles:
 
     @asynccontextmanager
     async def mount_context(self, path: str) -> AsyncIterator[Origin]:
-        """Mount the build context, at least `path` of it. What is written there is dropped."""
+        """Mount the build context, or at least its `path`. Writes are discarded."""
         found = await self._context.directory((path,))
         if found is None:
             raise InvalidArgument("there is no build context to mount")
@@ -215,10 +215,10 @@ class BuildFiles:
         return [
             LocatedSource(
                 root=root,
-                source=each,
-                is_archive=can_unpack and await asyncio.to_thread(is_archive, root, each),
+                source=source,
+                is_archive=can_unpack and await asyncio.to_thread(is_archive, root, source),
             )
-            for each in matches
+            for source in matches
         ]
 
     async def read_sources(
@@ -228,7 +228,7 @@ class BuildFiles:
         query: Hashable,
         find: Callable[[Path], list[Source]],
     ) -> list[Source]:
-        """Call `SourceReader.find` for an instruction, which is named in the errors."""
+        """Call `SourceReader.find`, adding the instruction's name to errors."""
         try:
             return await self.reader.find(origin, query, find)
         except NotFound as error:
@@ -238,7 +238,7 @@ class BuildFiles:
             raise InvalidArgument(f"{instruction.name} failed: {error}") from error
 
     async def download(self, url: str, target: str, authorization: str = "") -> LocatedSource:
-        """Download a source of ADD; the target says whether it needs a name of its own."""
+        """Download a source of ADD. A directory `target` requires a file name."""
         directory = self.new_directory()
         name = await http_sources.download(url, directory, authorization)
         if not name and target.endswith("/"):
@@ -247,7 +247,7 @@ class BuildFiles:
         return LocatedSource(root=directory, source=source)
 
     def new_directory(self) -> Path:
-        """Return the path of a directory for temporary files, which the caller makes."""
+        """Return a new path for temporary files. The caller creates the directory."""
         self._count += 1
         return self._directory / str(self._count)
 

@@ -15,8 +15,8 @@ _VARIABLE = "SOURCE_DATE_EPOCH"
 def command_times(epoch: int | None, now: datetime) -> LayerTimes:
     """Return the times for the layer of a command that starts now.
 
-    The previous step may have ended in this same second. What the command writes in it keeps
-    its exact time, so that it is newer than the files of that step.
+    The previous step may have ended in the same second. Files written in that second keep their
+    exact time, so that they are newer than that step's files.
     """
     return LayerTimes(latest=epoch, exact_second=int(now.timestamp()))
 
@@ -29,10 +29,11 @@ def creation_time(epoch: int | None) -> str:
 
 
 def time_variable(epoch: int | None, environment: Iterable[str]) -> tuple[str, ...]:
-    """Return SOURCE_DATE_EPOCH for a command, if the build has it and the environment lacks it.
+    """Return SOURCE_DATE_EPOCH for a command, unless it is unset or already there.
 
-    Compilers write it into their output instead of the time. Python's must: it would ignore its
-    compiled modules if they named other times than the layer gives their sources.
+    Compilers write it into their output instead of the current time. Python needs this: it
+    ignores compiled modules whose recorded time differs from that of their sources in the
+    layer.
     """
     if epoch is None or any(entry.startswith(f"{_VARIABLE}=") for entry in environment):
         return ()

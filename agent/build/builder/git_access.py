@@ -1,6 +1,7 @@
 """Gives git the credentials of a build's client: a token for HTTP, or its SSH agent.
 
-They are passed as variables, which other users cannot read, and never get into `.git`.
+They are passed as environment variables, which other users cannot read, and are never written
+to `.git`.
 """
 
 import os
@@ -21,18 +22,19 @@ _SSH = (
     "ssh -F /dev/null -o BatchMode=yes -o IdentityFile=none -o LogLevel=ERROR"
     " -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=accept-new"
 )
-"""Without the host's own keys. A server must have the key that /etc/ssh/ssh_known_hosts has for
-it; others are accepted, as BuildKit accepts all."""
+"""Does not use the host's own keys. A server listed in /etc/ssh/ssh_known_hosts must present
+that key; others are accepted, as in BuildKit.
+"""
 
 
 @asynccontextmanager
 async def git_environment(
     client: BuildClient | None, address: str, work: Path
 ) -> AsyncIterator[dict[str, str]]:
-    """Yield the variables for a repository and its submodules.
+    """Yield git's environment variables for a repository and its submodules.
 
-    Without a client, as in the classic protocol, ssh is used as the host has set it up, but
-    only if the user has given an address for it and is no deployer.
+    Without a client, as in the classic protocol, the host's ssh configuration is used, but only
+    for an SSH address from a user who is not a deployer.
 
     Raises:
         InvalidArgument: the address needs an SSH agent, and the client forwards none.
@@ -59,7 +61,7 @@ async def git_environment(
 
 
 def without_login(address: str) -> str:
-    """Return a web address without user and password, and any other as it is."""
+    """Strip the credentials from an HTTP URL; return other addresses unchanged."""
     if not is_url(address):
         return address
     scheme, _, server, *path = address.split("/")
@@ -75,7 +77,7 @@ async def _has_agent(client: BuildClient) -> bool:
 
 
 def _http_settings(address: str, authorization: str) -> dict[str, str]:
-    """Return git's settings for the repository's server, where its submodules may be, too."""
+    """Return git settings for the repository's server, which may host submodules too."""
     with_login = "/".join(address.split("/")[:3]) + "/"
     server = without_login(with_login)
     settings = {f"url.{with_login}.insteadOf": server} if server != with_login else {}

@@ -49,7 +49,7 @@ class GitRepository(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         ref: a branch, a tag, or any other reference that the server offers.
-        commit: what the id of the commit must begin with.
+        commit: the required prefix of the commit ID.
         keeps_git_directory: keep `.git`.
         has_submodules: check them out, too.
     """
@@ -63,19 +63,19 @@ class GitRepository(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Checkout(msgspec.Struct, frozen=True, kw_only=True):
-    """The wanted directory of a repository, and the id of the commit."""
+    """The checked-out directory of a repository, and the commit ID."""
 
     root: Path
     commit: str
 
 
 def parse_repository(url: str) -> GitRepository | None:
-    """Return the repository that a URL names, or None if it is not a URL of a repository.
+    """Parse a git repository URL; None if it is not one.
 
     Instead of the `#REF:DIRECTORY` at the end, it may have a query such as `?branch=main`.
 
     Raises:
-        InvalidArgument: the query is wrong.
+        InvalidArgument: the query is invalid.
     """
     address, _, fragment = url.partition("#")
     address, _, query = address.partition("?")
@@ -108,7 +108,7 @@ def _with_option(repository: GitRepository, pair: str) -> GitRepository:
 
 
 def parse_source(url: str) -> GitRepository | None:
-    """Return the repository that a source of ADD names, where `github.com/` is a directory."""
+    """Parse a source of ADD as a repository. `github.com/` is a local path there."""
     return None if url.startswith("github.com/") else parse_repository(url)
 
 
@@ -122,7 +122,7 @@ async def check_out(
         InvalidArgument: the repository, reference or directory does not exist.
     """
     if shutil.which("git") is None:
-        raise Unimplemented("contexts out of git repositories need git on this host")
+        raise Unimplemented("git build contexts need git on this host")
     await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o700, parents=True))
     async with git_environment(client, repository.address, target.parent) as environment:
         git = partial(_git, target, environment)
@@ -145,15 +145,15 @@ async def check_out(
                 await git("submodule", "--quiet", "update", "--init", "--recursive")
             except InvalidArgument as error:
                 raise InvalidArgument(
-                    f"{error}\nSubmodules over SSH need --ssh default; with ?submodules=false"
-                    " behind the repository's address, none is fetched"
+                    f"{error}\nSubmodules over SSH need --ssh default; to skip them, append"
+                    " ?submodules=false to the repository's URL"
                 ) from error
     await uninterrupted(asyncio.to_thread(_tidy, target, repository, int(seconds)))
     return await asyncio.to_thread(_wanted_directory, target, repository, commit)
 
 
 def _tidy(target: Path, repository: GitRepository, seconds: int) -> None:
-    """Remove each `.git`. Files get the commit's time, so that it always gives one image."""
+    """Remove each `.git`, and set file times to the commit's for reproducibility."""
     waiting = [target]
     while waiting:
         path = waiting.pop()
@@ -161,19 +161,19 @@ def _tidy(target: Path, repository: GitRepository, seconds: int) -> None:
             if not repository.keeps_git_directory:
                 if path == target:
                     remove_tree(path / ".git")
-                (path / ".git").unlink(missing_ok=True)  # that of a submodule is a file
+                (path / ".git").unlink(missing_ok=True)  # a submodule's is a file
             waiting += path.iterdir()
         os.utime(path, (seconds, seconds), follow_symlinks=False)
 
 
 def _wanted_directory(target: Path, repository: GitRepository, commit: str) -> Checkout:
-    """Find the directory. Links cannot lead outside."""
+    """Resolve the requested directory. Symlinks cannot escape the checkout."""
     directory = repository.directory
     try:
         descriptor = open_inside(target, f"/{directory}", os.O_PATH | os.O_DIRECTORY)
     except OSError as error:
         raise InvalidArgument(
-            f"error setting git context, {directory!r} is no directory of the repository"
+            f"error setting git context, {directory!r} is not a directory of the repository"
         ) from error
     try:
         root = Path(os.readlink(f"/proc/self/fd/{descriptor}"))
@@ -197,7 +197,7 @@ async def _git(directory: Path, environment: Mapping[str, str], *command: str) -
             async with asyncio.timeout(_TIMEOUT_SECONDS):
                 stdout, stderr = await git.communicate()
         except TimeoutError as error:
-            reason = f"the repository does not answer in {_TIMEOUT_SECONDS:.0f} s"
+            reason = f"the repository did not respond within {_TIMEOUT_SECONDS:.0f} s"
             raise InvalidArgument(reason) from error
     if git.returncode != 0:
         reason = mask_passwords(stderr.decode(errors="replace").strip())

@@ -36,7 +36,7 @@ def is_url(text: str) -> bool:
 async def http_get(url: str, authorization: str = "") -> AsyncIterator[aiohttp.ClientResponse]:
     """Send a GET request, follow redirects, and yield the response.
 
-    `authorization` is the value of a header that redirects to other servers do not get.
+    `authorization` is a header value; it is dropped on redirects to other servers.
 
     Raises:
         NotFound, InvalidArgument: the server refuses the request.
@@ -61,7 +61,7 @@ async def http_get(url: str, authorization: str = "") -> AsyncIterator[aiohttp.C
                 response.release()
         except (aiohttp.InvalidURL, ValueError) as error:
             reason = str(error).replace(url, shown_url)
-            raise InvalidArgument(f"{shown_url} is no URL: {reason}") from error
+            raise InvalidArgument(f"{shown_url} is not a valid URL: {reason}") from error
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Unavailable(f'Get "{shown_url}": {failure_reason(error)}') from error
 
@@ -77,7 +77,7 @@ async def body_chunks(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
 
 
 async def write_chunks(file: Path, chunks: AsyncIterator[bytes]) -> None:
-    """Write what arrives into a new file."""
+    """Write a stream of chunks to a new file."""
     with await open_in_thread(lambda: file.open("wb")) as target:
         async for chunk in chunks:
             await asyncio.to_thread(target.write, chunk)

@@ -54,7 +54,7 @@ async def test_what_it_has_not(address: str, tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match=r"error fetching: .*v9"):
         await context.fetch(f"{address}#v9", tmp_path, "")
     (tmp_path / "again").mkdir()
-    with pytest.raises(InvalidArgument, match="'none' is no directory"):
+    with pytest.raises(InvalidArgument, match="'none' is not a directory"):
         await context.fetch(f"{address}#:none", tmp_path / "again", "")
 
 
