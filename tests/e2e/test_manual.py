@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import ROOT, Cluster, eventually
 from tests.e2e.manual.images import POSTGRES, build_postgres, load_small_images
 from tests.e2e.manual.pages import (
@@ -34,7 +33,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 SEQUENCES = find_sequences(ROOT / "docs")
 INSTALL = ROOT / "docs" / "getting-started" / "install.md"
-TRUST_INGRESS = "shoal ingress ca >.ca.pem; export CURL_CA_BUNDLE=~/.ca.pem"
+START_INGRESS = "shoal ingress on; shoal ingress ca >.ca.pem; export CURL_CA_BUNDLE=~/.ca.pem"
 REMOVE_APPS = """
 for app in $(shoal ps --all | awk 'NR > 1 { print $1 }'); do shoal app rm --yes $app; done
 for kind in service secret config; do
@@ -62,17 +61,15 @@ def new_hosts(images: None) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def manual_cluster(images: None) -> Iterator[Cluster]:
-    """The cluster that Getting started ends with: m1, w1 and w2, with the ingress on."""
-    for cluster in sandbox("gm"):
-        shoal(cluster, "m1", "ingress", "on")
-        yield cluster
+    """The cluster that Getting started ends with: m1, w1 and w2."""
+    yield from sandbox("gm")
 
 
 @pytest.fixture
 def terminal(manual_cluster: Cluster, tmp_path: Path) -> Iterator[Terminal]:
-    """A shell in an empty directory. Afterwards, apps and volumes are removed."""
+    """A shell in an empty directory, with the ingress on. Removes apps and volumes at the end."""
     terminal = Terminal(manual_cluster, tmp_path)
-    run_hidden(terminal, HiddenCommand(TRUST_INGRESS, repeat=True))
+    run_hidden(terminal, HiddenCommand(START_INGRESS, repeat=True))
     yield terminal
     run_hidden(terminal, HiddenCommand(REMOVE_APPS, repeat=False))
     for node in manual_cluster.hosts:

@@ -10,7 +10,7 @@ POSTGRES = "postgres:15"
 _POSTGRES_FILES = {
     "Dockerfile": f"""
         FROM {NAME}
-        COPY --chmod=755 entrypoint /usr/bin/
+        COPY entrypoint /usr/bin/
         ENV PGDATA=/var/lib/postgresql/data
         VOLUME /var/lib/postgresql/data
         EXPOSE 5432
@@ -48,4 +48,5 @@ def build_postgres(cluster: Cluster, directory: Path) -> None:
     if not cluster.docker("m1", "images", "-q", POSTGRES):
         import_debian_image(cluster, "m1")
         write_files(directory, _POSTGRES_FILES)
+        (directory / "entrypoint").chmod(0o755)
         cluster.docker("m1", "build", "-t", POSTGRES, str(directory))

@@ -31,9 +31,11 @@ _VARYING = {
     r"\b([0-9A-F]{2}:){15,}[0-9A-F]{2}\b|(?<=code=)[\w.-]+": "SECRET",
     r"\b([0-9a-f]{64}|[0-9a-z]{25}|(?=[a-z]*\d)[0-9a-z]{12})\b": "ID",
     r"^[a-z]{12}(?=  )": "ID",
+    r"\b\d+ keys\b": "KEYS",
+    r"^(\S+) on [mw]\d:": r"\1 on NODE:",
     r"\b(10|172)\.\d+\.\d+\.\d+\b": "IP",
 }
-_TASK = re.compile(r"\b[a-z][\w-]*\.\d+\b")
+_TASK = re.compile(r"\b[a-z][\w-]*\.[mw]?\d+\b")
 _NODE = re.compile(r"\b[mw]\d\b")
 _PROGRESS_ROW = re.compile(r"^ ?[✔✘] ")
 
