@@ -67,7 +67,7 @@ def manual_cluster(images: None) -> Iterator[Cluster]:
 
 @pytest.fixture
 def terminal(manual_cluster: Cluster, tmp_path: Path) -> Iterator[Terminal]:
-    """A shell in an empty directory, with the ingress on. Removes apps and volumes at the end."""
+    """A shell in an empty directory, with the ingress on. Cleans up apps and volumes."""
     terminal = Terminal(manual_cluster, tmp_path)
     run_hidden(terminal, HiddenCommand(START_INGRESS, repeat=True))
     yield terminal
