@@ -1,8 +1,8 @@
-"""The build caches of the other managers: with them, all build the same image of a source.
+"""Shares build caches between managers, so that all build the same image from a source.
 
-Commands seldom write the same bytes twice, so a step runs once and the others take its result.
-Of several results the newest counts, also if this host has one: otherwise a deploy from here
-would undo a `--no-cache` elsewhere.
+Commands are seldom reproducible, so a step runs once and the other managers reuse its result.
+The newest result wins, even over a local one: otherwise a deploy from here would undo a
+`--no-cache` elsewhere.
 """
 
 import asyncio
@@ -30,7 +30,10 @@ _log = structlog.get_logger(__name__)
 
 
 class ManagerCaches:
-    """Serves one build. Managers are asked once, and a host that fails is not tried again."""
+    """The remote caches for one build.
+
+    Managers are queried once; a failed host is not retried.
+    """
 
     def __init__(self, images: ImageStore, maker: ImageMaker) -> None:
         self._images = images
@@ -40,7 +43,7 @@ class ManagerCaches:
         self._failed: set[str] = set()
 
     async def find(self, parent: Image | None, draft: Draft, own: Image | None) -> Image | None:
-        """Return the newest result of a step that can be had; `own` is that of this host."""
+        """Return the newest available result of a step; `own` is the local result."""
         for step in await self._results(keys_of_draft(draft)):
             if own is not None and (step.image_id == own.id or step.built_at <= own.built_at):
                 break
@@ -55,14 +58,14 @@ class ManagerCaches:
         return own
 
     async def _results(self, keys: Sequence[str]) -> list[BuiltStep]:
-        async with self._asking:  # stages run side by side
+        async with self._asking:  # stages run concurrently
             if self._steps is None:
                 self._steps = await self._images.other_hosts.built_steps()
-        found = [each for each in self._steps if each.key in keys]
+        found = [step for step in self._steps if step.key in keys]
         return sorted(found, key=lambda each: each.built_at, reverse=True)
 
     async def _fetch(self, step: BuiltStep, parent: Image | None, draft: Draft) -> Image | None:
-        """Make the step's image here. All that comes is checked by the manifest's digest."""
+        """Recreate the step's image locally, verified by the manifest's digest."""
         reference = parse_reference(f"image@{step.manifest}")
         endpoint = self._images.other_hosts.endpoint(step.address)
         async with open_session() as session:
@@ -73,10 +76,10 @@ class ManagerCaches:
                 source = RepositorySource(Repository(reference, connection), reference)
 
             def read(layer: Descriptor) -> AsyncIterable[bytes]:
-                if self._images.has_blob(layer.digest):  # it came with a service's image
+                if self._images.has_blob(layer.digest):  # already pulled with a service's image
                     return read_chunks(self._images.blob_path(layer.digest))
                 return source.layer(layer)
 
             found = await read_images(source, step.manifest, draft.platform)
-            cache = RemoteCache(self._maker, [replace(each, read=read) for each in found])
+            cache = RemoteCache(self._maker, [replace(image, read=read) for image in found])
             return await cache.find(parent, draft)

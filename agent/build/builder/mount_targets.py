@@ -1,7 +1,7 @@
-"""Finds where the mounts of a RUN really are in its image.
+"""Resolves the mount targets of a RUN to real paths in its image.
 
-The runtime makes a file or directory for each mount that the image has no place for. The layer
-must not have them, so links on the way to a target have to be followed beforehand.
+The runtime creates a file or directory for each mount point that the image lacks. The layer
+must not include them, so symlinks in a target's path are resolved beforehand.
 """
 
 import os
@@ -17,7 +17,7 @@ from shoal.model.errors import InvalidArgument
 
 
 def with_real_targets(root: Path, mounts: Iterable[Mount]) -> tuple[Mount, ...]:
-    """Return the mounts with targets that have no links. `root` has the image's files. Blocks.
+    """Return the mounts with symlinks in their targets resolved under `root`. Blocking.
 
     Raises:
         InvalidArgument: a directory would be mounted on a file, or the reverse.
@@ -44,7 +44,7 @@ def _real_target(root: Path, mount: Mount) -> str:
 
 
 def _open_existing(root: Path, target: str) -> tuple[int, str]:
-    """Open as much of a path as exists, and return the rest."""
+    """Open the longest existing prefix of a path; return it and the remainder."""
     missing = ""
     while True:
         try:

@@ -38,7 +38,7 @@ class CopyRules(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         mode: the value of `--chmod`.
-        is_buildkit: by BuildKit's rules instead of the classic builder's, see `copy_program`.
+        is_buildkit: use BuildKit's rules instead of the classic builder's; see `copy_program`.
     """
 
     mode: FileMode = FileMode()
@@ -46,7 +46,7 @@ class CopyRules(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MountedImage:
-    """The mounted files. What is written goes into a new layer; the image does not change."""
+    """A mounted image. Writes go to a new layer; the image does not change."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -96,7 +96,7 @@ class MountedImage:
             yield archive
 
     def written_files(self, latest: int | None) -> WrittenFiles:
-        """Return the files of `layer`, for the image store to take once that has been read."""
+        """Return the files of `layer`, for the image store to take over after reading it."""
 
         def packed_time(nanoseconds: int) -> int:
             seconds = int(nanoseconds / 10**9)  # rounded like the float that tarfile reads
@@ -149,7 +149,7 @@ async def copy_files(
 
 
 def _in_memory(paths: frozenset[str]) -> int:
-    """Return an open file with the paths, each of which ends with a zero byte."""
+    """Return an in-memory file with the NUL-terminated paths."""
     descriptor = os.memfd_create("selected paths")
     with open(descriptor, "wb", closefd=False) as content:
         content.writelines(os.fsencode(path) + b"\0" for path in paths)
@@ -177,7 +177,7 @@ async def mount_layers(directory: Path, layers: Sequence[Path]) -> AsyncIterator
 
 def _paths_below(upper: Path) -> list[str]:
     """Return all paths, sorted so that a directory comes before its content."""
-    found, waiting = [], [""]  # no recursion: a Dockerfile decides how deep directories are
+    found, waiting = [], [""]  # no recursion: a Dockerfile controls the directory depth
     while waiting:
         parent = waiting.pop()
         try:

@@ -21,7 +21,7 @@ _ALL_FILES = Instruction(name="COPY", text="COPY . /", words=(".", "/"), is_lite
 
 
 class ToolsFor(Protocol):
-    """Returns what a stage is built with."""
+    """Returns the tools for building a stage."""
 
     def __call__(
         self, stage: int, output: BuildOutput, files: ContextFiles | None = None, /
@@ -29,7 +29,7 @@ class ToolsFor(Protocol):
 
 
 class NamedContexts:
-    """The named contexts of one build. Files become an image, once one is needed."""
+    """The named contexts of one build. File contexts become images on first use."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class NamedContexts:
         return bool(self._contexts) and _key(name) in self._contexts
 
     def made_images(self) -> list[Image | None]:
-        """Return the images that were made of files."""
+        """Return the images that were created from file contexts."""
         return list(self._made.values())
 
     async def image(
@@ -73,7 +73,7 @@ class NamedContexts:
 
 
 def _key(name: str) -> str:
-    """Return a name in the form in which all ways to write it are the same."""
+    """Return the canonical form of a context name."""
     try:
         return parse_reference(name.lower()).tagged().full
     except InvalidArgument:

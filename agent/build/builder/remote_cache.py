@@ -1,7 +1,7 @@
-"""Build cache that is elsewhere: images whose layers are only fetched for steps that match.
+"""Remote build cache: images whose layers are fetched only for matching steps.
 
-An image's history has the keys of its steps, so an image is the cache of its own build. The
-image of a matching step is made again, from the layer and the history entry.
+An image's history has the cache keys of its steps, so an image is the cache of its own build. A
+matching step's image is recreated from the layer and the history entry.
 """
 
 import asyncio
@@ -22,12 +22,12 @@ _CHUNK = 1 << 20
 
 
 class CachedImage(msgspec.Struct, frozen=True, kw_only=True):
-    """An image that is elsewhere.
+    """A remote image used as build cache.
 
     Attributes:
-        layers: as many as the configuration has diff ids.
-        read: yields the content of a layer. Raises `ClusterError` if it cannot be had, or at
-            the end if it does not have its digest.
+        layers: one for each diff ID in the configuration.
+        read: yields the content of a layer. Raises `ClusterError` if it is unavailable, or at
+            the end on a digest mismatch.
     """
 
     config: ImageDocument
@@ -36,20 +36,20 @@ class CachedImage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RemoteCache:
-    """Finds steps in images that are elsewhere."""
+    """Looks up steps in remote images."""
 
     def __init__(self, maker: ImageMaker, images: Sequence[CachedImage]) -> None:
         self._maker = maker
         self._images = images
 
     async def find(self, parent: Image | None, draft: Draft) -> Image | None:
-        """Return the image that the draft's step makes from the parent, or None."""
+        """Return the cached result of the draft's step on the parent, or None."""
         for cached in self._images:
             if not _has_step(cached.config, parent, draft):
                 continue
             try:
                 return await self._make(cached, parent, draft)
-            except ClusterError as error:  # a cache that fails must not fail the build
+            except ClusterError as error:  # a cache failure must not fail the build
                 _log.warning("cached layer not available", reason=str(error))
         return None
 
@@ -69,7 +69,7 @@ class RemoteCache:
 
 
 async def read_chunks(file: Path) -> AsyncIterator[bytes]:
-    """Yield a layer that this host has already."""
+    """Yield the chunks of a local layer."""
     with await open_in_thread(lambda: file.open("rb")) as content:
         while chunk := await asyncio.to_thread(content.read, _CHUNK):
             yield chunk

@@ -1,4 +1,4 @@
-"""What the builder's caller provides: the options of a build, and a receiver of its output."""
+"""The builder's inputs: the options of a build, and a receiver for its output."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
@@ -21,22 +21,22 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
         labels: for the result; they override those of the Dockerfile.
         target: the last stage to build; empty: all.
         use_cache: use the build cache.
-        uncached_stages: names of stages for which it is not used.
-        group: builds with the same one renew a common step only once; may be empty.
-        cache_from: if not empty, only the steps of these images count as cache.
-        cached_images: elsewhere; their steps count as cache, too.
-        pull: pull base images even if they are here.
+        uncached_stages: the stages that bypass the cache.
+        group: builds in the same group rebuild a shared step only once; may be empty.
+        cache_from: if not empty, only the steps of these images are used as cache.
+        cached_images: remote images whose steps are also used as cache.
+        pull: pull base images even if they exist locally.
         remove: remove the containers of successful steps.
         always_remove: remove the containers of failed steps, too.
         host_config: limits, network and names for the containers.
         platform: of the result; empty: this host's.
         auths: credentials by registry.
-        credentials: returns those for one registry instead, where the client is asked for them.
-        is_buildkit: the client speaks BuildKit's protocol: only the stages that the target
-            needs are built, side by side, and what only BuildKit has is allowed.
-        epoch: SOURCE_DATE_EPOCH: the time of the image and of all that is newer in it.
-        client: has the secrets and SSH agents for `RUN --mount`.
-        confined: a deployer asks, so commands get no network or cgroup of the host.
+        credentials: fetches one registry's credentials from the client, instead of `auths`.
+        is_buildkit: the client uses the BuildKit protocol: only the stages that the target
+            needs are built, concurrently, and BuildKit-only features are allowed.
+        epoch: SOURCE_DATE_EPOCH: the image's timestamp, and the upper limit for those in it.
+        client: provides the secrets and SSH agents for `RUN --mount`.
+        confined: the caller is a deployer, so commands cannot use the host's network or cgroup.
         entitlements: what the client allows the Dockerfile's commands, such as `network.host`.
     """
 
@@ -75,7 +75,7 @@ class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
             image, from 1; 0 if this one does neither.
         count_in_stage: of all such steps of its stage.
         text: the instruction as written.
-        lines: where it begins and ends in the Dockerfile.
+        lines: its first and last line in the Dockerfile.
     """
 
     number: int
@@ -95,37 +95,37 @@ class BuildOutput(Protocol):
     """
 
     def for_stage(self) -> "BuildOutput":
-        """Return the output for one stage, whose steps may run beside those of others."""
+        """Return the output for one stage, whose steps may run concurrently with others."""
         ...
 
     async def step_started(self, step: BuildStep) -> None:
-        """Take the start of a step; what comes until its end belongs to it."""
+        """Report the start of a step; all output until its end belongs to it."""
         ...
 
     async def step_ended(self, *, is_cached: bool = False, error: str = "") -> None:
-        """Take the end of a step, and why it failed if it did."""
+        """Report the end of a step, with its error if it failed."""
         ...
 
     async def step_cancelled(self) -> None:
-        """Take that the step was ended: another has failed, or the client has gone."""
+        """Report that the step was cancelled: another failed, or the client disconnected."""
         ...
 
     async def write(self, text: str) -> None:
-        """Take a message in the classic builder's words."""
+        """Write a message in the classic builder's format."""
         ...
 
     async def warn(self, text: str) -> None:
-        """Take a warning about the Dockerfile."""
+        """Report a warning about the Dockerfile."""
         ...
 
     async def write_command_output(self, text: str, *, is_error: bool) -> None:
-        """Take what a command of a RUN writes, to stderr if `is_error`."""
+        """Write the output of a RUN command; `is_error` means stderr."""
         ...
 
     async def stage_built(self, image_id: str) -> None:
-        """Take the image of a finished stage."""
+        """Report the image of a finished stage."""
         ...
 
     async def pull_progress(self, step: Progress) -> None:
-        """Take one step of a pull."""
+        """Report the progress of a pull."""
         ...

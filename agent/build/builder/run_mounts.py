@@ -1,8 +1,8 @@
-"""Makes the mounts of `RUN --mount`: files of stages and the context, caches, secrets, sockets.
+"""Creates the mounts of `RUN --mount`: stage and context files, caches, secrets, sockets.
 
-Nothing of them becomes part of the image. Secrets are files in memory, or variables that are
-not stored with the container. Paths in the context and in images are not trusted: they are
-resolved as if their top directory were the root directory.
+None of them becomes part of the image. Secrets are in-memory files, or variables that are not
+stored with the container. Paths in the context and in images are untrusted: they are resolved
+as if their top directory were the root directory.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ _IN_MEMORY = ("secret", "ssh")
 
 
 class CommandMounts(msgspec.Struct, frozen=True, kw_only=True):
-    """What the container of a RUN gets.
+    """The mounts and variables for the container of a RUN.
 
     Attributes:
         secret_env: variables that must not be stored.
@@ -54,7 +54,7 @@ class CommandMounts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _OpenMount(msgspec.Struct, frozen=True, kw_only=True):
-    """A mount with the files that it comes from, if it has an origin."""
+    """A mount with its source files, if it has an origin."""
 
     mount: RunMount
     origin: Origin | None = None
@@ -71,7 +71,7 @@ class RunMounts:
     Args:
         files: of the context, of stages and images.
         caches: the cache mounts of this host.
-        client: has the secrets and SSH agents.
+        client: provides the secrets and SSH agents.
         namespace: separates the caches of builds that must not share them.
     """
 
@@ -85,7 +85,7 @@ class RunMounts:
 
     @asynccontextmanager
     async def open(self, options: RunOptions) -> AsyncIterator["OpenMounts"]:
-        """Find the files that the mounts come from; this is enough to ask the build cache."""
+        """Resolve the mounts' sources, which is enough for a build cache lookup."""
         async with AsyncExitStack() as stack:
             found = [await self._open(mount, stack) for mount in options.mounts]
             yield OpenMounts(found, self._files, self._caches, self._client, self._namespace)
@@ -115,7 +115,7 @@ class RunMounts:
 
 
 class OpenMounts:
-    """The mounts of one RUN, whose sources are known.
+    """The mounts of one RUN, with their sources resolved.
 
     Attributes:
         digests: of the files that are mounted or fill a cache; they are inputs of the step.
@@ -129,7 +129,7 @@ class OpenMounts:
         client: BuildClient,
         namespace: str,
     ) -> None:
-        self.digests = tuple(each.digest for each in mounts if each.source is not None)
+        self.digests = tuple(opened.digest for opened in mounts if opened.source is not None)
         self._mounts = mounts
         self._files = files
         self._caches = caches
@@ -138,7 +138,7 @@ class OpenMounts:
 
     @asynccontextmanager
     async def make(self, image: Image, working_dir: str) -> AsyncIterator[CommandMounts]:
-        """Make all mounts for a command in an image, and end them after the block.
+        """Create all mounts for a command in an image, and remove them after the block.
 
         Raises:
             InvalidArgument: the client lacks a required secret or SSH agent.
@@ -148,16 +148,16 @@ class OpenMounts:
             return
         async with AsyncExitStack() as stack:
             memory = self._files.new_directory()
-            if any(each.mount.type in _IN_MEMORY for each in self._mounts):
+            if any(opened.mount.type in _IN_MEMORY for opened in self._mounts):
                 stack.push_async_callback(_unmount, memory)
                 await uninterrupted(asyncio.to_thread(mount_memory, memory, executable=True))
             made = _Made(stack, memory, working_dir)
-            # All builds take caches in the same order, so that none waits for another forever.
-            caches = [each for each in self._mounts if each.mount.type == "cache"]
+            # All builds lock caches in the same order, to avoid deadlocks.
+            caches = [opened for opened in self._mounts if opened.mount.type == "cache"]
             for each in sorted(caches, key=self._cache_key):
                 await self._mount_cache(each, made)
-            for each in self._mounts:
-                await self._make(each, made)
+            for opened in self._mounts:
+                await self._make(opened, made)
             result = made.result()
             async with self._files.mount_image(image) as mounted:
                 mounts = await asyncio.to_thread(with_real_targets, mounted.root, result.mounts)
@@ -182,7 +182,7 @@ class OpenMounts:
             await self._forward_agent(mount, made)
 
     def _cache_key(self, opened: _OpenMount) -> str:
-        """Return the key of a cache: another base or owner makes another cache."""
+        """Return a cache mount's key, which includes its source and owner."""
         mount = opened.mount
         owner = (mount.mode, mount.uid, mount.gid)
         parts = (self._namespace, mount.id, opened.digest, *map(str, owner))
@@ -190,7 +190,7 @@ class OpenMounts:
 
     async def _mount_cache(self, opened: _OpenMount, made: "_Made") -> None:
         mount, key = opened.mount, self._cache_key(opened)
-        if key not in made.caches:  # a command may have the same cache at two places
+        if key not in made.caches:  # a command may mount the same cache twice
             description = f"cached mount {mount.target}"
             if mount.id != posixpath.normpath(mount.target):
                 description += f' with id "{mount.id}"'
@@ -238,7 +238,7 @@ class OpenMounts:
 
 
 class _Made:
-    """The mounts that are made so far. `stack` ends them."""
+    """The mounts created so far. `stack` removes them."""
 
     def __init__(self, stack: AsyncExitStack, memory: Path, working_dir: str) -> None:
         self.stack = stack
@@ -262,7 +262,7 @@ class _Made:
         return self._memory / str(self._files)
 
     def bind(self, mount: RunMount, source: Path) -> None:
-        """Add a file or directory of this host."""
+        """Add a bind mount of a host file or directory."""
         target = self._target(mount.target)
         self._mounts.append(
             Mount(type="bind", source=str(source), target=target, read_only=mount.read_only)
@@ -280,7 +280,7 @@ class _Made:
         )
 
     def add_agent(self, mount: RunMount, socket: Path) -> None:
-        """Add the socket of an SSH agent; programs find the first by a variable."""
+        """Add an SSH agent socket; `SSH_AUTH_SOCK` points to the first one."""
         target = mount.target or f"{_SSH_SOCKET}{self._agents}"
         if not self._agents:
             self._env.append(f"{_SSH_VARIABLE}={self._target(target)}")
@@ -296,11 +296,11 @@ class _Made:
 
 
 async def _fill_cache(opened: _OpenMount, directory: Path) -> None:
-    """Copy the files that a cache begins with, and set its owner and mode."""
+    """Copy a cache's initial files, and set its owner and mode."""
     if opened.origin is not None and opened.source is not None:
         if opened.source.kind != "dir":
             raise InvalidArgument(
-                f"/{opened.source.path} is no directory: it cannot be a cache"
+                f"/{opened.source.path} is not a directory: it cannot be a cache"
             )
         item = CopyItem(root=opened.origin.root, source=opened.source, destination="/")
         await copy_files(directory, [item], None)
@@ -313,14 +313,14 @@ def _set_owner(path: Path, mount: RunMount, default_mode: int) -> None:
 
 
 def _text(mount: RunMount, value: bytes) -> str:
-    """Return a secret as the value of a variable. No part of it is in the error."""
+    """Decode a secret for use as a variable. The error never includes its content."""
     try:
         text = value.decode()
     except UnicodeDecodeError:
         text = "\0"
     if "\0" in text:
         raise InvalidArgument(
-            f"the secret {mount.id} is no text, which a variable must be: use a target"
+            f"the secret {mount.id} is not text, so it cannot be a variable: use a target"
         )
     return text
 

@@ -1,4 +1,4 @@
-"""The script of a RUN: a here-document that names its interpreter, mounted for the command."""
+"""Mounts a RUN's here-document script that starts with a `#!` line."""
 
 import asyncio
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ from shoal.model.dockerfile.instructions import SCRIPTS
 async def add_script(
     mounts: CommandMounts, scripts: Sequence[Heredoc], directory: Path
 ) -> CommandMounts:
-    """Return the mounts with a script, if there is one. `directory` is made for it."""
+    """Add a mount for the script, if any, creating `directory` for it."""
     if not scripts:
         return mounts
 

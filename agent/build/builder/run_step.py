@@ -29,11 +29,11 @@ from shoal.model.errors import ClusterError, NotFound
 CONTAINER_IDS = "containers"
 _SHORT_ID_LENGTH = 12
 _TEMPORARY = "build-"
-"""Begins the names of containers that no user wants to keep."""
+"""The name prefix of temporary containers."""
 
 
 class CommandFailed(ClusterError):
-    """A command has ended with a code other than 0."""
+    """A command exited with a non-zero code."""
 
     def __init__(self, message: str, code: int) -> None:
         super().__init__(message)
@@ -43,8 +43,8 @@ class CommandFailed(ClusterError):
 class BuildContainers:
     """The containers of one build.
 
-    Their names or ids are also file names in `id_directory`: if the agent dies, the next one
-    finds them there (`remove_abandoned`).
+    Their names or IDs are recorded as files in `id_directory`, so that after a crash the next
+    agent can remove them (`remove_abandoned`).
     """
 
     def __init__(
@@ -67,9 +67,9 @@ class BuildContainers:
         mounts: CommandMounts | None = None,
         network: str = "",
     ) -> Container:
-        """Run a command to its end and return its container.
+        """Run a command to completion and return its container.
 
-        `network` replaces that of the build if it is not empty.
+        `network`, if set, overrides the build's network.
 
         Raises:
             CommandFailed: the command has failed.
@@ -97,7 +97,7 @@ class BuildContainers:
                 await self._engine.lifecycle.start(container)
                 await self._forward_output(await attaching)
             code = await self._engine.lifecycle.wait(container)
-        except asyncio.CancelledError:  # before the caller ends the mounts
+        except asyncio.CancelledError:  # stop it before the caller removes the mounts
             await uninterrupted(_remove_running(self._engine, [container_id]))
             raise
         if code:
@@ -139,7 +139,7 @@ class BuildContainers:
         return container_id, warnings
 
     def _record(self, name: str) -> None:
-        """Write the container's name or id down for the next agent, in case this one dies."""
+        """Record the container's name or ID for cleanup after an agent crash."""
         self._id_directory.mkdir(exist_ok=True)
         (self._id_directory / name).touch()
 
@@ -156,13 +156,13 @@ class BuildContainers:
             yield archive
 
     async def remove(self) -> None:
-        """Remove the containers so far, and report it."""
+        """Remove the intermediate containers, and report each."""
         while self._container_ids:
             container_id = self._container_ids.pop(0)
             try:
                 await uninterrupted(self._engine.remove(container_id, force=True, volumes=True))
             except NotFound:
-                continue  # somebody else has removed it
+                continue  # already removed
             await self._output.write(
                 f" ---> Removed intermediate container {container_id[:_SHORT_ID_LENGTH]}\n"
             )
@@ -175,7 +175,7 @@ class BuildContainers:
         await _remove_running(self._engine, self._container_ids)
 
     async def _forward_output(self, attachment: Attachment) -> None:
-        """Pass the command's output on. A character may be split between two chunks."""
+        """Forward the command's output. A character may be split between two chunks."""
         decoders = {
             stream: codecs.getincrementaldecoder("utf-8")("replace")
             for stream in (STDOUT, STDERR)
@@ -191,7 +191,7 @@ class BuildContainers:
 
 
 async def remove_abandoned(engine: Engine, records: Sequence[Path]) -> None:
-    """Remove the containers that the builds of a dead agent have recorded."""
+    """Remove the build containers that a crashed agent left behind."""
     for record in records:
         if record.name.startswith(_TEMPORARY):
             with contextlib.suppress(NotFound):
@@ -201,7 +201,7 @@ async def remove_abandoned(engine: Engine, records: Sequence[Path]) -> None:
 
 
 async def _remove_running(engine: Engine, containers: Iterable[str]) -> None:
-    """Remove the containers that run; the others were kept on purpose."""
+    """Remove the running containers; the others were kept on purpose."""
     for container_id in containers:
         with contextlib.suppress(NotFound):
             if engine.find(container_id).state.running:

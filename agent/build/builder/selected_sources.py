@@ -1,7 +1,7 @@
 """Finds the sources of ADD and COPY as BuildKit does, with `--parents` and `--exclude`.
 
-Unlike with Docker's classic builder, `..` at the top of a tree stays there, and a pattern may
-match nothing. Functions block: call them in threads.
+Unlike in Docker's classic builder, `..` at the root of a tree resolves to the root, and a
+pattern may match nothing. The functions block: call them in threads.
 """
 
 import os
@@ -23,7 +23,7 @@ _BEFORE_WILDCARD = re.compile(r"(?:[^/*?\[\\]+/)*")
 
 
 def find_sources(root: Path, wanted: str, excludes: IgnorePatterns) -> list[Source]:
-    """Return what a path or pattern matches, without what is excluded.
+    """Return the sources that a path or pattern matches, minus the excluded ones.
 
     Raises:
         NotFound: the path does not exist.
@@ -42,9 +42,9 @@ def find_sources(root: Path, wanted: str, excludes: IgnorePatterns) -> list[Sour
 
 
 def find_with_parents(root: Path, wanted: str, excludes: IgnorePatterns) -> list[Source]:
-    """Return what a path or pattern matches, as parts of the directories above it.
+    """Return the sources that a path or pattern matches, with their parent directories.
 
-    The parents that are copied, too, are those behind a `/./` in the path, if it has one.
+    If the path contains `/./`, only the parents after it are copied.
 
     Raises:
         NotFound: the path does not exist.
@@ -62,7 +62,7 @@ def find_with_parents(root: Path, wanted: str, excludes: IgnorePatterns) -> list
 
 
 def _normalized(wanted: str) -> str:
-    """Return the path from the root. In BuildKit's classes, `!` has no meaning of its own."""
+    """Normalize a path. In BuildKit's character classes, `!` is a literal."""
     path = posixpath.normpath(f"/{wanted}").lstrip("/")
     return _NEGATED_CLASS.sub(lambda match: match[1] or r"[\!", path)
 
@@ -89,7 +89,7 @@ class _Selection:
 
 
 def _select(root: Path, path: str, selection: _Selection) -> frozenset[str] | None:
-    """Return the selected paths below a directory, or None if it is none."""
+    """Return the selected paths below a directory; None if it is not a directory."""
     try:
         descriptor = open_inside(root, f"/{path}", os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError as error:
@@ -112,9 +112,9 @@ def _walk(
     above: Matched,
     found: set[str],
 ) -> bool:
-    """Add what is selected below an open directory; return whether there is anything.
+    """Add the selected paths below an open directory; return whether there are any.
 
-    `is_included` and `above` are what the patterns say about the directory itself.
+    `is_included` and `above` are the match results for the directory itself.
     """
     count = len(found)
     if path.count("/") > _MAX_DEPTH:

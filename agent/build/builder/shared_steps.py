@@ -1,7 +1,7 @@
-"""Makes stages and builds that have a step in common run it only once.
+"""Runs a step that several stages or builds share only once.
 
-Two runs of a step give two images, because their times differ. The next build would use one of
-them for both, rebuild all that came after the other, and restart the services that run it.
+Two runs of a step produce two images, because their timestamps differ. The next build would use
+one of them for both, rebuild everything after the other, and restart the services that run it.
 """
 
 import asyncio
@@ -15,18 +15,18 @@ _MAX_GROUPS = 20
 
 
 class SharedSteps:
-    """The common steps of this host's builds."""
+    """The steps shared between this host's builds."""
 
     def __init__(self) -> None:
         self._locks = WeakValueDictionary[Hashable, asyncio.Lock]()
         self._groups: dict[Hashable, dict[str, str]] = {}
 
     def lock(self, scope: Hashable, draft: Draft) -> asyncio.Lock:
-        """Return the lock to hold from the search for a step until its image exists."""
+        """Return the lock to hold from a step's cache lookup until its image exists."""
         return self._locks.setdefault((scope, draft.base, draft.cache_key), asyncio.Lock())
 
     def fresh(self, request: BuildRequest) -> dict[str, str]:
-        """Return the image ids, by key, of the steps that a build or its group has renewed."""
+        """Return the image IDs, by key, of the steps that a build or its group has rebuilt."""
         if not request.group:
             return {}
         found = self._groups.setdefault((request.confined, request.group), {})

@@ -1,7 +1,7 @@
-"""Credentials for sources and contexts: the client's secrets that are named for a server.
+"""Credentials for remote sources and contexts, from client secrets named after a server.
 
-They are sent to that server only, as the value of the header Authorization, and stored nowhere.
-As with BuildKit, GIT_AUTH_TOKEN without a server's name is for every git server of a build.
+They are sent only to that server, in the Authorization header, and never stored. As in
+BuildKit, GIT_AUTH_TOKEN without a server name applies to every Git server of a build.
 """
 
 from base64 import b64encode
@@ -15,14 +15,14 @@ _HEADER, _BEARER, _BASIC = "{}", "Bearer {}", "Basic {}"
 
 
 async def http_authorization(client: BuildClient, url: str) -> str:
-    """Return the header's value for a URL; empty if the client has no secret for its server."""
+    """Return the Authorization header for a URL; empty if the client has no secret for it."""
     host = urlsplit(url).hostname or ""
     names = ((f"HTTP_AUTH_HEADER_{host}", _HEADER), (f"HTTP_AUTH_TOKEN_{host}", _BEARER))
     return await _first_secret(client, names)
 
 
 async def git_authorization(client: BuildClient, address: str) -> str:
-    """Return the header's value for a git repository; empty if the client has no secret."""
+    """Return the Authorization header for a Git repository; empty without a secret."""
     if not address.startswith(("http://", "https://")):
         return ""
     host = urlsplit(address).netloc.rpartition("@")[2]
@@ -36,7 +36,7 @@ async def git_authorization(client: BuildClient, address: str) -> str:
 
 
 async def _first_secret(client: BuildClient, names: Sequence[tuple[str, str]]) -> str:
-    """Return the first secret that the client has, in the form that belongs to its name."""
+    """Return the first secret that the client has, formatted as a header value."""
     for name, form in names:
         try:
             value = (await client.secret(name)).strip()

@@ -1,6 +1,6 @@
-"""Reads the sources of steps in threads, and remembers their digests for later builds.
+"""Reads the sources of steps in threads, and caches their digests for later builds.
 
-Without that, a step that is cached would still read every file that it copies or mounts.
+Otherwise a cached step would still read every file that it copies or mounts.
 """
 
 import asyncio
@@ -22,8 +22,8 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
     """The files of a stage, an image or a context.
 
     Attributes:
-        version: the same only for the same files; empty if that is not known. That of an image
-            is the same on all hosts.
+        version: identifies the content; empty if unknown. An image's version is the same on all
+            hosts.
     """
 
     root: Path
@@ -35,17 +35,17 @@ class SourceReader:
 
     def __init__(self) -> None:
         self._limit = asyncio.Semaphore(_MAX_READERS)  # leaves threads for others
-        self._answers: dict[Hashable, list[Source]] = {}  # the one used last is the last
+        self._answers: dict[Hashable, list[Source]] = {}  # least recently used first
 
     async def read(self, function: Callable[..., T], *arguments: Any) -> T:
-        """Call a function that reads files, which can take long."""
+        """Run a slow file-reading function in a thread."""
         async with self._limit:
             return await asyncio.to_thread(function, *arguments)
 
     async def find(
         self, origin: Origin, query: Hashable, find: Callable[[Path], list[Source]]
     ) -> list[Source]:
-        """Return what `find` finds in an origin. `query` is all else that this depends on."""
+        """Return the cached result of `find` on an origin; `query` is the rest of the key."""
         key = (origin.version, query)
         if key in self._answers:
             return self._answers.setdefault(key, self._answers.pop(key))
@@ -59,4 +59,4 @@ class SourceReader:
 
 
 def _count_paths(sources: list[Source]) -> int:
-    return sum(1 + len(each.selected or ()) + len(each.hard_links) for each in sources)
+    return sum(1 + len(source.selected or ()) + len(source.hard_links) for source in sources)

@@ -37,7 +37,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
         kind: `file` or `dir`.
         digest: without the source's own name and its hard links; see `combined_digest`.
         selected: the paths below a directory that are copied; None: all.
-        hard_links: inode and path in the source of each file that has several names.
+        hard_links: the inode and source path of each hard-linked file.
     """
 
     path: str
@@ -71,7 +71,7 @@ def is_pattern(wanted: str) -> bool:
 
 
 def find_paths(root: Path, wanted: str) -> list[str]:
-    """Return the paths that a pattern matches. What is no pattern is returned as a path."""
+    """Return the paths that a pattern matches. A literal path is returned unchecked."""
     plain = posixpath.normpath(wanted.lstrip("/"))
     if plain == ".." or plain.startswith("../"):
         raise InvalidArgument(f"forbidden path outside the build context: {wanted}")
@@ -83,7 +83,7 @@ def find_paths(root: Path, wanted: str) -> list[str]:
 
 
 def combined_digest(sources: Sequence[Source]) -> str:
-    """Return one text for all sources of an instruction, as the image history shows it.
+    """Return one digest for all sources of an instruction, as in the image history.
 
     It also covers their names, and which of their files are hard links to each other.
     """
@@ -112,7 +112,7 @@ def _matches(root: Path, parts: Sequence[PathPattern]) -> list[str]:
 
 
 def _names_in(root: Path, path: str) -> list[str]:
-    """Return the sorted names in a directory; none if the path is no directory."""
+    """Return the sorted names in a directory; none if the path is not a directory."""
     try:
         directory = open_inside(root, f"/{path}", os.O_RDONLY | os.O_DIRECTORY)
     except OSError:
@@ -124,7 +124,7 @@ def _names_in(root: Path, path: str) -> list[str]:
 
 
 def find_path(root: Path, path: str, selected: frozenset[str] | None = None) -> Source:
-    """Return the file or directory at a path, which is no pattern.
+    """Return the file or directory at a literal path.
 
     Raises:
         NotFound: the path does not exist.
@@ -160,7 +160,7 @@ class _TreeDigest:
         self._selected = selected
 
     def add(self, descriptor: int, path: str) -> None:
-        """Add an open file or directory; `path` is its place in the source."""
+        """Add an open file or directory; `path` is relative to the source."""
         status = os.fstat(descriptor)
         self._add_metadata(path, status)
         for name in sorted(os.listxattr(descriptor)):
@@ -208,7 +208,7 @@ def _content_digest(descriptor: int, size: int) -> str:
         try:
             at = os.lseek(descriptor, at, os.SEEK_DATA) // _BLOCK * _BLOCK
         except OSError as error:
-            if error.errno == errno.ENXIO:  # nothing but a hole is left
+            if error.errno == errno.ENXIO:  # only a hole is left
                 break
             raise
         block = os.pread(descriptor, _BLOCK, at)
@@ -219,5 +219,5 @@ def _content_digest(descriptor: int, size: int) -> str:
 
 
 def _hash_fields(digest: "hashlib._Hash", *fields: object) -> None:
-    """Add one record. Its fields are counted and have no zero byte, so none can shift."""
+    """Hash one record unambiguously: its fields are counted and NUL-separated."""
     digest.update(os.fsencode("\0".join(map(str, (len(fields), *fields, "")))))

@@ -1,4 +1,4 @@
-"""A socket for a build's command or for git that leads to the client's SSH agent."""
+"""A socket that forwards a build command or git to the client's SSH agent."""
 
 import asyncio
 import os
@@ -25,7 +25,7 @@ async def serve_ssh_socket(client: BuildClient, name: str, path: Path) -> AsyncI
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             await client.forward_ssh_agent(name, reader, writer)
-        except (ClusterError, OSError) as error:  # the command sees that its connection ends
+        except (ClusterError, OSError) as error:  # the command sees its connection close
             _log.info("SSH agent not reached", agent=name, reason=str(error))
         finally:
             writer.close()
@@ -44,7 +44,7 @@ async def serve_ssh_socket(client: BuildClient, name: str, path: Path) -> AsyncI
         server = await asyncio.start_unix_server(accept, sock=_listen(path))
         try:
             yield
-        except ClusterError as error:  # the group would wrap it, and callers not know it
+        except ClusterError as error:  # the group would wrap it in an ExceptionGroup
             failure = error
         finally:
             server.close()
@@ -55,7 +55,7 @@ async def serve_ssh_socket(client: BuildClient, name: str, path: Path) -> AsyncI
 
 
 def _listen(path: Path) -> socket.socket:
-    """Return a socket at a path that may be longer than the 108 bytes of its address."""
+    """Listen on a path that may exceed the 108-byte limit of a socket address."""
     directory = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
     listening = socket.socket(socket.AF_UNIX)
     try:

@@ -1,4 +1,4 @@
-"""Builds one stage: runs its instructions, each of which makes an image from the one before."""
+"""Builds one stage: each instruction creates an image from the previous one."""
 
 import asyncio
 from collections.abc import AsyncIterable, Callable, Sequence
@@ -40,7 +40,7 @@ _NEEDS_BUILDKIT = (
 
 
 class BuildTools(msgspec.Struct, frozen=True, kw_only=True):
-    """What a stage is built with.
+    """The tools for building a stage.
 
     Attributes:
         step_lock: as `SharedSteps.lock`.
@@ -65,7 +65,7 @@ class StageBuilder:
     """A stage that is being built.
 
     Attributes:
-        image: the last one it has made; None if it is from scratch and still empty.
+        image: the latest image; None if the stage is from scratch and still empty.
         is_cached: the last instruction's image was in the cache.
     """
 
@@ -148,7 +148,7 @@ class StageBuilder:
                     )
 
     async def _make_working_directory(self) -> None:
-        """Create the directory of a WORKDIR. BuildKit gives it to the USER."""
+        """Create the directory of a WORKDIR. With BuildKit, the USER owns it."""
         draft = self._draft_without_command(self._state.history_text)
         if await self._use_cached(draft, is_constant=True):
             return
@@ -177,7 +177,7 @@ class StageBuilder:
             await self._run_with_mounts(instruction, options, mounts)
 
     def _check_entitlement(self, options: RunOptions) -> None:
-        """Refuse the network of the host unless the client allows it."""
+        """Reject `--network=host` unless the client grants the entitlement."""
         if options.network == "host" and _HOST_NETWORK not in self._tools.request.entitlements:
             raise PermissionDenied(
                 f"RUN --network=host needs the entitlement {_HOST_NETWORK}: build with --allow"
@@ -194,7 +194,7 @@ class StageBuilder:
         history_args = self._build_args.for_history(variables)
         recorded = (f"|{len(history_args)}", *history_args, *command) if variables else command
         scripts = instruction.documents
-        texts = (each.content for each in scripts)
+        texts = (script.content for script in scripts)
         draft = self._draft(
             (*options.written, *mounts.digests, *recorded, *texts),
             (options, command, history_args, _visible_options(self._tools.request.host_config)),
@@ -215,7 +215,7 @@ class StageBuilder:
             await self._make_image(draft, layer)
 
     async def _copy_files_with_options(self, instruction: Instruction) -> None:
-        """Run an ADD or COPY of a client of BuildKit."""
+        """Run an ADD or COPY with BuildKit's semantics."""
         target, files = instruction.words[-1], self._tools.files
         async with buildkit_copy.find_sources(
             files, instruction, self._tools.request.client
@@ -229,7 +229,7 @@ class StageBuilder:
                 return
             name = instruction.flags.get("chown", "")
             owner = await buildkit_copy.find_owner(files, self.image, name)
-            # The files of `--link` are put on the image without a look at what is there.
+            # With `--link`, files are layered on top regardless of the image's content.
             is_linked = instruction.flags.get("link") == "true"
             async with files.mount_image(None if is_linked else self.image) as mounted:
                 path = destination(self._state.config.working_dir, target)
@@ -259,7 +259,7 @@ class StageBuilder:
     async def _use_cached(self, draft: Draft, *, is_constant: bool = False) -> bool:
         """Continue from a cached image if the cache has one for this step.
 
-        The classic builder's `--no-cache` renews every step, also one that `is_constant`.
+        The classic builder's `--no-cache` rebuilds every step, even one that `is_constant`.
         """
         self._tools.config_limit.check(self.image, draft)
         is_buildkit = self._tools.request.is_buildkit
@@ -276,7 +276,7 @@ class StageBuilder:
         return True
 
     async def _commit(self, draft: Draft, mounted: MountedImage) -> None:
-        """Make an image of what was written to the mounted one, which cannot be used again."""
+        """Commit the mounted image's changes. The mount cannot be used afterwards."""
         async with mounted.layer(self._epoch) as layer:
             await self._make_image(draft, layer, mounted.written_files(self._epoch))
 
@@ -300,7 +300,7 @@ class StageBuilder:
         return self._draft((*shell, f"#(nop) {text}"), inputs)
 
     def _draft(self, command: Sequence[str], inputs: object) -> Draft:
-        """Return a step's draft. `inputs` is whatever else decides its result."""
+        """Return a step's draft. `inputs` are its other cache key inputs."""
         state, is_buildkit = self._state, self._tools.request.is_buildkit
         step = {**image_config(state.config), "Cmd": command}
         platform = platform_of(self.image) if self.image is not None else self._tools.platform
@@ -319,17 +319,17 @@ class StageBuilder:
 
 
 def _copy_options(instruction: Instruction) -> object:
-    """Return the flags of an ADD or COPY for its cache key. A stage may be renamed freely."""
+    """Return an ADD's or COPY's flags for its cache key, omitting the stage's name."""
     return {**instruction.flags, "from": "from" in instruction.flags}
 
 
 def _visible_options(host: HostConfig) -> object:
-    """Return the options of a build that its commands can see, for their cache keys.
+    """Return the build options that affect commands, for their cache keys.
 
     Names of networks are left out: CI systems create a new network for each job.
     """
     network = host.network_mode if host.network_mode in ("host", "none") else ""
-    ulimits = sorted((each.name, each.soft, each.hard) for each in host.ulimits or ())
+    ulimits = sorted((ulimit.name, ulimit.soft, ulimit.hard) for ulimit in host.ulimits or ())
     return network, sorted(host.extra_hosts or ()), ulimits, host.shm_size
 
 

@@ -1,7 +1,7 @@
 """Runs the stages of a Dockerfile in the right order, and reports their steps.
 
-For the classic protocol, all stages up to the target run one after another. For BuildKit's,
-only those run that the target needs, side by side; one waits for another where it needs its
+With the classic protocol, all stages up to the target run sequentially. With BuildKit's, only
+the stages that the target needs run, concurrently; a stage waits for another when it needs its
 files.
 """
 
@@ -51,9 +51,8 @@ class StageRunner:
     """The stages of one build.
 
     Args:
-        tools_for: returns what the stage with a number is built with, out of the build's
-            context or of other files. Its `BuildFiles` must call `resolve_from` with the same
-            number.
+        tools_for: returns the tools for a stage number, using the build context or other files.
+            Its `BuildFiles` must call `resolve_from` with the same number.
         contexts: the named contexts.
     """
 
@@ -80,14 +79,14 @@ class StageRunner:
         self._built: dict[int, Image | None] = {}
         self._ended = [asyncio.Event() for _ in dockerfile.stages]
         self._started: set[int] = set()
-        self._group: asyncio.TaskGroup | None = None  # only while stages run side by side
+        self._group: asyncio.TaskGroup | None = None  # only while stages run concurrently
         self._waits_for: dict[int, int] = {}
 
     async def run(self, target: int) -> Image:
-        """Build a stage with all that it needs, and return its image.
+        """Build a stage and its dependencies, and return its image.
 
         Raises:
-            ClusterError: a step has failed. The steps of other stages are ended.
+            ClusterError: a step has failed. The steps of other stages are cancelled.
         """
         for warning in self._dockerfile.warnings:
             await self._output.warn(warning)
@@ -113,7 +112,7 @@ class StageRunner:
         return image
 
     def _automatic_args(self) -> dict[str, str]:
-        """Return the build arguments that BuildKit has without an ARG before the first FROM."""
+        """Return BuildKit's automatic global build arguments."""
         return {
             **platform_arguments("BUILD", str(parse_platform(f"linux/{machine.machine()}"))),
             **platform_arguments("TARGET", str(self._images.platform)),
@@ -152,7 +151,7 @@ class StageRunner:
             raise group.exceptions[0] from group
 
     def _start(self, number: int) -> None:
-        """Start a stage, unless it has started or stages run one after another."""
+        """Start a stage, unless it has started or stages run sequentially."""
         if self._group is not None and number not in self._started:
             self._started.add(number)
             self._group.create_task(self._build_stage(number), name=f"build stage {number}")
@@ -161,15 +160,15 @@ class StageRunner:
         """Return the stages that an instruction takes files from."""
         seen = self._stages_seen_from(current)
         found = [find_stage(seen, name) for name in references(instruction)]
-        return [each for each in found if each is not None and each < len(seen)]
+        return [number for number in found if number is not None and number < len(seen)]
 
     def _stages_seen_from(self, current: int) -> tuple[Stage, ...]:
-        """Return the stages that a `--from` can name: for BuildKit, later ones, too."""
+        """Return the stages that a `--from` can name; BuildKit allows later ones too."""
         all_stages = self._dockerfile.stages
         return all_stages if self._request.is_buildkit else all_stages[:current]
 
     def _is_circular(self, number: int, current: int) -> bool:
-        """Whether a stage would wait for one that waits for it."""
+        """Whether waiting for a stage would create a cycle."""
         while number != current and number in self._waits_for:
             number = self._waits_for[number]
         return number == current
@@ -193,7 +192,8 @@ class StageRunner:
     async def _build_stage(self, number: int) -> None:
         stage = self._dockerfile.stages[number]
         if not self._request.is_buildkit and any(
-            stage.name and stage.name == each.name for each in self._dockerfile.stages[:number]
+            stage.name and stage.name == earlier.name
+            for earlier in self._dockerfile.stages[:number]
         ):
             raise InvalidArgument(f"{stage.name} stage name already used")
         for instruction in stage.steps:
@@ -202,7 +202,7 @@ class StageRunner:
         output = self._output.for_stage()
         tools = self._tools_for(number, output)
         try:
-            if stage.name and stage.name in self._contexts:  # it takes the place of the stage
+            if stage.name and stage.name in self._contexts:  # the context overrides the stage
                 self._built[number] = await self._image(stage.name, None, output)
             else:
                 self._built[number] = await self._run_steps(stage, number, tools)
@@ -273,7 +273,8 @@ class StageRunner:
         """Run one instruction of a stage, once the stages that it needs are built."""
         async with AsyncExitStack() as stack:
             for needed in self._needed_by(instruction, number):
-                if not self._is_circular(needed, number):  # else the step itself says so
+                # otherwise the step itself reports the cycle
+                if not self._is_circular(needed, number):
                     await self._image_of(needed, number)
             if instruction.name == "RUN":
                 await stack.enter_async_context(self._commands)
@@ -288,7 +289,7 @@ class StageRunner:
     async def _run_instruction(
         self, work: Awaitable[None], containers: BuildContainers
     ) -> None:
-        """Run one instruction, then remove its container as `--rm` and `--force-rm` say."""
+        """Run one instruction, then remove its container per `--rm` and `--force-rm`."""
         try:
             await work
         except ClusterError:
@@ -333,8 +334,8 @@ class StageRunner:
         try:
             name = self._base_name(stage)
         except InvalidArgument:
-            return None  # the step itself will say so
-        names = [each.name for each in self._dockerfile.stages[:number]]
+            return None  # the step itself reports the error
+        names = [earlier.name for earlier in self._dockerfile.stages[:number]]
         return next((n for n in reversed(range(number)) if names[n] == name.lower()), None)
 
     def _full_name(self, stage: Stage) -> str:
@@ -360,7 +361,7 @@ class StageRunner:
     async def _image(
         self, name: str, platform: Platform | None, output: BuildOutput
     ) -> Image | None:
-        """Return the image with a name, or that of the named context of this name."""
+        """Return the image or the named context with this name."""
         if name in self._contexts:
             return await self._contexts.image(name, platform, output)
         return await self._images.find_or_pull(name, platform, output)

@@ -1,4 +1,4 @@
-"""Keys of the build cache: the same on every host for the same step on the same image.
+"""Build cache keys, equal on every host for the same step on the same image.
 
 `cache_key` covers the inputs of a step, and is stored in the step's history entry. Every kind
 of cache compares it: local images, other managers, `--cache-from`. Images of versions before
@@ -17,22 +17,25 @@ from shoal.model.built_steps import MAX_STEPS, BuiltStep
 
 _BY_DEPLOYER = "deployer:"
 _FORMAT = 1
-"""Raise it when the same inputs give another result than before, or a key lacked an input."""
+"""Increment it when the same inputs produce a different result, or a key lacked an input."""
 
 
 def cache_key(*inputs: object) -> str:
-    """Return the digest of all that decides a step's result, except the image below it."""
+    """Return the digest of a step's inputs, except its parent image."""
     return hashlib.sha256(msgspec.json.encode((_FORMAT, inputs), order="sorted")).hexdigest()
 
 
 def keys_of_draft(draft: Draft) -> tuple[str, ...]:
-    """Return the keys that will do for a step. Admins take none that a deployer could forge."""
+    """Return the acceptable cache keys for a step.
+
+    Admins accept none that a deployer could forge.
+    """
     key = cache_key(draft.base, draft.cache_key)
     return (key, _BY_DEPLOYER + key) if caller_is_limited() else (key,)
 
 
 def key_of_image(image: Image) -> str:
-    """Return the key of the step that has made an image; "" if it has none."""
+    """Return the cache key of the step that created an image; "" if it has none."""
     if not image.history or not image.history[-1].cache_key:
         return ""
     key = cache_key(image.parent, image.history[-1].cache_key)
@@ -46,15 +49,17 @@ class OwnSteps:
         self._images = images
 
     def newest(self) -> list[BuiltStep]:
-        """Return the steps that were built last. Blocks."""
-        built = [each for each in self._images.list() if each.built_at and key_of_image(each)]
+        """Return the most recently built steps. Blocking."""
+        built = [
+            image for image in self._images.list() if image.built_at and key_of_image(image)
+        ]
         built.sort(key=lambda each: each.built_at, reverse=True)
         return [
             BuiltStep(
-                key=key_of_image(each),
-                image_id=each.id,
-                manifest=each.manifest_digest,
-                built_at=each.built_at,
+                key=key_of_image(image),
+                image_id=image.id,
+                manifest=image.manifest_digest,
+                built_at=image.built_at,
             )
-            for each in built[:MAX_STEPS]
+            for image in built[:MAX_STEPS]
         ]

@@ -1,5 +1,5 @@
-"""BuildKit's protocol for `agent.build.builder`: what buildx and `docker compose build` speak.
+"""The BuildKit protocol for `agent.build.builder`, used by buildx and Compose.
 
-A client opens two connections. On `/grpc` it asks for a build (`control`, `gateway`); on
-`/session` it serves: its files, secrets and credentials are asked of it (`client_session`).
+A client opens two connections. On `/grpc` it requests a build (`control`, `gateway`); on
+`/session` it acts as the server for its files, secrets and credentials (`client_session`).
 """

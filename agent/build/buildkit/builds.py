@@ -1,4 +1,4 @@
-"""The builds that clients run at this moment, from the request to the result."""
+"""Tracks the running builds, from the request to the result."""
 
 import asyncio
 from collections import deque
@@ -14,22 +14,22 @@ from shoal.model.errors import NotFound
 
 _START_SECONDS = 10.0
 _KEPT_ENDED = 8
-"""Builds that have ended stay for clients that ask for their progress a moment too late."""
+"""Finished builds are kept for clients that request their progress slightly too late."""
 
 
 class RunningBuild:
-    """A build with the id that its client gave it.
+    """A running build, identified by the client's build ID.
 
     Attributes:
         request: the client's `SolveRequest`.
-        session: the client's, if it is not the one that the request names.
-        updates: what the client is told about the progress.
-        progress: reports steps there.
-        returned: the ids of the images, one for each platform, that the client's side of the
-            build has chosen as the result, or why that failed.
-        image_owners: under these names, the build keeps its images until its end.
-        fetched: remote files that the client may read, by the ids that it knows them by.
-        directories: removes those at the end.
+        session: the client's session, if it differs from the one in the request.
+        updates: the progress stream for the client.
+        progress: reports steps to `updates`.
+        returned: the image IDs, one per platform, that the client's frontend chose as the
+            result, or its error.
+        image_owners: the owner names that protect the build's images until it ends.
+        fetched: remote files that the client may read, by ID.
+        directories: removes the fetched files at the end.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class RunningBuild:
 
 
 class RunningBuilds:
-    """All builds of BuildKit's clients at this moment."""
+    """All running builds of BuildKit clients."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -57,7 +57,7 @@ class RunningBuilds:
 
     @contextmanager
     def add(self, request: Any) -> Iterator[RunningBuild]:
-        """Make a build known until the block ends."""
+        """Register a build for the duration of the block."""
         build = self._builds[request.Ref] = RunningBuild(request, self._clock)
         self._started.set()
         try:
@@ -67,10 +67,10 @@ class RunningBuilds:
             self._ended.append(self._builds.pop(request.Ref))
 
     async def find(self, build_id: str) -> RunningBuild:
-        """Return a build. Clients may ask for its progress before they start it.
+        """Return a build, waiting briefly: clients may request progress before starting it.
 
         Raises:
-            NotFound: it is not started.
+            NotFound: it did not start in time.
         """
         for build in self._ended:
             if build.request.Ref == build_id:
