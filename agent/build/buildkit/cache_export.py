@@ -1,6 +1,6 @@
 """`--cache-to`: writes the images of a build's stages into a registry or a client's directory.
 
-Their histories name the steps, so they are all that another host needs (`cache_import`).
+Their histories identify the steps, so another host needs nothing else (`cache_import`).
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from shoal.model.errors import ClusterError
 
 
 class CacheExporter:
-    """Writes images of this host as a cache for others."""
+    """Exports this host's images as a build cache."""
 
     def __init__(self, images: ImageStore, pusher: Pusher) -> None:
         self._images = images
@@ -38,13 +38,13 @@ class CacheExporter:
         session: ClientSession,
         progress: BuildProgress,
     ) -> dict[str, str]:
-        """Write the images to a place. Return what the client gets to know of it.
+        """Export the images, and return the metadata for the client's response.
 
         Raises:
             ClusterError: they cannot be written there.
         """
         if place.kind == INLINE:
-            return {}  # the image itself is the cache: its history is always in it
+            return {}  # the image itself is the cache: it always includes its history
         facts = {}
         try:
             if place.kind == REGISTRY:

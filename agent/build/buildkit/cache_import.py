@@ -1,6 +1,6 @@
 """`--cache-from`: reads images from a registry or a client's directory, as cache for a build.
 
-Only manifests and configurations are read before the build; a layer comes when a step needs it.
+Only manifests and configurations are read before the build; layers are fetched on demand.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -20,7 +20,7 @@ from shoal.model.errors import ClusterError
 
 
 class _Directory:
-    """Images in a directory of the client's."""
+    """Images in a directory on the client."""
 
     def __init__(self, blobs: ClientBlobs) -> None:
         self._blobs = blobs
@@ -43,9 +43,9 @@ async def open_caches(
     registries: RegistrySettings,
     progress: BuildProgress,
 ) -> tuple[CachedImage, ...]:
-    """Return the images at some places. Their layers can be read until the stack closes.
+    """Return the images of the given caches. Their layers are readable until `stack` closes.
 
-    A place that cannot be read is reported; it does not fail the build.
+    An unreadable cache is reported, but does not fail the build.
     """
     found: list[CachedImage] = []
     for place in places:

@@ -1,4 +1,4 @@
-"""`--cache-to` and `--cache-from`, as the client's request has them. Pure."""
+"""Parses `--cache-to` and `--cache-from` from the client's request. Pure."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -30,12 +30,12 @@ _SUPPORTED = {"compression": "gzip", "registry.insecure": "false"}
 
 
 class CachePlace(msgspec.Struct, frozen=True, kw_only=True):
-    """A place for the build cache.
+    """A source or destination of the build cache.
 
     Attributes:
         kind: `inline`: the image itself; `registry`; `local`: a directory of the client.
         place: the image name or the directory.
-        digest: of the index in a directory to read from.
+        digest: the index to read, for a local directory.
         has_all_stages: write the steps of all stages, not only those of the result.
         is_optional: the build succeeds even if the cache cannot be written.
     """
@@ -58,7 +58,7 @@ def parse_cache_places(flag: str, entries: Sequence[Any]) -> tuple[CachePlace, .
         InvalidArgument: a value is invalid.
         Unimplemented: a type or an option is not supported.
     """
-    return tuple(_parse(flag, each.Type, dict(each.Attrs)) for each in entries)
+    return tuple(_parse(flag, entry.Type, dict(entry.Attrs)) for entry in entries)
 
 
 def _parse(flag: str, kind: str, options: Mapping[str, str]) -> CachePlace:
@@ -84,5 +84,5 @@ def _parse(flag: str, kind: str, options: Mapping[str, str]) -> CachePlace:
         is_optional=is_optional,
     )
     if kind == REGISTRY:
-        _ = found.reference  # refuses an invalid name
+        _ = found.reference  # validates the name
     return found

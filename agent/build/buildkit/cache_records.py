@@ -10,7 +10,7 @@ from proto.buildkit import control_pb2
 
 
 def usage_record(usage: CacheUsage) -> Any:
-    """Return a cache as clients show it."""
+    """Convert a cache's usage to a BuildKit `UsageRecord`."""
     return control_pb2.UsageRecord(
         ID=usage.id,
         Mutable=usage.kind != STEP,
@@ -25,7 +25,7 @@ def usage_record(usage: CacheUsage) -> Any:
 
 
 def prune_rules(request: Any) -> PruneRules:
-    """Return what a `PruneRequest` asks for. Its `all` is about kinds that we do not have."""
+    """Convert a `PruneRequest`. Its `all` only affects kinds that Shoal lacks."""
     return PruneRules(
         filters=tuple(request.filter),
         unused_for=timedelta(microseconds=request.keepDuration // 1000),

@@ -1,4 +1,4 @@
-"""`docker build --check`: what the build checks say, as the metadata of a result. Pure."""
+"""`docker build --check`: reports build check results as result metadata. Pure."""
 
 from collections.abc import Mapping
 
@@ -12,17 +12,17 @@ _NO_LOCATION = {"sourceIndex": -1}
 
 
 def check_report(context: Context, build_args: Mapping[str, str | None]) -> dict[str, bytes]:
-    """Check a Dockerfile. The client ends with status 1 if a rule has found something."""
+    """Check a Dockerfile. The client exits with status 1 if there are warnings."""
     warnings = [
         {
-            "ruleName": each.rule,
-            "detail": each.text,
-            "location": {"ranges": line_ranges(each.line, each.line)}
-            if each.line
+            "ruleName": finding.rule,
+            "detail": finding.text,
+            "location": {"ranges": line_ranges(finding.line, finding.line)}
+            if finding.line
             else _NO_LOCATION,
         }
-        for each in check_dockerfile(context.dockerfile, context.name, build_args)
-        if each.rule
+        for finding in check_dockerfile(context.dockerfile, context.name, build_args)
+        if finding.rule
     ]
     report = {"warnings": warnings, "sources": [source_info(context)]}
     return {

@@ -1,4 +1,4 @@
-"""A directory of the client's with blobs, named by digest: for images and the build cache."""
+"""A content store on the client, for images and the build cache."""
 
 import asyncio
 import hashlib
@@ -18,10 +18,10 @@ _MAX_DOCUMENT = 8 << 20
 
 
 class ClientBlobs:
-    """The blobs of one directory, which the client calls `store`."""
+    """The blobs of one client directory, identified by `store`."""
 
     def __init__(self, channel: grpc.aio.Channel, store: str) -> None:
-        if not (store.isascii() and store.isprintable()):  # it is sent as a header of gRPC
+        if not (store.isascii() and store.isprintable()):  # it is sent as a gRPC header
             raise InvalidArgument(
                 f"the directory {store.partition(':')[2]} cannot be named in BuildKit's"
                 " protocol: use a path of ASCII characters"
@@ -55,10 +55,10 @@ class ClientBlobs:
         return content
 
     async def write_image(self, image: PackedImage, directory: Path) -> None:
-        """Write the blobs of an image that are in a directory of this host."""
+        """Send an image's blobs from a directory on this host."""
         manifest = image.manifest
-        for each in (*manifest.layers, manifest.config, image.described):
-            await self.write(each.digest, directory / each.digest[7:])
+        for blob in (*manifest.layers, manifest.config, image.described):
+            await self.write(blob.digest, directory / blob.digest[7:])
 
     async def write(self, digest: str, file: Path) -> None:
         """Write a blob, unless the client has it.
@@ -73,7 +73,7 @@ class ClientBlobs:
             await call.write(
                 request(action=content_pb2.STAT, ref=digest, total=size, expected=digest)
             )
-            # The client may have a part of it, from a build that was interrupted.
+            # The client may have part of it from an interrupted build.
             offset = (await self._answer(call)).offset
             with file.open("rb") as content:
                 content.seek(offset)

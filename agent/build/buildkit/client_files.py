@@ -1,4 +1,4 @@
-"""The files of BuildKit's clients for their builds: they travel when a step needs them."""
+"""Files from BuildKit clients, transferred when a step needs them."""
 
 import asyncio
 from collections.abc import Collection, Sequence
@@ -25,7 +25,7 @@ class LocalSource(msgspec.Struct, frozen=True):
 
     Attributes:
         name: the client's name for it.
-        shared_key: by which later builds know it; empty: they cannot, and no copy is kept.
+        shared_key: identifies it across builds; if empty, no copy is cached.
     """
 
     session: ClientSession
@@ -37,9 +37,9 @@ class ClientDirectory:
     """The files of a `LocalSource`; implements `agent.build.builder.context.ContextFiles`.
 
     Args:
-        target: a new directory for files that are not kept.
-        title: names the transfer in the progress.
-        exclude: patterns of files that stay away; None: those of its `.dockerignore`.
+        target: a new directory for files that are not cached.
+        title: the transfer's name in the progress output.
+        exclude: patterns of files to skip; None: use its `.dockerignore`.
     """
 
     def __init__(
@@ -98,10 +98,10 @@ class ClientDirectory:
 
 
 async def receive_texts(source: LocalSource, names: Sequence[str], root: Path) -> None:
-    """Copy small files, those that the client has, into a new directory."""
+    """Copy small files, as far as the client has them, into a new directory."""
     async with source.session.directory(source.name, only=names) as transfer:
         files = await transfer.read_list()
-        if sum(each.size for each in files) > len(names) * _MAX_TEXT_SIZE:
+        if sum(file.size for file in files) > len(names) * _MAX_TEXT_SIZE:
             raise InvalidArgument(
                 f"{' and '.join(names)} are larger than {_MAX_TEXT_SIZE} bytes"
             )

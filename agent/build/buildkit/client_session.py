@@ -1,4 +1,4 @@
-"""What a build asks of its client, and gives it: files, secrets, credentials for registries."""
+"""A build's session with its client: file transfers, secrets and registry credentials."""
 
 import asyncio
 import contextlib
@@ -32,7 +32,7 @@ _AGENT_ID = "buildkit.ssh.id"
 _CHUNK = 1 << 15
 _SECRETS = "/moby.buildkit.secrets.v1.Secrets/GetSecret"
 _DOCKER_HUB = "registry-1.docker.io"
-"""How clients call the registry `docker.io` when they look up its login."""
+"""The name under which clients look up the credentials for `docker.io`."""
 
 _GET_CREDENTIALS = "/moby.filesync.v1.Auth/Credentials"
 
@@ -42,7 +42,7 @@ class ClientSession:
 
     Attributes:
         channel: None for a client of `POST /build` that has opened no session.
-        methods: those that the client has.
+        methods: the gRPC methods that the client offers.
         shared_key: the same in all sessions with the same build context; may be empty.
     """
 
@@ -70,12 +70,12 @@ class ClientSession:
     async def directory(
         self, name: str, *, only: Sequence[str] = (), exclude: Sequence[str] = ()
     ) -> AsyncIterator[FileTransfer]:
-        """Begin the transfer of one of the client's directories.
+        """Start the transfer of one of the client's directories.
 
         Args:
             name: `context`, `dockerfile`, or that of a named context.
             only: paths and patterns; empty: everything.
-            exclude: patterns of what stays away, as in a `.dockerignore`.
+            exclude: patterns of files to skip, as in a `.dockerignore`.
         """
         metadata = [
             *_header("dir-name", (name,)),
@@ -93,7 +93,7 @@ class ClientSession:
             call.cancel()
 
     async def upload(self, url: str) -> AsyncIterator[bytes]:
-        """Yield the archive that `docker build -` reads; the client has named it by a URL."""
+        """Yield the archive of `docker build -`, which the client identifies by URL."""
         parts = urlsplit(url)
         pull: Any = self._channel.stream_stream(
             _UPLOAD, response_deserializer=filesync_pb2.BytesMessage.FromString
@@ -132,7 +132,7 @@ class ClientSession:
         """Return the value of a `--secret`.
 
         Raises:
-            NotFound: the client has none of that name.
+            NotFound: the client has no secret of that name.
         """
         if _SECRETS not in self.methods:
             raise NotFound(f"secret {name}: not found")
@@ -159,7 +159,7 @@ class ClientSession:
     async def forward_ssh_agent(
         self, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Connect a stream with the client's SSH agent until one of them ends."""
+        """Connect a stream to the client's SSH agent until either side closes."""
         call = self._ssh.ForwardAgent(metadata=[(_AGENT_ID, name)])
         failure: ClusterError | None = None
         async with asyncio.TaskGroup() as group:
@@ -190,13 +190,13 @@ class ClientSession:
             raise from_status(error) from error
         if not answer.Secret:
             return None
-        if not answer.Username:  # then the secret is a token to get others with
+        if not answer.Username:  # the secret is then an identity token
             return RegistryAuth(identity_token=answer.Secret)
         return RegistryAuth(username=answer.Username, password=answer.Secret)
 
 
 async def _send(reader: asyncio.StreamReader, call: Any) -> None:
-    """Send what a command writes to its SSH agent. Whoever reads the call sees its errors."""
+    """Forward a command's writes to the SSH agent. The call's reader reports errors."""
     with contextlib.suppress(ConnectionError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
         while data := await reader.read(_CHUNK):
             await call.write(ssh_pb2.BytesMessage(data=data))
@@ -204,7 +204,7 @@ async def _send(reader: asyncio.StreamReader, call: Any) -> None:
 
 
 def _header(name: str, values: Sequence[str]) -> Iterator[tuple[str, str]]:
-    """Yield the values of a header, all escaped if one has other characters than ASCII's."""
+    """Yield a header's values, all URL-encoded if any is not printable ASCII."""
     is_plain = all(value.isascii() and value.isprintable() for value in values)
     if not is_plain:
         yield f"{name}-encoded", "1"

@@ -1,7 +1,7 @@
-"""The connections that a client of BuildKit's protocol opens, taken over from HTTP.
+"""The connections of BuildKit clients, hijacked from HTTP.
 
-gRPC for Python only uses sockets that it has opened itself, so the taken-over connections are
-piped through sockets in a directory that only this agent may enter.
+gRPC for Python only uses sockets that it has opened itself, so hijacked connections are piped
+through sockets in a directory that only this agent can access.
 """
 
 import asyncio
@@ -30,7 +30,10 @@ _SESSION_HEADER = "x-docker-expose-session-"
 
 
 class SessionOffer(msgspec.Struct, frozen=True):
-    """What a client says of a new session. `methods` look like `/package.Service/Method`."""
+    """A client's description of a new session.
+
+    `methods` look like `/package.Service/Method`.
+    """
 
     id: str
     methods: frozenset[str]
@@ -48,7 +51,7 @@ class SessionOffer(msgspec.Struct, frozen=True):
 
 
 async def lead_to_server(call: Call, server_socket: Path) -> HijackedResponse:
-    """Connect a client with the gRPC server on a socket, until one of them ends it."""
+    """Connect a client to the gRPC server on a socket, until either side closes."""
     reader, writer = await asyncio.open_unix_connection(server_socket)
     client = call.upgrade(HTTP2)
     try:
@@ -71,7 +74,7 @@ class _ToChannel(PlainUpstream):
 
 
 class Sessions:
-    """The clients that serve at this moment, by the ids that they have given themselves."""
+    """The open client sessions, by their client-chosen IDs."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -80,10 +83,10 @@ class Sessions:
         self._opened = asyncio.Event()
 
     async def find(self, session_id: str) -> ClientSession:
-        """Return a session. It may be opened a moment after the request that names it.
+        """Return a session, waiting briefly: it may open after the request that names it.
 
         Raises:
-            NotFound: it is not.
+            NotFound: it was not opened in time.
         """
         try:
             async with asyncio.timeout(_OPEN_SECONDS):

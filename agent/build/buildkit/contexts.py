@@ -1,4 +1,4 @@
-"""Finds the Dockerfile and the contexts of a build: with the client, at URLs, or as images."""
+"""Finds a build's Dockerfile and contexts: on the client, at URLs, or as images."""
 
 import asyncio
 import posixpath
@@ -30,7 +30,10 @@ _KEEP_GIT_DIRECTORY = "BUILDKIT_CONTEXT_KEEP_GIT_DIR"  # a build argument
 
 
 class BuildInput:
-    """The input of one build. `session` is its own; `work` is for temporary files."""
+    """The input of one build.
+
+    `session` is its client session; `work` is for temporary files.
+    """
 
     def __init__(
         self,
@@ -50,7 +53,7 @@ class BuildInput:
         self._named_files: dict[str, NamedContext] = {}
 
     async def main_context(self) -> Context:
-        """Return the Dockerfile now, and the client's files when steps need them.
+        """Return the main context: the Dockerfile now, other files on demand.
 
         Raises:
             InvalidArgument: there is no such Dockerfile, or the context cannot be read.
@@ -70,10 +73,10 @@ class BuildInput:
         return Context(files=files, dockerfile=text, name=name)
 
     async def check_policy(self) -> None:
-        """Answer a client that offers to judge the build's sources by a policy.
+        """Handle a client that offers a source policy for the build.
 
-        buildx also offers that without a policy of the user's: for its built-in one, and for
-        every remote context. So the offer alone cannot be refused.
+        buildx also offers one when the user has no policy: for its built-in one, and for every
+        remote context. So the offer alone cannot be refused.
         """
         if not self._options.dockerfile_directory:
             return
@@ -148,7 +151,7 @@ class BuildInput:
         return Context(root=root, dockerfile=text, name=name)
 
     async def _read_dockerfile(self) -> tuple[str, str | None]:
-        """Return the Dockerfile's text, and that of a `.dockerignore` of its own."""
+        """Return the Dockerfile's text, and that of its own `.dockerignore`, if any."""
         name, root = self._options.dockerfile, self._work / "dockerfile"
         own_ignored = f"{name}{_IGNORED}"
         directory, base_name = posixpath.split(name)

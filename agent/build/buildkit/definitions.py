@@ -1,4 +1,4 @@
-"""Images and remote sources in BuildKit's graphs of operations. Pure.
+"""Images and remote sources in BuildKit's operation graphs (LLB). Pure.
 
 Clients pass the result of one build to another in this form, as `docker buildx bake` does for
 `contexts = { base = "target:other" }`. They also use it to read files of a remote context.
@@ -16,14 +16,14 @@ from proto.buildkit import ops_pb2
 from shoal.model.errors import InvalidArgument, Unimplemented
 
 IMAGE = "docker-image://"
-"""How graphs and named contexts call an image, before its name or id."""
+"""The prefix of an image name or ID in graphs and named contexts."""
 
 
 class RemoteSource(msgspec.Struct, frozen=True):
     """Files at a URL.
 
     Attributes:
-        file_name: for the download; empty: it is a repository, or an archive to unpack.
+        file_name: the download's name; empty for a repository or an archive to unpack.
     """
 
     url: str
@@ -46,29 +46,29 @@ def image_of(definition: Any) -> str:
     """Return the id of the image that a graph from `definition_of` names.
 
     Raises:
-        InvalidArgument: it is no graph.
+        InvalidArgument: it is not a valid graph.
         Unimplemented: it has other operations.
     """
     operations = _operations(definition)
-    sources = [each.source.identifier for each in operations if not each.inputs]
+    sources = [operation.source.identifier for operation in operations if not operation.inputs]
     if len(operations) != 2 or len(sources) != 1 or not sources[0].startswith(IMAGE):
         raise Unimplemented("a build's input can only be the result of another build")
     return str(sources[0].removeprefix(IMAGE))
 
 
 def remote_source_of(definition: Any) -> RemoteSource:
-    """Read a graph that is a repository, a directory of one, a download, or its content.
+    """Parse a graph for a repository, its subdirectory, a download, or its content.
 
     Raises:
-        InvalidArgument: it is no graph.
+        InvalidArgument: it is not a valid graph.
         Unimplemented: it has other operations.
     """
     operations = _operations(definition)[:-1]  # the last one only names the result
-    copies = [action.copy for each in operations[1:] for action in each.file.actions]
-    if (len(operations), [each.dest for each in copies]) in ((1, []), (2, ["/"])):
+    copies = [action.copy for operation in operations[1:] for action in operation.file.actions]
+    if (len(operations), [copy.dest for copy in copies]) in ((1, []), (2, ["/"])):
         source = operations[0].source
         if source.identifier.startswith("git://") and all(
-            each.dirCopyContents for each in copies
+            copy.dirCopyContents for copy in copies
         ):
             return RemoteSource(_git_url(source, copies[0].src if copies else ""))
         if source.identifier.startswith(("http://", "https://")):
@@ -102,6 +102,6 @@ def _git_url(source: Any, directory: str) -> str:
 
 def _operations(definition: Any) -> list[Any]:
     try:
-        return [ops_pb2.Op.FromString(each) for each in getattr(definition, "def")]
+        return [ops_pb2.Op.FromString(encoded) for encoded in getattr(definition, "def")]
     except DecodeError as error:
         raise InvalidArgument(f"the build's input cannot be read: {error}") from error

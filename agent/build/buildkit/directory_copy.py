@@ -1,8 +1,8 @@
-"""Brings the copy of a client's directory up to date: only changed files travel.
+"""Updates the copy of a client's directory, transferring only changed files.
 
 The client's list is not trusted; `file_lists.check_tree` makes its paths safe to write. That
-relies on the copy being as its last list says, so nothing else writes there, and a copy whose
-update has failed must not be used again.
+relies on the copy matching its last list, so nothing else may write there, and a copy whose
+update failed must not be used again.
 """
 
 import asyncio
@@ -28,14 +28,16 @@ async def update_copy(
     transfer: FileTransfer,
     on_received: Callable[[int], None] = lambda _: None,
 ) -> None:
-    """Change a directory that has the files `before`; without any, it is emptied or made.
+    """Update a directory from `before` to `now`.
+
+    If `before` is empty, it is emptied or created first.
 
     Raises:
         ClusterError: the list is invalid, or a file cannot be received or written.
     """
     try:
         new = await uninterrupted(asyncio.to_thread(_change_entries, root, before, now))
-        wanted = {n: each for n, each in new.items() if each.is_regular and each.size}
+        wanted = {n: file for n, file in new.items() if file.is_regular and file.size}
         total = 0
         async for chunks in transfer.read_contents(wanted):
             size = sum(len(data) for _, data in chunks)
@@ -43,7 +45,7 @@ async def update_copy(
             _check_size(total)  # files may be larger than listed
             await uninterrupted(asyncio.to_thread(_append, root, chunks))
             on_received(size)
-        touched = [each for n, each in enumerate(now) if n in new or each.is_directory]
+        touched = [file for n, file in enumerate(now) if n in new or file.is_directory]
         await uninterrupted(asyncio.to_thread(_set_attributes, root, touched))
     except OSError as error:
         raise FailedPrecondition(f"the client's files cannot be stored: {error}") from error
@@ -52,16 +54,16 @@ async def update_copy(
 def _change_entries(
     root: Path, before: Sequence[ListedFile], now: Sequence[ListedFile]
 ) -> dict[int, ListedFile]:
-    """Remove what has changed, and create it without content. Return that by its numbers."""
+    """Recreate changed entries without content; return them by list index."""
     check_tree(now)
-    _check_size(sum(each.size for each in now if each.is_regular))
+    _check_size(sum(file.size for file in now if file.is_regular))
     if not before:
         state_files.empty(root)
     kept = unchanged_paths(before, now)
     for each in reversed(before):
         if each.path not in kept and _is_copied(each):
             (os.rmdir if each.is_directory else os.unlink)(f"{root}/{each.path}")
-    new = {n: each for n, each in enumerate(now) if each.path not in kept and _is_copied(each)}
+    new = {n: file for n, file in enumerate(now) if file.path not in kept and _is_copied(file)}
     for each in new.values():
         _create(root, each)
     return new
@@ -97,12 +99,12 @@ def _append(root: Path, chunks: Chunks) -> None:
 
 
 def _set_attributes(root: Path, files: Sequence[ListedFile]) -> None:
-    for each in files:
-        path = f"{root}/{each.path}"
-        os.lchown(path, each.uid, each.gid)
-        if not each.mode & go_file_mode.SYMLINK:
-            os.chmod(path, go_file_mode.to_permissions(each.mode))
-        if each.capability and not (each.is_directory or each.mode & go_file_mode.SYMLINK):
-            os.setxattr(path, CAPABILITY, each.capability)  # after chown, which clears it
-        seconds = each.modified // SECOND  # layers have no finer times
+    for file in files:
+        path = f"{root}/{file.path}"
+        os.lchown(path, file.uid, file.gid)
+        if not file.mode & go_file_mode.SYMLINK:
+            os.chmod(path, go_file_mode.to_permissions(file.mode))
+        if file.capability and not (file.is_directory or file.mode & go_file_mode.SYMLINK):
+            os.setxattr(path, CAPABILITY, file.capability)  # after chown, which clears it
+        seconds = file.modified // SECOND  # layers have one-second resolution
         os.utime(path, (seconds, seconds), follow_symlinks=False)

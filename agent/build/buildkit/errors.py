@@ -1,4 +1,4 @@
-"""Errors of builds as BuildKit's clients show them: with the lines of the Dockerfile."""
+"""Build errors in BuildKit's format, with the relevant Dockerfile lines."""
 
 import asyncio
 import base64
@@ -17,11 +17,11 @@ from shoal.model.errors import ClusterError
 _DETAILS = "grpc-status-details-bin"
 _SOURCE = "github.com/moby/buildkit/errdefs.Source+json"
 _UNKNOWN = int(grpc.StatusCode.UNKNOWN.value[0])
-"""The code of all failed builds. Clients put the name of any other in front of the sentence."""
+"""The code of all failed builds. Clients prefix the message with the name of any other code."""
 
 
 class BuildFailed(ClusterError):
-    """A build has failed. `details` are messages for the client, beside the sentence."""
+    """A build failed. `details` are additional messages for the client."""
 
     def __init__(self, sentence: str, details: Sequence[Any] = ()) -> None:
         super().__init__(sentence)
@@ -31,7 +31,7 @@ class BuildFailed(ClusterError):
 def failed_in_dockerfile(
     error: ClusterError, context: Context, lines: tuple[int, int] | None
 ) -> BuildFailed:
-    """Return the error with the Dockerfile and the first and last line that it is about."""
+    """Attach the Dockerfile and the affected line range to an error."""
     if lines is None or not all(lines):
         return BuildFailed(str(error))
     source = {"info": source_info(context), "ranges": line_ranges(*lines)}
@@ -46,13 +46,13 @@ def source_info(context: Context) -> dict[str, str]:
 
 
 def line_ranges(first: int, last: int) -> list[dict[str, Any]]:
-    """Return a place in the Dockerfile as JSON for clients."""
+    """Return a Dockerfile line range as JSON for clients."""
     return [{"start": {"line": first}, "end": {"line": last}}]
 
 
 async def abort(context: Any, error: ClusterError) -> NoReturn:
     """End a call with an error."""
-    if context.done():  # the client has gone, and gRPC takes no error for it any more
+    if context.done():  # the client has disconnected, and gRPC accepts no more errors for it
         raise asyncio.CancelledError from error
     if isinstance(error, BuildFailed):
         status = gateway_pb2.Status(code=_UNKNOWN, message=str(error), details=error.details)

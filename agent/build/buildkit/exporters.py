@@ -1,4 +1,4 @@
-"""Puts a build's result where the client wants it: here, into a registry, into its files."""
+"""Exports a build's result to the image store, a registry, or the client's files."""
 
 import asyncio
 import base64
@@ -28,11 +28,11 @@ from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
 
 _DIRECTORY = "export"
-"""How clients call the directory for an image that is not to be an archive."""
+"""The client's store name for an image that is exported as a directory."""
 
 
 class Exporter:
-    """Delivers images to clients. `builder` names them and has room for temporary files."""
+    """Exports built images. `builder` tags them and provides temporary directories."""
 
     def __init__(self, builder: Builder, images: ImageStore, pusher: Pusher) -> None:
         self._builder = builder
@@ -46,10 +46,10 @@ class Exporter:
         output: Output,
         images: Sequence[Image],
     ) -> dict[str, str]:
-        """Deliver an image for each platform, and return what the client gets to know.
+        """Export one image per platform, and return the metadata for the client.
 
         Raises:
-            ClusterError: the client or a registry does not take it.
+            ClusterError: the client or a registry rejects it.
         """
         build.progress.start(_TITLES[output.kind])
         image = images[0]
@@ -102,16 +102,19 @@ class Exporter:
         output: Output,
         images: Sequence[Image],
     ) -> dict[str, str]:
-        """Push images for several platforms. Here, the names go to the one that a pull gets."""
-        platforms = [str(platform_of(each)) for each in images]
+        """Push a multi-platform index.
+
+        Locally, the image that a pull would select is tagged.
+        """
+        platforms = [str(platform_of(image)) for image in images]
         if len(set(platforms)) < len(images):
             raise InvalidArgument(
                 f"the images are for {', '.join(platforms)}, but an index needs different"
                 " platforms: the last stage must start from an image for the target platform"
             )
-        images = [await self._with_manifest(output, each) for each in images]
+        images = [await self._with_manifest(output, image) for image in images]
         here = self._images.platform(None)
-        own = next((each for each in images if is_same(platform_of(each), here)), images[0])
+        own = next((image for image in images if is_same(platform_of(image), here)), images[0])
         facts = {"image.name": ",".join(output.names)}
         for name in output.names:
             reference = parse_reference(name)
@@ -129,7 +132,7 @@ class Exporter:
         return facts
 
     async def _with_manifest(self, output: Output, image: Image) -> Image:
-        """Give the stored image the media types and annotations that the client wants.
+        """Apply the requested media types and annotations to the stored image.
 
         From now on, it is listed even without a name.
         """
@@ -206,7 +209,7 @@ def _media_type(images: ImageStore, image: Image) -> str:
 
 
 def _describe(manifest: Descriptor) -> dict[str, str]:
-    """Return the manifest's digest and descriptor as clients write them into metadata files."""
+    """Return the manifest's digest and descriptor for the client's metadata file."""
     descriptor = base64.b64encode(msgspec.json.encode(manifest)).decode()
     return {
         "containerimage.digest": manifest.digest,

@@ -1,4 +1,4 @@
-"""A client's list of its files: whether it is a tree, and what has changed in it. Pure."""
+"""Validates a client's file list and finds what changed in it. Pure."""
 
 from collections.abc import Sequence
 
@@ -20,7 +20,7 @@ class ListedFile(msgspec.Struct, frozen=True, array_like=True, gc=False):
     Attributes:
         mode: with the bits of Go's os.FileMode.
         modified: in nanoseconds since 1970.
-        link: the target of a symbolic link, or the first path of a file that has several.
+        link: the target of a symbolic link, or the first path of a hard-linked file.
         capability: the value of its attribute `security.capability`.
         change_id: differs after any change of the file; empty if the client does not send it.
     """
@@ -49,50 +49,49 @@ class ListedFile(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def check_tree(files: Sequence[ListedFile]) -> None:
-    """Refuse a list unless each path is new and lies in a directory that is listed before it.
+    """Refuse a list unless each path is unique and follows its parent directory.
 
-    So no path leads through a symbolic link or out of the tree, and all can be written as they
-    are.
+    So no path goes through a symbolic link or outside the tree, and all are safe to write.
     """
     directories, seen = {""}, dict[str, ListedFile]()
-    for each in files:
-        path = each.path
+    for file in files:
+        path = file.path
         name = path.rpartition("/")[2]
-        if name in {"", ".", ".."} or "\0" in path + each.link or path in seen:
+        if name in {"", ".", ".."} or "\0" in path + file.link or path in seen:
             raise InvalidArgument(f"the client lists an invalid or repeated path: {path!r}")
         if path.removesuffix(name) not in directories:
             raise InvalidArgument(f"the client lists {path!r}, but not its directory before it")
-        if each.mode & go_file_mode.DEVICE:
+        if file.mode & go_file_mode.DEVICE:
             raise InvalidArgument(f"{path} is a device: it cannot be part of a build context")
-        if each.is_hard_link and not (each.link in seen and seen[each.link].is_regular):
+        if file.is_hard_link and not (file.link in seen and seen[file.link].is_regular):
             raise InvalidArgument(
-                f"{path} is a hard link to {each.link!r}, which is no listed file"
+                f"{path} is a hard link to {file.link!r}, which is not a listed file"
             )
-        if each.is_directory:
+        if file.is_directory:
             directories.add(f"{path}/")
-        seen[path] = each
+        seen[path] = file
 
 
 def unverified_paths(files: Sequence[ListedFile]) -> set[str]:
     """Return the files that must be sent again even if the list shows no change.
 
-    Without a `change_id`, only size and time show one. A time in whole seconds proves nothing:
-    npm, Nix and archives set such times. Other times can be set, too, so a directory that is
-    quick to send is always sent.
+    Without a `change_id`, only size and mtime reveal a change. An mtime in whole seconds proves
+    nothing: npm, Nix and archives set such times. Other times can be forged too, so a small
+    directory is always sent.
     """
-    unknown = [each for each in files if each.is_regular and each.size and not each.change_id]
+    unknown = [file for file in files if file.is_regular and file.size and not file.change_id]
     is_small = len(unknown) <= _SMALL_FILES and sum(f.size for f in unknown) <= _SMALL_BYTES
-    return {each.path for each in unknown if is_small or not each.modified % SECOND}
+    return {file.path for file in unknown if is_small or not file.modified % SECOND}
 
 
 def unchanged_paths(before: Sequence[ListedFile], now: Sequence[ListedFile]) -> set[str]:
-    """Return the paths that can stay in a copy. Hard links cannot: their file may be new."""
-    directories = {each.path for each in before if each.is_directory}
+    """Return the paths that a copy can keep. Never hard links: their target may be new."""
+    directories = {file.path for file in before if file.is_directory}
     known, unverified = set(before), unverified_paths(now)
     return {
-        each.path
-        for each in now
-        if (each.path in directories if each.is_directory else each in known)
-        and not each.is_hard_link
-        and each.path not in unverified
+        file.path
+        for file in now
+        if (file.path in directories if file.is_directory else file in known)
+        and not file.is_hard_link
+        and file.path not in unverified
     }

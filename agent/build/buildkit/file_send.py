@@ -1,7 +1,7 @@
 """Sends a build's result to its client: as one file, or as the files of a directory.
 
-A directory is sent like the client sends its own (`file_sync`), with the roles exchanged: first
-the list, then the files that the client asks for by their number.
+A directory is sent as in `file_sync`, with the roles reversed: first the list, then the files
+that the client requests by index.
 """
 
 import asyncio
@@ -24,11 +24,11 @@ T = TypeVar("T")
 _METHOD = "/moby.filesync.v1.FileSend/DiffCopy"
 _OUTPUT = "buildkit-attachable-exporter-id"
 _ALL_AT_ONCE = ("buildkit-exporter-multi-platform", "1")
-"""Says that there is only one transfer: the client may delete what is not in it."""
+"""Marks this as the only transfer, so the client may delete files that are not in it."""
 
 _CHUNK = 1 << 20
 _WRITE_FAILED = "Internal error from Core"
-"""What gRPC says of a call that has ended during a write."""
+"""gRPC's error text for a call that ended during a write."""
 
 _STATUS_ATTEMPTS, _STATUS_PAUSE = 100, 0.01
 _Packet = filesync_pb2.Packet
@@ -64,8 +64,8 @@ async def send_directory(channel: grpc.aio.Channel, output: int, archive: Path) 
     with await open_in_thread(lambda: archive.open("rb")) as content:
         files = await asyncio.to_thread(_list_files, content)
         async with _errors_of(call):
-            for each in files:
-                await call.write(_Packet(type=_Packet.PACKET_STAT, stat=_stat(each)))
+            for member in files:
+                await call.write(_Packet(type=_Packet.PACKET_STAT, stat=_stat(member)))
             await call.write(_Packet(type=_Packet.PACKET_STAT))
             await _send_requested(call, files, content)
             await _finish(call)
@@ -85,7 +85,7 @@ def _open(
 async def _send_requested(
     call: Any, files: Sequence[tarfile.TarInfo], content: IO[bytes]
 ) -> None:
-    """Send each file that the client asks for, until it has all that it wants."""
+    """Send each file that the client requests, until it finishes."""
     while (packet := await call.read()) is not grpc.aio.EOF:
         if packet.type == _Packet.PACKET_ERR:
             reason = packet.data.decode(errors="replace")
@@ -94,7 +94,9 @@ async def _send_requested(
             await call.write(_Packet(type=_Packet.PACKET_FIN))
             return
         if packet.type != _Packet.PACKET_REQ or len(files) <= packet.ID:
-            raise InvalidArgument(f"the client asks for a file {packet.ID} that is not there")
+            raise InvalidArgument(
+                f"the client requested file {packet.ID}, which does not exist"
+            )
         wanted = files[packet.ID]
         position, end = wanted.offset_data, wanted.offset_data + wanted.size
         while position < end:
@@ -107,7 +109,7 @@ async def _send_requested(
 
 
 async def _finish(call: Any) -> None:
-    """Wait until the client has written everything; its status says if it could."""
+    """Wait until the client has written everything, and check its status."""
     await call.done_writing()
     while await call.read() is not grpc.aio.EOF:
         pass
@@ -117,8 +119,8 @@ async def _finish(call: Any) -> None:
 async def _errors_of(call: Any) -> AsyncIterator[None]:
     """Raise the client's error if it ends the call early, unless it has the result already.
 
-    A write that fails for that reason sets a status of its own, before or after the true one.
-    So all are collected.
+    A write that fails for that reason sets its own status, before or after the real one. So all
+    statuses are collected.
     """
     found: list[tuple[grpc.StatusCode, str]] = []
     call.add_done_callback(
@@ -141,7 +143,7 @@ async def _errors_of(call: Any) -> AsyncIterator[None]:
 
 
 def _result(finished: Coroutine[Any, Any, T]) -> T:
-    """Return the result of a coroutine that has nothing to wait for."""
+    """Return the result of a coroutine that completes without waiting."""
     try:
         finished.send(None)
     except StopIteration as end:
@@ -151,7 +153,7 @@ def _result(finished: Coroutine[Any, Any, T]) -> T:
 
 
 def _list_files(archive: IO[bytes]) -> list[tarfile.TarInfo]:
-    """Return the archive's members in the order that the protocol asks for."""
+    """Return the archive's members in the order that the protocol requires."""
     with tarfile.open(fileobj=archive, mode="r:") as opened:
         members = opened.getmembers()
     return sorted(members, key=lambda member: os.fsencode(member.name).split(b"/"))

@@ -1,7 +1,7 @@
 """The transfer of one of the client's directories.
 
-The client first lists its files, then sends those that are asked for by their number in the
-list. `directory_copy` writes them.
+The client first lists its files, then sends those that are requested by index. `directory_copy`
+writes them.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ _Packet = filesync_pb2.Packet
 _MAX_FILES = 1_000_000
 _BATCH_BYTES = 2 << 20
 _BATCH_FILES = 256
-"""Files that are asked for at once. A client stops reading while its answers are not read."""
+"""Files requested at once. A client stops reading while its responses are unread."""
 
 Chunks = list[tuple[ListedFile, bytes]]
 
@@ -33,7 +33,7 @@ class FileTransfer:
         self._call = call
 
     async def read_list(self) -> list[ListedFile]:
-        """Return the client's list, which is not checked yet."""
+        """Return the client's file list, not yet validated."""
         found: list[ListedFile] = []
         while batch := (await self._read(filesync_pb2.StatBatch)).stat:
             found += map(_listed_file, batch)
@@ -42,7 +42,7 @@ class FileTransfer:
         return found
 
     async def read_contents(self, wanted: Mapping[int, ListedFile]) -> AsyncIterator[Chunks]:
-        """Yield the chunks of files, which are given by their numbers, in batches."""
+        """Request files by index, and yield their chunks in batches."""
         numbers = list(wanted)
         for start in range(0, len(numbers), _BATCH_FILES):
             sizes = dict.fromkeys(numbers[start : start + _BATCH_FILES], 0)
@@ -54,10 +54,10 @@ class FileTransfer:
     async def _read_batch(
         self, files: Mapping[int, ListedFile], sizes: dict[int, int]
     ) -> Chunks:
-        """Read some chunks. `sizes` has the bytes received of each file that is not complete.
+        """Read a batch of chunks. `sizes` has the bytes received for each incomplete file.
 
-        A file may have another size than listed, like a log that grows. But an answer without
-        any content is how clients report a file that they cannot open.
+        A file may differ from its listed size, like a growing log. But an empty response is how
+        clients report a file that they cannot open.
         """
         chunks: Chunks = []
         size = 0
@@ -65,7 +65,7 @@ class FileTransfer:
             packet = await self._read()
             number, data = packet.ID, packet.data
             if packet.type != _Packet.PACKET_DATA or number not in sizes:
-                raise InvalidArgument("the client sends a file that was not asked for")
+                raise InvalidArgument("the client sent a file that was not requested")
             if data:
                 chunks.append((files[number], data))
                 sizes[number] += len(data)
@@ -83,7 +83,7 @@ class FileTransfer:
         await self._call.read()  # the client's own FIN
 
     async def _write(self, packet: Any) -> None:
-        """Send a packet. If the client has ended the transfer, the next read says why."""
+        """Send a packet. If the client has ended the transfer, the next read raises why."""
         with suppress(asyncio.InvalidStateError):
             await self._call.write(packet.SerializeToString())
 
@@ -105,7 +105,7 @@ class FileTransfer:
 
 
 def _listed_file(stat: Any) -> ListedFile:
-    """Convert an entry of the list. Other attributes are dropped: checkouts differ in them."""
+    """Convert a list entry. Other xattrs are dropped: they vary between checkouts."""
     attributes = stat.xattrs
     extra = (
         (attributes.get(CAPABILITY, b""), attributes.get(CHANGE_ID, b"")) if attributes else ()

@@ -1,4 +1,4 @@
-"""Named contexts that are images without a name: results of other builds, and OCI layouts."""
+"""Named contexts that are unnamed images: results of other builds, and OCI layouts."""
 
 from collections.abc import Callable, Container
 
@@ -33,7 +33,7 @@ class ImageContexts:
     def by_name(self, name: str) -> Image | str:
         """Return the result of another build, or the name of any other image.
 
-        Such a result is like a stage: the trust policy has judged what it was built from.
+        Such a result is like a stage: its inputs have already passed the trust policy.
         """
         if name not in self._results:
             return name
@@ -41,7 +41,7 @@ class ImageContexts:
         return self._images.find(name)
 
     async def from_layout(self, session: ClientSession, url: str, platform: str) -> Image:
-        """Return the image of `oci-layout://STORE[:TAG]@DIGEST`, a directory of the client's.
+        """Load `oci-layout://STORE[:TAG]@DIGEST` from a directory on the client.
 
         Raises:
             ClusterError: it is damaged, is not for the platform, or the policy refuses it.
@@ -72,7 +72,10 @@ class ImageContexts:
         documents.check_image(manifest, config)
         digest = documents.digest_of(content)
         async with self._images.temporary_directory() as work:
-            staged = {each.digest: work / each.digest[7:] for each in manifest.layers}
+            staged = {
+                descriptor.digest: work / descriptor.digest[7:]
+                for descriptor in manifest.layers
+            }
             for layer, file in staged.items():
                 await write_chunks(file, blobs.read(layer))
             incoming = IncomingImage(

@@ -1,7 +1,7 @@
-"""Copies of clients' directories that stay in the build cache for the next build.
+"""Copies of clients' directories, kept in the build cache for the next build.
 
-`file_lists` decides which files are sent again. A copy belongs to one build at a time; another
-build at the same moment gets one of its own.
+`file_lists` decides which files are sent again. One build uses a copy at a time; a concurrent
+build gets its own.
 """
 
 import asyncio
@@ -28,10 +28,10 @@ _MAX_AGE = timedelta(days=2)
 
 
 class _Listing(msgspec.Struct, frozen=True):
-    """What a copy holds.
+    """The file listing of a copy.
 
     Attributes:
-        boot: files are not synced to the disk, so they count only until the machine restarts.
+        boot: the boot ID. Files are not synced to disk, so they are valid only until a reboot.
         version: as in `Origin`.
         unverified: digest of the files that each build receives again.
     """
@@ -46,9 +46,9 @@ class KeptContexts:
     """The copies that one build uses, until `stack` closes.
 
     Args:
-        repositories: those of the build's result. buildx tells directories apart by the last
-            part of their path only, which many projects have in common.
-        use_cache: if false, all files travel again.
+        repositories: those of the build's result. buildx identifies directories only by the
+            last part of their path, which many projects share.
+        use_cache: if false, all files are transferred again.
     """
 
     def __init__(
@@ -71,7 +71,7 @@ class KeptContexts:
         transfer: FileTransfer,
         on_received: Callable[[int], None],
     ) -> Origin:
-        """Update the copy of a directory, which is known by the client's name and a key."""
+        """Update the copy of a directory, identified by the client's name and a key."""
         full_key = msgspec.json.encode((name, key, self._repositories)).decode()
         directory = await self._stack.enter_async_context(
             self._caches.use(full_key, f"local source for {name}", "private", kind=LOCAL_SOURCE)

@@ -1,12 +1,12 @@
-"""Joins the messages of a client's file list on their way to gRPC. Pure.
+"""Batches the messages of a client's file list before they reach gRPC. Pure.
 
-Clients send one message for each file, and gRPC for Python takes 0.1 ms to deliver a message,
-whatever its size: more than all else in a cached build. So messages that arrive together become
-one `StatBatch`. The number of bytes in DATA frames stays the same, because HTTP/2's flow
-control counts them: the five bytes in front of each inner message become a field of padding.
+Clients send one message per file, and gRPC for Python takes 0.1 ms to deliver a message of any
+size, which dominates a cached build. So messages that arrive together become one `StatBatch`.
+The number of bytes in DATA frames is unchanged, because HTTP/2 flow control counts them: the
+five-byte prefix of each inner message becomes a padding field.
 
-A list is recognised by its form: from the start of a stream, messages that begin with field 2.
-No other answer in a session has two of those in a row. All else passes unchanged.
+A list is recognised by its shape: from the start of a stream, messages that begin with field 2.
+No other response in a session has two of those in a row. Everything else passes unchanged.
 """
 
 import struct
@@ -15,7 +15,7 @@ _FRAME = struct.Struct(">IBI")  # length and type; flags; stream
 _DATA, _HEADERS = 0, 1
 _END_STREAM = 1
 _MAX_FRAME = 1 << 14
-_PREFIX = 5  # of a message: whether it is compressed, and its length
+_PREFIX = 5  # message prefix: the compression flag and the length
 _STAT = b"\x12"
 _PADDING = b"\x7d\0\0\0\0"
 
@@ -31,7 +31,7 @@ class ListBatcher:
         self._batch_stream = 0
 
     def feed(self, data: bytes) -> bytes:
-        """Take bytes of the client's, and return all frames that are complete now."""
+        """Feed bytes from the client, and return all frames that are now complete."""
         data, at = self._rest + data, 0
         while at + _FRAME.size <= len(data):
             head, flags, stream = _FRAME.unpack_from(data, at)
@@ -64,7 +64,7 @@ class ListBatcher:
             self._batch.clear()
 
     def _follow(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
-        """Note where a frame that passes unchanged leaves its stream."""
+        """Track a stream's state across a frame that passes unchanged."""
         if kind not in {_DATA, _HEADERS}:
             return
         begun = self._lists.pop(stream, None)
@@ -80,6 +80,6 @@ class ListBatcher:
 
 
 def _entry_size(data: bytes) -> int:
-    """Return the size of the message that data begins with; -1 if it is no entry of a list."""
+    """Return the size of the first message; -1 if it is not a list entry."""
     size = _PREFIX + int.from_bytes(data[:_PREFIX])
     return size if _PREFIX < size <= _MAX_FRAME and data.startswith(_STAT, _PREFIX) else -1

@@ -1,6 +1,6 @@
-"""What a client of BuildKit's protocol asks for, as options of our builder. Pure.
+"""Converts a BuildKit client's request into our builder's options. Pure.
 
-An option that the builder does not have is refused by name: a build never ignores one silently.
+An unsupported option is refused by name, never silently ignored.
 """
 
 from collections.abc import Callable, Mapping
@@ -35,14 +35,16 @@ _WITHOUT_EFFECT = (
     *("filename", "context", "contextkey", "dockerfilekey", "cmdline", "source"),
     *("cache-imports", "platform"),
 )
-"""No part of a `BuildRequest`; the build cache is read from the request itself."""
+"""Not part of a `BuildRequest`; cache options are read from the request itself."""
 
 _FOR_PROVENANCE = "vcs:"
-"""Clients describe the Git repository of every build, for an attestation that is not made."""
+"""Clients send Git metadata with every build, for an attestation that Shoal does not create."""
 
 _KNOWN_FEATURES = frozenset({"inputs", "contexts", "gitquerystring", "subrequests"})
 HOST_GATEWAY_ADDRESS = "192.0.2.1"
-"""Stands for `host-gateway`. Clients need an address, but each network has its own gateway."""
+"""Placeholder for `host-gateway`. Clients need an address, but each network has its own
+gateway.
+"""
 
 _MAX_GROUP_LENGTH = 100
 _INPUT = "input:"
@@ -55,10 +57,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         dockerfile: path of the Dockerfile in its directory.
         dockerfile_directory: the client's name for that; empty: it comes with a remote context.
-        context_url: of the context; empty: it is the client's directory `context`.
-        contexts: further contexts by name, as the client writes them: `local:NAME`,
+        context_url: the context's URL; empty: it is the client's directory `context`.
+        contexts: additional contexts by name, as the client writes them: `local:NAME`,
             `docker-image://NAME` or a URL. A name may end with `::PLATFORM`.
-        shared_keys: by which later builds know the directories of such contexts.
+        shared_keys: identify the directories of such contexts across builds.
         directory_sessions: ids of the sessions that serve directories instead of the build's
             own. Bake has those for directories that several targets use.
         platforms: an image is built for each; an empty one is this host's.
@@ -134,7 +136,7 @@ def parse_options(attributes: Mapping[str, str], inputs: Mapping[str, Any]) -> O
 
 
 def _context(value: str, inputs: Mapping[str, Any]) -> str:
-    """Return the value of a named context, an image instead of another build."""
+    """Return a named context's value, resolving another build to its image."""
     if not value.startswith(_INPUT):
         return value
     definition = inputs.get(value.removeprefix(_INPUT))
@@ -152,7 +154,7 @@ def _with_prefix(attributes: Mapping[str, str], prefix: str) -> dict[str, str]:
 
 
 def _platforms(value: str) -> tuple[str, ...]:
-    found = (str(parse_platform(each)) for each in value.split(",") if each)
+    found = (str(parse_platform(platform)) for platform in value.split(",") if platform)
     return tuple(dict.fromkeys(found)) or ("",)
 
 
@@ -172,7 +174,7 @@ def _check_index(request: BuildRequest, value: str) -> BuildRequest:
 
 
 def _check_provenance(request: BuildRequest, value: str) -> BuildRequest:
-    """Refuse a wish for attestations; by default, clients only take those that there are."""
+    """Refuse a request for attestations; the clients' inline-only default passes."""
     if "inline-only=true" not in value.split(","):
         raise Unimplemented(
             "attestations (attest:provenance) are not supported: use --provenance=false"
@@ -181,7 +183,7 @@ def _check_provenance(request: BuildRequest, value: str) -> BuildRequest:
 
 
 def _set_no_cache(request: BuildRequest, value: str) -> BuildRequest:
-    """Use no cache for the stages whose names are in `value`; empty: for all."""
+    """Disable the cache for the stages named in `value`, or for all if it is empty."""
     if value:
         return replace(request, uncached_stages=tuple(value.lower().split(",")))
     return replace(request, use_cache=False)
@@ -189,8 +191,8 @@ def _set_no_cache(request: BuildRequest, value: str) -> BuildRequest:
 
 def _check_features(request: BuildRequest, value: str) -> BuildRequest:
     """Refuse features of the Dockerfile frontend that this one does not have."""
-    for each in value.split(","):
-        name = each.partition("+")[0].removeprefix(_FEATURE)
+    for feature in value.split(","):
+        name = feature.partition("+")[0].removeprefix(_FEATURE)
         if name and name not in _KNOWN_FEATURES:
             raise Unimplemented(f"the client needs {name}, which builds here do not have")
     return request

@@ -1,6 +1,6 @@
-"""Where a client wants the result of its build: `--output`, `--push`, `--tag`. Pure.
+"""Parses a build's outputs: `--output`, `--push`, `--tag`. Pure.
 
-An attribute that the exporters do not have is refused by name, like options of the build.
+An unsupported exporter attribute is refused by name, like a build option.
 """
 
 import re
@@ -35,14 +35,15 @@ _WITHOUT_EFFECT = (
     *("attestation-inline", "attestation-prefix", "oci-artifact"),
     "unpack",  # the build has unpacked every layer already
 )
-"""What clients handle themselves, and what concerns attestations, which no build here has."""
+"""Attributes that clients handle themselves, or that concern attestations, which Shoal lacks.
+"""
 
 
 class Output(msgspec.Struct, frozen=True, kw_only=True):
-    """One place for the result.
+    """One destination for the result.
 
     Attributes:
-        number: the client's number of it, by which it takes files.
+        number: the client's index for it, used in file transfers.
         kind: `image`: this host's image store; `local`: a directory of the client; `tar`: the
             image's files as an archive; `docker` and `oci`: the image itself as an archive.
         names: full names for the image.
@@ -69,10 +70,10 @@ def parse_outputs(request: Any) -> tuple[Output, ...]:
         InvalidArgument: a value is invalid.
         Unimplemented: a type or an attribute is not supported.
     """
-    exporters = [(each.Type, dict(each.Attrs)) for each in request.Exporters]
+    exporters = [(exporter.Type, dict(exporter.Attrs)) for exporter in request.Exporters]
     if not exporters and request.ExporterDeprecated:  # clients before 2024 have only one
         exporters = [(request.ExporterDeprecated, dict(request.ExporterAttrsDeprecated))]
-    return tuple(_parse_output(number, *each) for number, each in enumerate(exporters))
+    return tuple(_parse_output(number, *exporter) for number, exporter in enumerate(exporters))
 
 
 def _parse_output(number: int, type_name: str, attributes: Mapping[str, str]) -> Output:
@@ -126,7 +127,7 @@ def parse_epoch(value: str) -> int | None:
     """Return the seconds of a SOURCE_DATE_EPOCH; None if it is empty.
 
     Raises:
-        InvalidArgument: it is no number of seconds since 1970.
+        InvalidArgument: it is not a number of seconds since 1970.
     """
     if not value:
         return None
@@ -162,7 +163,7 @@ def _take_annotations(attributes: dict[str, str]) -> dict[str, str]:
 
 
 def _is_compressed(kind: str, attributes: dict[str, str]) -> bool:
-    """Return whether layers in archives are compressed; registries always get them so."""
+    """Whether to compress layers in archives; registries always get them compressed."""
     if attributes.pop("compression-level", "6") != "6":
         raise Unimplemented("the output option compression-level is not supported")
     wanted = attributes.pop("compression", "gzip")
@@ -176,7 +177,7 @@ def _is_compressed(kind: str, attributes: dict[str, str]) -> bool:
 
 
 def _flag(value: str, name: str) -> bool | None:
-    """Return a boolean as Go reads it; None if it is not given."""
+    """Parse a boolean as Go does; None if it is empty."""
     if not value:
         return None
     flag = parse_bool(value)

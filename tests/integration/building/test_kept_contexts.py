@@ -174,7 +174,7 @@ async def test_old_copies_go_and_cache_mounts_stay(caches: CacheMounts) -> None:
         ([file("..", DIRECTORY)], "invalid or repeated"),
         ([file("a", SYMLINK, link="b"), file("a")], "invalid or repeated"),
         ([file("a", SYMLINK, link=".."), file("a/b")], "not its directory"),
-        ([file("a", link="../listing")], "no listed file"),
+        ([file("a", link="../listing")], "not a listed file"),
         ([file("a", DEVICE)], "is a device"),
         ([file("a", size=1 << 40)], "larger than 64 GiB"),
         ([file("a" * 300)], "name too long"),
