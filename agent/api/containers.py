@@ -35,7 +35,7 @@ class ContainerHandlers:
 
     @handles(docker_routes.CONTAINER_LIST)
     async def list_all(self, call: Call) -> web.StreamResponse:
-        rows = await self._engine.list_containers(
+        rows = await self._engine.queries.list_containers(
             call.filters(container_list.FILTERS),
             include_stopped=call.flag("all"),
             limit=call.number("limit", 0),
@@ -59,7 +59,7 @@ class ContainerHandlers:
 
     @handles(docker_routes.CONTAINER_INSPECT, docker_routes.CONTAINER_INSPECT_BY_PATH)
     async def inspect(self, call: Call) -> web.StreamResponse:
-        shape = await self._engine.inspect(call.parts["id"], size=call.flag("size"))
+        shape = await self._engine.queries.inspect(call.parts["id"], size=call.flag("size"))
         return call.json(to_version(call.version, shape))
 
     @handles(docker_routes.CONTAINER_START)

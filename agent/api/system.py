@@ -206,7 +206,9 @@ class SystemHandlers:
             usage["Images"] = self._image_rows(call.version)
         if "container" in types:
             usage["Containers"] = list(
-                await self._engine.list_containers(Filters({}), include_stopped=True, size=True)
+                await self._engine.queries.list_containers(
+                    Filters({}), include_stopped=True, size=True
+                )
             )
         if "volume" in types:
             usage["Volumes"] = await self._volumes()

@@ -9,7 +9,7 @@ import asyncio
 import functools
 import random
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from pathlib import Path
 from types import TracebackType
@@ -21,12 +21,9 @@ import structlog
 from agent.disk.state_files import StateFiles
 from agent.disk.tree_sizes import TreeSizes
 from agent.engine import (
-    container_answers,
-    container_list,
     container_prune,
     container_remove,
     container_update,
-    hosts_and_resolv_conf,
     monitor_files,
     names,
     records,
@@ -34,10 +31,10 @@ from agent.engine import (
     task_containers,
 )
 from agent.engine.background_tasks import BackgroundTasks
-from agent.engine.bundle_preparation import ROOT, BundlePreparer, HostFeatures
+from agent.engine.bundle_preparation import BundlePreparer, HostFeatures
 from agent.engine.container import Container, Directories
 from agent.engine.container_create import ContainerCreator
-from agent.engine.container_inspect import ContainerView
+from agent.engine.container_queries import ContainerQueries
 from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.container_update import ContainerUpdate
@@ -57,7 +54,6 @@ from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks.links import Links
-from agent.engine.networks.network_settings import INGRESS, KnownNetworks
 from agent.engine.records import MountPoint
 from agent.engine.registry import Registry
 from agent.engine.restart_counts import RestartCounts
@@ -70,7 +66,6 @@ from agent.logs.reader import LogReader
 from agent.network import desired_state
 from agent.plugins.discovery import locations_of
 from agent.plugins.host import HostPlugins
-from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Attachment, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from agent.volumes.local_driver import Volumes
@@ -80,7 +75,7 @@ from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.shared_filters import PruneFilters
 from shoal.common.linux.inotify import Inotify
 from shoal.model.container import ContainerCreate
-from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
+from shoal.model.errors import Conflict, InvalidArgument, NotFound
 
 log = structlog.get_logger(__name__)
 
@@ -165,6 +160,17 @@ class Engine:
         )
         self.container_files = ContainerFiles(self._preparer, images)
         self.execs = Execs(runtime, self._preparer, self.events)
+        self.queries = ContainerQueries(
+            registry=self.registry,
+            images=images,
+            networking=networking,
+            networks=self.networks,
+            links=links,
+            execs=self.execs,
+            sizes=self.sizes,
+            cgroup_parent=settings.host_features.default_cgroup_parent,
+            clock=clock,
+        )
 
     def _new_lifecycle(self) -> Lifecycle:
         runtime, preparer, logs = self.runtime, self._preparer, self._log_forwarding
@@ -347,99 +353,6 @@ class Engine:
         await self.network_endpoints.update_name(container)
         self.lifecycle.publish(container, "rename", oldName=f"/{old}")
 
-    # -- what they show -----------------------------------------------------------------------
-
-    def view(
-        self, container: Container, aliases: tuple[str, ...] | None = None
-    ) -> ContainerView:
-        """Return all that the API shows of a container; look up `aliases` if not given."""
-        if aliases is None:
-            aliases = self.network_endpoints.links.link_names(container)
-        return ContainerView(
-            record=container.record,
-            health=container.health,
-            execs=self.execs.open_exec_ids(container),
-            default_cgroup_parent=self._settings.host_features.default_cgroup_parent,
-            directory=str(container.directory),
-            files=str(hosts_and_resolv_conf.directory(container)),
-            networks=self._known_networks(container),
-            links=self.network_endpoints.links.api_links(container.record),
-            aliases=aliases,
-        )
-
-    def _known_networks(self, container: Container) -> KnownNetworks:
-        endpoint = container.record.endpoint
-        ingress = self.networks.mesh.ingress
-        ingress_ids = {INGRESS: ingress.id} if ingress is not None else {}
-        return KnownNetworks(
-            local={**self.networks.builtin, **ingress_ids},
-            names=self._networking.network_names,
-            published=endpoint is not None and self._networking.is_ingress_backend(endpoint),
-        )
-
-    async def inspect(self, text: str, *, size: bool = False) -> dict[str, Any]:
-        container = self.find(text)
-        shape = await container_answers.inspect(self.view(container))
-        if size:
-            shape["SizeRw"], shape["SizeRootFs"] = await self._sizes(container)
-        return shape
-
-    async def list_containers(
-        self,
-        filters: Filters,
-        *,
-        include_stopped: bool = False,
-        limit: int = 0,
-        size: bool = False,
-    ) -> Iterable[dict[str, Any]]:
-        """Return the entries of `docker ps`, each made when the caller gets to it."""
-        running_only = container_list.running_only(
-            filters, include_stopped=include_stopped, limit=limit
-        )
-        aliases = self.network_endpoints.links.all_link_names()
-        selected = await container_list.select(
-            [
-                self.view(container, aliases.get(container.id, ()))
-                for container in self.registry
-                if container.state.running or not running_only
-            ],
-            filters,
-            limit=limit,
-            find=lambda text: self.view(self.find(text)),
-            image_id=self._image_id,
-            ancestors=self._image_ancestors,
-        )
-        now, image_id = self._clock.now(), functools.cache(self._image_id)
-        rows = await container_answers.list_entries(selected, now, image_id)
-        if not size:
-            return rows
-        measured = [(entry, self.find(entry["Id"])) for entry in rows]
-        for entry, container in measured:
-            entry["SizeRw"], entry["SizeRootFs"] = await self._sizes(container)
-        return [entry for entry, container in measured if not container.removed]
-
-    def _image_id(self, text: str) -> str:
-        try:
-            return self._images.find(text).id
-        except ClusterError:
-            return text
-
-    def _image_ancestors(self, image_id: str) -> Iterator[str]:
-        """Yield the image's id, then those of the images that it was made from on this host."""
-        while image_id:
-            yield image_id
-            try:
-                image_id = self._images.find(image_id).parent
-            except NotFound:
-                return
-
-    async def _sizes(self, container: Container) -> tuple[int, int]:
-        written = await self.sizes.of(container.directory / ROOT / rootfs.UPPER)
-        try:
-            return written, written + self._images.find(container.record.image_id).size
-        except NotFound:
-            return written, written
-
     async def top(self, text: str, arguments: str) -> dict[str, Any]:
         return await stats_and_top.top(self.runtime, self.find(text), arguments)
 
@@ -480,7 +393,7 @@ class Engine:
         """Remove all stopped containers; return their ids and the space that this frees."""
         pruning = PruneFilters(filters, self._clock.now())
         ids, freed = await container_prune.prune(
-            self.registry, pruning, self.lifecycle, self._sizes
+            self.registry, pruning, self.lifecycle, self.queries.sizes_of
         )
         self.events.publish("container", "prune", "", {"reclaimed": str(freed)})
         return ids, freed

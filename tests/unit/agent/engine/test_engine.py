@@ -92,7 +92,7 @@ async def test_a_container_removed_while_sizes_are_measured_is_left_out(
     engine: Engine, removed: str
 ) -> None:
     engine.sizes = Removing(engine, engine.find(removed))
-    rows = await engine.list_containers(Filters({}), include_stopped=True, size=True)
+    rows = await engine.queries.list_containers(Filters({}), include_stopped=True, size=True)
     assert {row["Names"][0] for row in rows} == {"/a", "/b", "/c"} - {f"/{removed}"}
 
 
@@ -117,4 +117,6 @@ async def test_a_prune_goes_on_after_a_container_that_cannot_be_removed(
 
 
 async def test_an_empty_id_names_no_container(engine: Engine) -> None:
-    assert not list(await engine.list_containers(Filters({"id": ("",)}), include_stopped=True))
+    assert not list(
+        await engine.queries.list_containers(Filters({"id": ("",)}), include_stopped=True)
+    )
