@@ -36,8 +36,9 @@ from agent.audit.host_log import HostLog
 from agent.audit.recorder import Recorder
 from agent.audit.socket_peers import SocketPeers
 from agent.cluster.cluster_agent_factory import ClusterAgentFactory
+from agent.cluster.host_cluster import HostCluster
 from agent.cluster.images import NodeImages
-from agent.cluster.join_and_leave import HostCluster
+from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.delays import cancel_waits
@@ -188,10 +189,14 @@ async def _serve(
     await _adopt_containers(engine, dns, images)
     background = await stack.enter_async_context(asyncio.TaskGroup())
     host = _host_info(config, settings.host_features, runtimes, clock)
-    gateway = ClusterGateway(config.manager_socket, membership)
+    detach, check = engine.network_endpoints.leave_cluster, network.peer_probe.require_path_to
+    commands = JoinAndLeave(config.host, membership, detach, check)
+    gateway = ClusterGateway(config.manager_socket, membership, commands)
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
-    RestoreHandlers(membership, engine.volumes, config.manager_socket).add_routes(router)
+    RestoreHandlers(membership, commands, engine.volumes, config.manager_socket).add_routes(
+        router
+    )
     server, activity = await _api_server(config, engine, images, network, router, stack)
     coroutines = {
         "membership": membership.run(),
@@ -260,9 +265,7 @@ def _connect(
     engine.network_endpoints.dns, engine.network_endpoints.cluster = dns, endpoints
     engine.networks.in_cluster = lambda: membership.identity is not None
     engine.networks.assignments = membership.last_assignments
-    membership.detach_all = engine.network_endpoints.leave_cluster
     membership.routes = lambda: network.routes
-    membership.check_data_path = network.peer_probe.require_path_to
 
 
 def _cluster_images(membership: HostCluster) -> NodeImages | None:

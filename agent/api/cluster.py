@@ -122,14 +122,8 @@ class ManagerClient(Protocol):
         ...
 
 
-class Membership(Protocol):
-    """How this host joins and leaves a cluster; `HostCluster` of `agent.cluster`."""
-
-    @property
-    def config(self) -> HostConfig: ...
-
-    @property
-    def agent(self) -> ClusterAgent | None: ...
+class MembershipCommands(Protocol):
+    """How this host joins and leaves a cluster; implemented by `JoinAndLeave`."""
 
     async def init(self, body: bytes) -> tuple[int, bytes]:
         """Create a cluster; return status and JSON of the answer."""
@@ -138,6 +132,16 @@ class Membership(Protocol):
     async def join(self, request: JoinRequest) -> None: ...
 
     async def leave(self, *, force: bool) -> None: ...
+
+
+class Membership(Protocol):
+    """This host as a node; implemented by `HostCluster`."""
+
+    @property
+    def config(self) -> HostConfig: ...
+
+    @property
+    def agent(self) -> ClusterAgent | None: ...
 
     async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
         """Update the list of managers; one of them has sent it, with its incarnation or 0."""
@@ -164,12 +168,15 @@ class Membership(Protocol):
 class ClusterGateway:
     """Implements `Cluster`; forwards requests to this host's manager, if there is one."""
 
-    def __init__(self, socket: Path, membership: Membership) -> None:
+    def __init__(
+        self, socket: Path, membership: Membership, commands: MembershipCommands
+    ) -> None:
         self._manager = UnixClient(LOCAL_MANAGER, socket, caller_headers)
         self._locked_manager = UnixClient(
             LOCAL_MANAGER, socket.with_name("locked.sock"), caller_headers, max_idle=0
         )
         self._membership = membership
+        self._commands = commands
 
     def stop_waiting(self) -> None:
         """Refuse requests for a manager that is gone: they would delay this host's restart."""
@@ -177,12 +184,12 @@ class ClusterGateway:
 
     @handles(docker_routes.SWARM_INIT, stream=True)
     async def init(self, call: Call) -> web.StreamResponse:
-        status, body = await self._membership.init(await call.json_body())
+        status, body = await self._commands.init(await call.json_body())
         return call.json_bytes(body, status)
 
     @handles(docker_routes.SWARM_JOIN, stream=True)
     async def join(self, call: Call) -> web.StreamResponse:
-        await self._membership.join(await call.body(JoinRequest))
+        await self._commands.join(await call.body(JoinRequest))
         return call.empty(200)
 
     @handles(docker_routes.SWARM_LEAVE, stream=True)
@@ -192,7 +199,7 @@ class ClusterGateway:
             raise Unavailable(LOCKED_LEAVES)
         if not force and (await self.info()).swarm.get("Managers") == 1:
             raise Unavailable(LAST_MANAGER)
-        await self._membership.leave(force=force)
+        await self._commands.leave(force=force)
         return call.empty(200)
 
     @handles(docker_routes.SWARM_SET_MANAGERS, stream=True)

@@ -7,7 +7,8 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from agent.api.cluster import pipe
-from agent.cluster.join_and_leave import HostCluster
+from agent.cluster.host_cluster import HostCluster
+from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.journal import Journal
 from agent.volumes.local_driver import Volumes
 from shoal.common.engine_http.call import Call
@@ -23,8 +24,15 @@ _SNAPSHOT_BYTES = 1 << 30
 class RestoreHandlers:
     """Handlers for restoring and verifying a backup."""
 
-    def __init__(self, membership: HostCluster, volumes: Volumes, manager_socket: Path) -> None:
+    def __init__(
+        self,
+        membership: HostCluster,
+        commands: JoinAndLeave,
+        volumes: Volumes,
+        manager_socket: Path,
+    ) -> None:
         self._membership = membership
+        self._commands = commands
         self._volumes = volumes
         self._manager_socket = manager_socket
 
@@ -39,7 +47,7 @@ class RestoreHandlers:
 
     @handles(shoal_routes.BACKUP_RESTORE)
     async def restore(self, call: Call) -> web.StreamResponse:
-        answer = await self._membership.restore_backup(
+        answer = await self._commands.restore_backup(
             await _snapshot(call),
             await self._state(),
             call.text("advertise"),
@@ -52,7 +60,7 @@ class RestoreHandlers:
         if self._membership.is_manager:
             return await pipe(call, self._manager_socket)
         snapshot, state = await _snapshot(call), await self._state()
-        return call.json_bytes(await self._membership.verify_backup(snapshot, state))
+        return call.json_bytes(await self._commands.verify_backup(snapshot, state))
 
     async def _state(self) -> HostState:
         agent, config = self._membership.agent, self._membership.config

@@ -1,6 +1,6 @@
 """This host as a running node: keeps a session with a manager and runs the assigned tasks.
 
-`agent.cluster.join_and_leave` makes a `ClusterAgent` when the host has an identity, calls
+`agent.cluster.host_cluster` makes a `ClusterAgent` when the host has an identity, calls
 `restore` before the engine adopts its containers, keeps `run` going, and drops it after
 `leave`. Without a reachable manager the tasks go on as the journal says.
 """

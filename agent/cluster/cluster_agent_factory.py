@@ -1,6 +1,6 @@
 """Builds a `ClusterAgent` from this host's engine, images and network.
 
-The agent's `__main__` passes `make` to `agent.cluster.join_and_leave`.
+The agent's `__main__` passes `make` to `agent.cluster.host_cluster`.
 """
 
 import random

@@ -2,7 +2,7 @@
 
 Repeating a request for the same container and network returns the same endpoint, so it is safe
 to ask again after a restart or a lost answer. The addresses come with the next assignments;
-`agent.cluster.join_and_leave` waits for them.
+`agent.cluster.host_cluster` waits for them.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,6 +1,6 @@
 """Gets and returns addresses on cluster networks for containers that a user started.
 
-Implements the engine's interface for that with `agent.cluster.join_and_leave`. In the
+Implements the engine's interface for that with `agent.cluster.host_cluster`. In the
 background it releases endpoints whose containers no longer exist.
 """
 

@@ -47,7 +47,7 @@ def _agent_router(nothing: Any) -> Router:
         return BuildHandlers(nothing), BuildKitHandlers(nothing)
 
     builds: Any = SimpleNamespace(cache_mounts=nothing, load=load_builder)
-    gateway = ClusterGateway(Path("manager.sock"), nothing)
+    gateway = ClusterGateway(Path("manager.sock"), nothing, nothing)
     router = app.build(nothing, nothing, builds, gateway, nothing, ("", ""), nothing)
     usage.add_usage_route(router, nothing, nothing, nothing, nothing, "")
     router.bind_all(  # as `agent.__main__` does

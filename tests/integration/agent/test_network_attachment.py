@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.cluster.cluster_agent import ClusterAgent
-from agent.cluster.join_and_leave import HostCluster
+from agent.cluster.host_cluster import HostCluster
 from agent.cluster.journal import Journal
 from agent.cluster.network_attachment import AttachmentClient, AttachRequest
 from agent.cluster.session_stream import connect_to_manager

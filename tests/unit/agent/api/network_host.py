@@ -196,7 +196,7 @@ async def host(tmp_path: Path, membership: Membership) -> AsyncIterator[Host]:
     """The agent's API; the manager's socket, if there is one, is in the same directory."""
     engine = Engine()
     router = Router()
-    gateway = ClusterGateway(tmp_path / "manager.sock", membership)
+    gateway = ClusterGateway(tmp_path / "manager.sock", membership, membership)
     networking, clock = SimulatedNetworking(), SystemClock()
     networks = HostNetworks(
         tmp_path / "networks", "i", networking, engine.registry, EventBus(clock), clock

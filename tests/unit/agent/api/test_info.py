@@ -22,7 +22,7 @@ async def failing(call: Call) -> web.StreamResponse:
 
 async def test_a_manager_adds_what_it_knows(tmp_path: Path) -> None:
     socket = tmp_path / "manager.sock"
-    gateway = ClusterGateway(socket, Node(manager=True))
+    gateway = ClusterGateway(socket, Node(manager=True), Node(manager=True))
     gateway.stop_waiting()
     assert "does not answer" in (await gateway.info()).swarm["Error"]
     for handler, expected in (
@@ -41,9 +41,9 @@ async def test_a_manager_adds_what_it_knows(tmp_path: Path) -> None:
 
 async def test_a_worker_asks_nobody(tmp_path: Path) -> None:
     worker = Node(manager=False)
-    found = await ClusterGateway(tmp_path / "none.sock", worker).info()
+    found = await ClusterGateway(tmp_path / "none.sock", worker, worker).info()
     assert (found.swarm["ControlAvailable"], found.warnings) == (False, [])
     worker.reached = ("10.129.7.0/24", "192.168.1.0/24")
-    (said,) = (await ClusterGateway(tmp_path / "none.sock", worker).info()).warnings
+    (said,) = (await ClusterGateway(tmp_path / "none.sock", worker, worker).info()).warnings
     assert "10.129.7.0/24" in said
     assert "meets 10.129.4.0/22 of this host's containers" in said

@@ -71,7 +71,10 @@ class Manager:
 
 @asynccontextmanager
 async def agent(directory: Path) -> AsyncIterator[Path]:
-    router, gateway = Router(), ClusterGateway(directory / "manager.sock", Node(manager=True))
+    router, gateway = (
+        Router(),
+        ClusterGateway(directory / "manager.sock", Node(manager=True), Node(manager=True)),
+    )
     add_routes(router, gateway)
     async with asyncio.timeout(PATIENCE), EngineServer(router) as server:
         await server.serve_unix(directory / "agent.sock")
@@ -244,7 +247,7 @@ async def test_requests_amid_restarts_happen_once(tmp_path: Path) -> None:
 
 async def test_events_leave_no_connection_behind(tmp_path: Path) -> None:
     manager = Manager()
-    gateway = ClusterGateway(tmp_path / "manager.sock", Node(manager=True))
+    gateway = ClusterGateway(tmp_path / "manager.sock", Node(manager=True), Node(manager=True))
     async with asyncio.timeout(PATIENCE), serving(tmp_path, manager):
         async with gateway.events({}):
             await manager.following.wait()

@@ -111,7 +111,9 @@ async def serving(directory: Path, *, manager: bool) -> AsyncIterator[Path]:
     async with AsyncExitStack() as stack:
         server = await stack.enter_async_context(EngineServer(beyond))
         await server.serve_unix(directory / "manager.sock")
-        gateway = ClusterGateway(directory / "manager.sock", Node(manager=manager))
+        gateway = ClusterGateway(
+            directory / "manager.sock", Node(manager=manager), Node(manager=manager)
+        )
         router = ContainerRouter(find, find, gateway)
         router.add("GET", "/containers/{id}/json", answer_here)
         router.add("PUT", "/containers/{id}/archive", answer_here)

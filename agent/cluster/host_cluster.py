@@ -1,0 +1,308 @@
+"""This host as a node: its identity, its session with the managers, and its role.
+
+Owns the identity on disk and the `ClusterAgent`, which exists while the host has an identity.
+`agent.cluster.join_and_leave` gives and takes that identity.
+"""
+
+import asyncio
+import random
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import structlog
+
+from agent.cluster.certificate_renewal import CertificateClient
+from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.leave_calls import announce_leave
+from agent.cluster.local_manager import (
+    LocalManager,
+)
+from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
+from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
+from shoal.common.clock import Clock
+from shoal.common.cluster import advertise
+from shoal.common.cluster.certificate_renewal import RenewalLoop, follow_identity
+from shoal.common.cluster.known_managers import load_managers
+from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import LOCKED_MESSAGE, is_locked
+from shoal.common.host.supervisor_client import SupervisorClient
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
+from shoal.model.assignment import Assignments, ManagerAddress
+from shoal.model.errors import (
+    NotFound,
+    PermissionDenied,
+    Unavailable,
+)
+from shoal.model.ids import NodeID, TaskID
+from shoal.model.spec.cluster import RemoteManager
+
+_log = structlog.get_logger(__name__)
+
+ENDPOINT_SECONDS = 10.0
+
+MakeAgent = Callable[
+    [HostConfig, CurrentIdentity, Sequence[ManagerAddress], Callable[[Assignments], None]],
+    ClusterAgent,
+]
+
+
+class HostCluster:
+    """This host's membership in a cluster, if it is in one."""
+
+    def __init__(
+        self,
+        config: HostConfig,
+        host: SupervisorClient | None,
+        make: MakeAgent,
+        clock: Clock,
+        rng: random.Random,
+    ) -> None:
+        self._config = config
+        self.manager = LocalManager(config, host)
+        self._make = make
+        self._clock = clock
+        self._rng = rng
+        self.identity_store = IdentityStore(Path(config.state) / "identity")
+        self._agent: ClusterAgent | None = None
+        self._attachments: AttachmentClient | None = None
+        self.next_assignments = asyncio.Event()
+        self._current: CurrentIdentity | None = None
+        self._renewal: RenewalLoop | None = None
+        self._has_identity = asyncio.Event()
+        self._identity_removed = asyncio.Event()  # set when this host leaves its cluster
+        self._node_tasks: StoppableGroup | None = None
+        self._ended = asyncio.Event()
+        self._removed = ""
+        self.routes: Callable[[], Sequence[str]] = tuple  # the host's own routes
+        self._journal_loading = asyncio.Lock()  # no session opens before the journal is read
+
+    @property
+    def config(self) -> HostConfig:
+        """The host's configuration, with the addresses that it joined its cluster with."""
+        return advertise.with_advertised_addresses(self._config)
+
+    @property
+    def agent(self) -> ClusterAgent | None:
+        """The node's session and tasks; None while this host is in no cluster."""
+        return self._agent
+
+    @property
+    def identity(self) -> CurrentIdentity | None:
+        """This node's identity; None while this host is in no cluster."""
+        return self._current
+
+    @property
+    def removed(self) -> str:
+        """Why the cluster no longer knows this node; empty while it does."""
+        return self._removed
+
+    async def wait_for_identity(self) -> CurrentIdentity:
+        """Wait until this host is a node, and return its identity."""
+        while self._current is None:
+            await self._has_identity.wait()
+        return self._current
+
+    async def wait_until_left(self, current: CurrentIdentity) -> None:
+        """Wait until this host has given up that identity."""
+        removed_event = self._identity_removed
+        if self._current is current:
+            await removed_event.wait()
+
+    # -- running as a node
+
+    async def restore(self) -> None:
+        """Load identity and journal from disk; call it before the engine adopts containers."""
+        try:
+            identity = self.identity_store.load()
+        except NotFound:
+            return
+        self.use_identity(identity, self._join_addresses(identity))
+        if self._agent is None:
+            return
+        async with self._journal_loading:
+            await self._agent.restore()
+        if identity.role is Role.MANAGER:  # the journal may have this manager's old address
+            own = ManagerAddress(node_id=identity.node_id, address=self.config.manager_address)
+            self._agent.set_managers((*self._agent.state().managers, own))
+
+    def _join_addresses(self, identity: Identity) -> Sequence[str]:
+        """Return the managers this node joined through, for when the journal has none yet."""
+        known = load_managers(self._config.state)
+        if identity.role is Role.WORKER:
+            return known
+        return (*known, self.config.manager_address)
+
+    async def run(self) -> None:
+        """Run as a node whenever there is an identity, until cancelled."""
+        while True:
+            await self._has_identity.wait()
+            await self._run_node()
+
+    async def _run_node(self) -> None:
+        async with self._journal_loading:
+            agent, renewal, current = self._agent, self._renewal, self._current
+        if agent is None or renewal is None or current is None:
+            raise NotFound("no identity to live by")
+        try:
+            async with stoppable_group() as group:
+                self._node_tasks = group
+                group.start(renewal.run(), name="certificate renewal")
+                group.start(self._follow_role(), name="role")
+                group.start(
+                    follow_identity(self.identity_store, current), name="identity on disk"
+                )
+                group.start(agent.run(), name="node")
+        except* PermissionDenied as denied:
+            self._removed = str(denied.exceptions[0])
+            _log.error("the cluster does not know this node any more", reason=self._removed)
+            self._has_identity.clear()
+            if self._current is not None and self._current.get().role is Role.MANAGER:
+                await self.manager.stop_removed()
+        finally:
+            self._node_tasks = None
+            self._ended.set()
+
+    def use_identity(self, identity: Identity, managers: Sequence[str]) -> None:
+        """Become a node with this identity, and connect to these managers."""
+        current = CurrentIdentity(identity)
+        first = [ManagerAddress(node_id=NodeID(""), address=each) for each in managers]
+        agent = self._make(self.config, current, first, self._on_assignments)
+        client = CertificateClient(current, agent.manager_addresses, self._clock)
+        self._attachments = AttachmentClient(current, agent.manager_addresses)
+        self._current, self._agent = current, agent
+        self._renewal = RenewalLoop(
+            current, self.identity_store, client.renew, self._clock, self._rng
+        )
+        self._removed = ""
+        self._identity_removed = asyncio.Event()
+        self._ended.clear()
+        self._has_identity.set()
+
+    def _on_assignments(self, assignments: Assignments) -> None:
+        """Renew the certificate if the cluster wants another role or CA than it has."""
+        event, self.next_assignments = self.next_assignments, asyncio.Event()
+        event.set()
+        if self._current is None or self._renewal is None:
+            return
+        own = self._current.get()
+        if own.role is Role.MANAGER:
+            self.manager.set_managers([each.address for each in assignments.managers.managers])
+        if assignments.role != own.role.value or assignments.trust not in ("", own.trust):
+            self._renewal.force()
+
+    async def _follow_role(self) -> None:
+        """Keep this host's manager running exactly while the certificate's role is manager."""
+        current = self._current
+        if current is None:
+            raise NotFound("no identity to follow")
+        seen = current.get()
+        while True:
+            if seen.role is Role.MANAGER:
+                known = self._agent.manager_addresses() if self._agent is not None else ()
+                await self.manager.start(known)
+            else:
+                await self.manager.stop()
+            seen = await current.changed(seen)
+
+    async def leave(self) -> None:
+        """Stop the node's session, manager and tasks, and delete its identity."""
+        agent, current = self._agent, self._current
+        if agent is None or current is None:
+            return
+        self._has_identity.clear()
+        if self._node_tasks is not None:
+            self._node_tasks.stop()
+            await self._ended.wait()
+        if not self._removed:
+            await announce_leave(agent, current)
+        await self.manager.stop()
+        await agent.leave()
+        self._agent = self._current = self._renewal = self._attachments = None
+        self._identity_removed.set()
+        self._removed = ""
+        await asyncio.to_thread(self.identity_store.remove)
+        advertise.forget_addresses(self._config)
+        _log.info("left the cluster", node=current.get().node_id)
+
+    # -- users' containers on cluster networks
+
+    async def attach_network(self, wanted: AttachRequest) -> Attachment:
+        """Attach a user's container to a network; return when this host knows the network.
+
+        A repeated call returns the same endpoint, also after a restart. Raises what
+        `AttachmentClient.attach` does.
+        """
+        attachments = self._attachments
+        if attachments is None:
+            raise NotFound(f"network {wanted.network} not found")
+        task = await attachments.attach(wanted)
+        try:
+            async with asyncio.timeout(ENDPOINT_SECONDS):
+                while (endpoint := self._endpoint(task)) is None:
+                    await self.next_assignments.wait()
+        except TimeoutError as error:
+            raise Unavailable(
+                f"no manager has told this node of its place on network {wanted.network} yet",
+                retry_after=1.0,
+            ) from error
+        return endpoint
+
+    async def detach_network(self, task: TaskID) -> None:
+        """Release the endpoint of a container that left the network. Idempotent."""
+        if self._attachments is not None:
+            await self._attachments.detach(task)
+
+    def endpoints(self) -> dict[TaskID, str]:
+        """Return the container id of each endpoint, also if the container no longer exists."""
+        return {
+            task.id: task.attached
+            for task in self.last_assignments().tasks.values()
+            if task.attached
+        }
+
+    def _endpoint(self, task: TaskID) -> Attachment | None:
+        assigned = self.last_assignments()
+        found = assigned.tasks.get(task)
+        if found is None or not found.networks:
+            return None
+        (own,) = found.networks
+        known = assigned.networks.get(own.network_id)
+        return Attachment(task=task, network=known, endpoint=own) if known is not None else None
+
+    async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
+        """Use these managers' addresses, which a manager has sent to this host."""
+        if self._agent is not None:
+            sent = [ManagerAddress(node_id=NodeID(m.node_id), address=m.addr) for m in managers]
+            await self._agent.follow(sent, incarnation)
+
+    def last_assignments(self) -> Assignments:
+        """Return the last assignments; empty if this host is in no cluster."""
+        return self._agent.worker.assignments if self._agent is not None else Assignments()
+
+    @property
+    def is_manager(self) -> bool:
+        """Whether this host has a manager that can be asked; read for every API request."""
+        if self._agent is None or self._current is None:
+            return False
+        return self._current.get().role is Role.MANAGER and not is_locked(self._config)
+
+    def swarm_section(self) -> dict[str, Any]:
+        """Return the `Swarm` section of `docker info`, as far as this node knows it."""
+        agent, current = self._agent, self._current
+        if agent is None or current is None:
+            return {
+                "NodeID": "",
+                "NodeAddr": "",
+                "LocalNodeState": "inactive",
+                "ControlAvailable": False,
+                "Error": "",
+                "RemoteManagers": None,
+            }
+        found = agent.state().swarm_section()
+        if current.get().role is Role.MANAGER and is_locked(self._config):
+            found |= {"LocalNodeState": "locked", "Error": LOCKED_MESSAGE}
+        if self._removed:
+            found |= {"LocalNodeState": "error", "Error": self._removed}
+        return {**found, "NodeAddr": self.config.address, "ControlAvailable": self.is_manager}
