@@ -18,6 +18,7 @@ from manager.control.operations import Operations, RandomSources
 from manager.control.secrets_and_configs import secret_bytes
 from manager.control.store_writer import StoreWriter
 from manager.controller_runner import Controller, ControllerRunner
+from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.manager_lease import ManagerLease
@@ -110,7 +111,7 @@ class Blueprint(Struct, frozen=True, kw_only=True):
     deciders: Sequence[Row] = TABLE
     sessions: Callable[..., Sessions] = Sessions
     draining: Callable[..., DrainingUpdates] = DrainingUpdates
-    dispatcher: Callable[..., Dispatcher] = Dispatcher
+    sender: Callable[..., AssignmentSender] = AssignmentSender
 
 
 class ManagerParts:
@@ -144,16 +145,14 @@ class ManagerParts:
         self._statuses = StatusWriter(kv, memory)
         networks = NetworkAssignments()
         self.draining = blueprint.draining(kv, memory, self.sessions, lease, networks, node)
-        self.dispatcher = blueprint.dispatcher(
-            memory,
-            self.sessions,
-            self._statuses,
-            self.decrypted_secrets,
-            self.draining,
-            networks,
-            Attachments(StoreWriter(kv, memory, barrier, ids), memory, clock),
+        ingress = IngressDelivery(memory, sealer)
+        sender = blueprint.sender(
+            memory, self.sessions, self.decrypted_secrets, self.draining, networks, ingress
         )
-        self.dispatcher.ingress = IngressDelivery(memory, sealer)
+        attachments = Attachments(StoreWriter(kv, memory, barrier, ids), memory, clock)
+        self.dispatcher = Dispatcher(
+            memory, self.sessions, self._statuses, sender, self.draining, attachments
+        )
         self.loop_statistics = LoopStatistics()
         self._controllers = ControllerRunner(self, kv, memory, ids, rng)
         self._leadership = Leadership(kv, me, self._lead, env.is_listening, rng)

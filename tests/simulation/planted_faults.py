@@ -9,8 +9,8 @@ import msgspec
 from typing_extensions import override
 
 from agent.cluster.worker import Worker
+from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.service import Dispatcher
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.orchestration.allocator import networks, node_subnets
 from manager.orchestration.control_loop.loop import Row
@@ -333,7 +333,7 @@ class DrainsAtOnce(DrainingUpdates):
         return not task.wanted
 
 
-class TellsAllSecrets(Dispatcher):
+class TellsAllSecrets(AssignmentSender):
     """Sends all secrets to every node."""
 
     @override

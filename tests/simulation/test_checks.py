@@ -51,7 +51,7 @@ def test_a_fault_in_a_decider_is_objected_to(
     ("components", "sentence", "first"),
     [
         (Components(draining=planted_faults.DrainsAtOnce), "still leads to it", 1),
-        (Components(dispatcher=planted_faults.TellsAllSecrets), "that no task there needs", 1),
+        (Components(sender=planted_faults.TellsAllSecrets), "that no task there needs", 1),
         (Components(worker=planted_faults.KeepsItsNetwork), "has a part in the network", 10),
     ],
 )

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from manager.ca.authority import ClusterAuthority, Subject
 from manager.control.attachments import Attachments
 from manager.control.store_writer import StoreWriter
+from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.manager_lease import ManagerLease
@@ -164,9 +165,14 @@ class Lab:
             self.memory,
             sessions,
             statuses,
-            lambda: DecryptedSecrets({}, lambda secret: b""),
+            AssignmentSender(
+                self.memory,
+                sessions,
+                lambda: DecryptedSecrets({}, lambda secret: b""),
+                draining,
+                parts,
+            ),
             draining,
-            parts,
             attachments,
         )
         server = rpc.server(current, ACCESS, CLOCK)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from agent.cluster.assignments import NOTHING, merge
 from manager.control.attachments import Attachments
 from manager.control.store_writer import StoreWriter
+from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.manager_lease import ManagerLease
@@ -93,9 +94,8 @@ class Manager:
             self.memory,
             self.sessions,
             self.statuses,
-            self._decrypted,
+            AssignmentSender(self.memory, self.sessions, self._decrypted, self.draining, parts),
             self.draining,
-            parts,
             attachments,
         )
         self.group: StoppableGroup | None = None

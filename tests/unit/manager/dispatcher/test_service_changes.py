@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.dispatcher.service import is_sent_with_tasks
+from manager.dispatcher.assignment_sender import is_sent_with_tasks
 from shoal.model.changes import Event
 from shoal.model.objects import Endpoint, Service
 from shoal.model.spec.service import PortConfig

@@ -1,0 +1,277 @@
+"""Follows the store, and sends each agent the assignments that changed for its node."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import cache
+
+import structlog
+from msgspec.structs import replace
+
+from manager.dispatcher.assignments import (
+    DecryptedSecrets,
+    SharedAssignments,
+    assignments_for,
+    complete_difference,
+    difference,
+    shared_assignments,
+    split_difference,
+)
+from manager.dispatcher.draining_updates import DrainingUpdates
+from manager.dispatcher.messages import acknowledgement, welcome
+from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.sessions import AgentSession, Sessions
+from manager.dispatcher.volumes import VolumeAssignments
+from manager.ingress.delivery import IngressDelivery
+from manager.store.memory import Memory
+from proto import dispatcher_pb2
+from proto.convert import to_message
+from shoal.common.aio.pacing import paced
+from shoal.model.assignment import Difference, Stamp
+from shoal.model.changes import Event, Failure
+from shoal.model.defaults import heartbeat_interval, ingress_ports
+from shoal.model.ids import NetworkID
+from shoal.model.objects import (
+    Cluster,
+    Network,
+    Node,
+    Service,
+    ServiceVersion,
+    Task,
+)
+from shoal.model.states import TaskState
+
+_log = structlog.get_logger(__name__)
+
+Write = Callable[[dispatcher_pb2.ManagerMessage], Awaitable[None]]
+
+
+class AssignmentSender:
+    """Builds the messages to this manager's agents.
+
+    `decrypted` returns decrypted credentials and secrets; `networks` is shared with `draining`.
+    """
+
+    def __init__(
+        self,
+        memory: Memory,
+        sessions: Sessions,
+        decrypted: Callable[[], DecryptedSecrets],
+        draining: DrainingUpdates,
+        networks: NetworkAssignments,
+        ingress: IngressDelivery | None = None,
+    ) -> None:
+        self._memory = memory
+        self._sessions = sessions
+        self._decrypted = decrypted
+        self._shared: SharedAssignments | None = None
+        self._draining = draining
+        self._networks = networks
+        self._volumes = VolumeAssignments()
+        self._ingress = ingress
+        self._turn = asyncio.Lock()
+        memory.listen(self._on_events)
+
+    def _on_events(self, events: Sequence[Event]) -> None:
+        affected: set[NetworkID] = set()
+        for event in events:
+            if isinstance(event.object, ServiceVersion):
+                continue  # agents get specs with their tasks
+            affected.update(self._networks.note(event, self._memory))
+            self._draining.note(event)
+            self._volumes.note(event)
+            if self._ingress is not None and self._ingress.note(event):
+                self._wake_all()
+            match event.object:
+                case Task():
+                    self._on_task(event)
+                case Node() | Service() | Cluster():
+                    self._on_cluster(event)
+                case Network() as network if network.spec.ingress:
+                    self._on_cluster(event)
+                case _:
+                    continue
+        if self._shared is None:
+            self._wake_all()
+        for session in self._sessions.open():
+            sent = session.last_sent
+            if sent is not None and (
+                not affected.isdisjoint(sent.networks)
+                or self._volumes.may_have_changed(session.node)
+            ):
+                session.wake()
+
+    def _on_task(self, event: Event) -> None:
+        for task in (event.before, event.after):
+            if not isinstance(task, Task):
+                continue
+            if task.node_id is not None and (session := self._sessions.of(task.node_id)):
+                session.wake()
+            endpoint = task.service_spec.endpoint_spec
+            service = self._memory.service(task.service_id)
+            # The service's current ports also lead to tasks of an older spec.
+            now = service is not None and service.endpoint.ports
+            if (endpoint is not None and endpoint.ports) or now:
+                self._shared = None
+
+    def _on_cluster(self, event: Event) -> None:
+        if isinstance(event.object, Node):
+            if _only_applied_changed(event):
+                return
+            self._end_superseded(event.object)
+        if isinstance(event.object, Service) and is_sent_with_tasks(event):
+            for task in self._memory.tasks_of_service(event.object.id):
+                session = self._sessions.of(task.node_id) if task.node_id else None
+                if session is not None and task.status.state is TaskState.STARTING:
+                    session.wake()  # its routed ports may have changed
+            return
+        self._shared = None
+
+    def _end_superseded(self, node: Node) -> None:
+        """End a session whose node was removed, has a newer session elsewhere, or is doubted.
+
+        The agent of a living host opens another one at once, which counts.
+        """
+        session = self._sessions.of(node.id)
+        if session is None or self._memory.revision < session.revision:
+            return
+        current = self._memory.node(node.id)
+        newest = current.session if current is not None and current.is_connected else None
+        if newest is None or newest.session != session.id:
+            session.end()
+
+    def _wake_all(self) -> None:
+        for session in self._sessions.open():
+            session.wake()
+
+    async def send(self, session: AgentSession, write: Write) -> None:
+        """Send a session its messages whenever it is woken, until cancelled."""
+        while True:
+            if session.stale:
+                await self._prepare(session)
+            self._draining.wake()
+            for message in await self._messages_to_send(session):
+                await write(message)
+            await session.woken.wait()
+            session.woken.clear()
+
+    async def _prepare(self, session: AgentSession) -> None:
+        """Build the changed tasks with pauses, and wait for the session's turn."""
+        view, decrypted = self._memory, cache(self._decrypted)
+        async for changed in paced(session.tasks.outdated(view, session.node)):
+            if (task := view.task(changed)) and (node := view.node(session.node)):
+                drained = self._draining.drained(task)
+                session.tasks.of(view, task, node, decrypted(), drained=drained)
+        # One session in each round of the event loop, because a change may wake them all.
+        async with self._turn:
+            await asyncio.sleep(0)
+
+    async def _messages_to_send(
+        self, session: AgentSession
+    ) -> list[dispatcher_pb2.ManagerMessage]:
+        """Return what to send now: acknowledgements and changed assignments."""
+        messages = [acknowledgement(sequence) for sequence in session.acknowledged]
+        session.acknowledged.clear()
+        if session.set_heartbeat(self.heartbeat()):
+            messages.append(welcome(session))
+        if not session.stale:
+            return messages
+        session.stale = False
+        if self._shared is None:
+            self._shared = shared_assignments(self._memory)
+            _log_failures(self._shared.failures)
+        current = assignments_for(
+            self._memory,
+            session.node,
+            self._shared,
+            self._networks,
+            self._decrypted(),
+            self._draining.drained,
+            session.tasks,
+        )
+        current = replace(current, volumes=self._volumes.of(self._memory, session.node))
+        if self._ingress is not None:
+            current = self._ingress.added_to(current, session.node)
+        _log_failures((*session.tasks.failures, *self._networks.failures))
+        session.tasks.failures.clear()
+        self._networks.failures.clear()
+        is_complete = session.last_sent is None
+        change = (
+            complete_difference(current)
+            if session.last_sent is None
+            else difference(session.last_sent, current)
+        )
+        if change is None:
+            return messages
+        session.last_sent = current
+        session.sequence = 0 if is_complete else session.sequence
+        return messages + await self._encode(session, change)
+
+    async def _encode(
+        self, session: AgentSession, change: Difference
+    ) -> list[dispatcher_pb2.ManagerMessage]:
+        """Stamps and progress are those of the moment of the call: pauses come after them."""
+        messages = []
+        *first, last = split_difference(replace(change, tasks=()))
+        for part in (*first, last):
+            session.sequence += 1
+            message = dispatcher_pb2.ManagerMessage()
+            assignments = message.assignments
+            to_message(self._stamp(session), assignments.stamp)
+            assignments.complete = session.sequence == 1
+            assignments.sequence = session.sequence
+            to_message(part, assignments.difference)
+            # An agent has reached the revision only with the last message of a set.
+            revision = self._memory.revision if part is last else 0
+            session.progress.sent(session.sequence, revision)
+            messages.append(message)
+        async for task in paced(change.tasks):
+            to_message(task, messages[0].assignments.difference.tasks.add())
+        return messages
+
+    def heartbeat(self) -> float:
+        """Return the cluster's setting for the seconds between an agent's heartbeats."""
+        return heartbeat_interval(self._memory.cluster()).total_seconds()
+
+    def _stamp(self, session: AgentSession) -> Stamp:
+        """Return the stamp of the current state.
+
+        A manager that started while no manager led knows no epoch; then the agent's counts.
+        That is safe: the agent was registered when this manager had reached what it had
+        applied.
+        """
+        cluster = self._memory.cluster()
+        incarnation = cluster.incarnation if cluster is not None else 0
+        applied = session.applied
+        known = applied is not None and applied.incarnation == incarnation
+        return Stamp(
+            incarnation=incarnation,
+            epoch=max(self._memory.epoch, applied.epoch if known and applied else 0),
+            revision=self._memory.revision,
+        )
+
+
+def _log_failures(failures: Iterable[Failure]) -> None:
+    """Log what could not be built for the assignments."""
+    for failure in failures:
+        _log.error("assignment failed", about=failure.object_id, exc_info=failure.error)
+
+
+def _only_applied_changed(event: Event) -> bool:
+    """Whether only a manager's record of applied revisions changed, which no node is told."""
+    before, after = event.before, event.after
+    if not isinstance(before, Node) or not isinstance(after, Node):
+        return False
+    return before.applied != after.applied and replace(before, applied=None) == replace(
+        after, applied=None
+    )
+
+
+def is_sent_with_tasks(event: Event) -> bool:
+    """Whether a service's change needs no message to all nodes, since its tasks bring the news.
+
+    Published ports are sent to all nodes, and credentials to nodes that already run its tasks.
+    """
+    forms = [one for one in (event.before, event.after) if isinstance(one, Service)]
+    if any(ingress_ports(one.endpoint.ports) for one in forms):
+        return False
+    return len(forms) == 1 or forms[0].registry_auth == forms[1].registry_auth
