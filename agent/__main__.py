@@ -303,8 +303,7 @@ async def _stop_containers(
             log.warning("shutdown may not wait for containers", reason=str(error))
     await asyncio.wait([membership], timeout=_END_SECONDS / 2)
     await engine.stop_for_shutdown()
-    if (plugins := engine.managed_plugins.loaded) is not None:
-        await plugins.stop_for_shutdown()
+    await engine.managed_plugins.plugins.stop_for_shutdown()
 
 
 def _plugin_settings(config: AgentConfig, engine: EngineSettings) -> PluginSettings:

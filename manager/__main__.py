@@ -39,6 +39,7 @@ from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.wiring import Host
 from shoal.common import log
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.advertise import with_advertised_addresses
 from shoal.common.cluster.known_managers import load_managers
@@ -159,7 +160,9 @@ class Manager:
             await self._be_manager(await founded, kv, entered=True)
 
     async def _restore_and_serve(self, kv: KV, own: HostState) -> None:
-        # Imported late: few managers ever restore a backup.
+        await import_in_thread(
+            "manager.backup.restore.restorer", "manager.backup.restore.server"
+        )
         from manager.backup.restore.restorer import Restorer
         from manager.backup.restore.server import restore_and_serve
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from agent.api.images.pull_and_push import parse_auth
 from agent.api.progress import ProgressStream
-from agent.engine.managed_plugins import ManagedPluginLoader
+from agent.engine.managed_plugins import ManagedPluginsOwner
 from agent.images.downloads import OnProgress
 from agent.images.image import Progress
 from agent.images.progress import run_with_progress
@@ -23,7 +23,7 @@ from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes, shoal_routes
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.plugins import PluginCopy, Privilege
 
@@ -40,8 +40,8 @@ class _Lists(Struct, frozen=True):
 class PluginHandlers:
     """Handlers for managed plugins."""
 
-    def __init__(self, loader: ManagedPluginLoader) -> None:
-        self._loader = loader
+    def __init__(self, owner: ManagedPluginsOwner) -> None:
+        self._owner = owner
 
     @handles(docker_routes.PLUGIN_LIST)
     async def list_all(self, call: Call) -> web.StreamResponse:
@@ -50,7 +50,7 @@ class PluginHandlers:
         return call.json(
             [
                 each.to_wire()
-                for each in self._loader.loaded or ()
+                for each in self._owner.plugins
                 if enabled in (None, each.enabled)
                 and filters.exact("capability", *each.config.kinds)
             ]
@@ -58,32 +58,30 @@ class PluginHandlers:
 
     @handles(docker_routes.PLUGIN_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
-        if self._loader.loaded is None:  # `docker inspect` asks for every unknown name
-            raise NotFound(f'plugin "{call.parts["name"]}" not found')
-        return call.json(self._loader.loaded.find(call.parts["name"]).to_wire())
+        return call.json(self._owner.plugins.find(call.parts["name"]).to_wire())
 
     @handles(docker_routes.PLUGIN_PRIVILEGES)
     async def privileges(self, call: Call) -> web.StreamResponse:
-        _, config = await self._loader.load().contents.look_up(call.text("remote"), _auth(call))
+        _, config = await self._owner.plugins.contents.look_up(call.text("remote"), _auth(call))
         return call.json(privileges_of(config))
 
     @handles(docker_routes.PLUGIN_PULL)
     async def pull(self, call: Call) -> web.StreamResponse:
-        plugins = self._loader.load()
+        plugins = self._owner.plugins
         name = local_name(call.text("name"), call.text("remote"))
         plugins.check_new(name)
         return await _download(plugins, call, name, partial(plugins.add, name, action="pull"))
 
     @handles(docker_routes.PLUGIN_UPGRADE)
     async def upgrade(self, call: Call) -> web.StreamResponse:
-        plugins = self._loader.load()
+        plugins = self._owner.plugins
         record = plugins.find(call.parts["name"])
         plugins.check_upgrade(record.id)
         return await _download(plugins, call, record.name, partial(plugins.upgrade, record.id))
 
     @handles(docker_routes.PLUGIN_CREATE)
     async def create(self, call: Call) -> web.StreamResponse:
-        plugins = self._loader.load()
+        plugins = self._owner.plugins
         name = local_name(call.text("name"))
         plugins.check_new(name)
         async with plugins.contents.created(name, call.chunks(_CHUNK)) as content:
@@ -94,31 +92,31 @@ class PluginHandlers:
     async def enable(self, call: Call) -> web.StreamResponse:
         if (timeout := call.number("timeout", 0)) < 0:
             raise InvalidArgument("timeout must be seconds, or 0 for none", field="timeout")
-        await self._loader.load().enable(call.parts["name"], timeout)
+        await self._owner.plugins.enable(call.parts["name"], timeout)
         return call.empty(200)
 
     @handles(docker_routes.PLUGIN_DISABLE)
     async def disable(self, call: Call) -> web.StreamResponse:
-        await self._loader.load().disable(call.parts["name"], force=call.flag("force"))
+        await self._owner.plugins.disable(call.parts["name"], force=call.flag("force"))
         return call.empty(200)
 
     @handles(docker_routes.PLUGIN_SET)
     async def configure(self, call: Call) -> web.StreamResponse:
-        await self._loader.load().configure(
+        await self._owner.plugins.configure(
             call.parts["name"], (await _list(call, "settings")).settings
         )
         return call.empty()
 
     @handles(docker_routes.PLUGIN_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        plugins = self._loader.load()
+        plugins = self._owner.plugins
         record = plugins.find(call.parts["name"])
         await plugins.remove(record.id, force=call.flag("force"))
         return call.json(record.to_wire())
 
     @handles(docker_routes.PLUGIN_PUSH)
     async def push(self, call: Call) -> web.StreamResponse:
-        plugins = self._loader.load()
+        plugins = self._owner.plugins
         record = plugins.find(call.parts["name"])
 
         async def work(report: OnProgress) -> None:
@@ -132,16 +130,16 @@ class PluginHandlers:
 
     @handles(shoal_routes.PLUGIN_COPY_INSPECT)
     async def describe_copy(self, call: Call) -> web.StreamResponse:
-        return call.json(copies.copy_of(self._loader.load().find(call.text("name"))))
+        return call.json(copies.copy_of(self._owner.plugins.find(call.text("name"))))
 
     @handles(shoal_routes.PLUGIN_COPY_INSTALL)
     async def install_copy(self, call: Call) -> web.StreamResponse:
-        await copies.install(self._loader.load(), await call.body(PluginCopy))
+        await copies.install(self._owner.plugins, await call.body(PluginCopy))
         return call.json({})
 
     @handles(shoal_routes.PLUGIN_COPY_REMOVE)
     async def remove_copy(self, call: Call) -> web.StreamResponse:
-        await copies.remove(self._loader.load(), call.text("name"))
+        await copies.remove(self._owner.plugins, call.text("name"))
         return call.json({})
 
 

@@ -46,7 +46,7 @@ from agent.engine.lifecycle import Lifecycle
 from agent.engine.limits import check_limits, without_unsupported
 from agent.engine.local_networks import HostNetworks
 from agent.engine.log_forwarding import LogForwarding
-from agent.engine.managed_plugins import ManagedPluginLoader
+from agent.engine.managed_plugins import ManagedPluginsOwner
 from agent.engine.mounts import images_and_subpaths
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.engine.mounts.mount_points import MountPoints
@@ -184,8 +184,8 @@ class Engine:
         )
 
     @functools.cached_property
-    def managed_plugins(self) -> ManagedPluginLoader:
-        return ManagedPluginLoader(
+    def managed_plugins(self) -> ManagedPluginsOwner:
+        return ManagedPluginsOwner(
             self.plugins, self.runtime, self.logs, self.watches, self.events
         )
 

@@ -5,8 +5,7 @@ import random
 import socket
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from functools import cached_property, partial
-from typing import TYPE_CHECKING
+from functools import partial
 from weakref import WeakValueDictionary
 
 import structlog
@@ -14,6 +13,7 @@ import structlog
 from agent.delays import reporting_delays
 from agent.engine.container import Container
 from agent.engine.log_settings import log_source
+from agent.engine.plugin_logging import PluginLogging
 from agent.logs.forwarding.connection import Connection
 from agent.logs.forwarding.formats import ForwardingSource, format_for
 from agent.logs.forwarding.forwarder import Forwarder
@@ -23,9 +23,6 @@ from shoal.common.aio.background import TaskOwner
 from shoal.model.logs.forwarding import FORWARDING_DRIVERS
 from shoal.model.logs.options import is_log_plugin
 from shoal.model.plugins import short_name
-
-if TYPE_CHECKING:
-    from agent.engine.plugin_logging import PluginLogging
 
 log = structlog.get_logger(__name__)
 
@@ -39,15 +36,10 @@ class LogForwarding(TaskOwner):
     def __init__(self, logs: LogReader, plugins: HostPlugins) -> None:
         super().__init__()
         self._logs = logs
+        self._plugin_logging = PluginLogging(plugins.registry, logs)
         self._plugins = plugins
         self._rng = random.Random()  # noqa: S311 - delays, not secrets
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
-
-    @cached_property
-    def _plugin_logging(self) -> "PluginLogging":
-        from agent.engine.plugin_logging import PluginLogging
-
-        return PluginLogging(self._plugins.registry, self._logs)
 
     @asynccontextmanager
     async def starting(self, container: Container) -> AsyncIterator[None]:

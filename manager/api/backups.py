@@ -8,6 +8,7 @@ from manager.api.backend import Backend
 from manager.backup import schedule
 from manager.backup.backups import Backups
 from manager.backup.status import backup_status, begun_backup, replacing
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -65,6 +66,7 @@ class BackupHandlers:
 
     @handles(shoal_routes.BACKUP_SCHEDULE)
     async def set_schedule(self, call: Call) -> web.StreamResponse:
+        await import_in_thread("shoal.common.backup.s3")  # checks the destination
         request, sealer = await call.body(ScheduleRequest), self._backend.operations.sealer
         await self._write(
             lambda: schedule.set_schedule(self._memory, request, sealer, self._now())

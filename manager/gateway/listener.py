@@ -8,12 +8,13 @@ import contextlib
 import errno
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 import structlog
 
 from manager.access.control import AccessControl, describe_taken
 from manager.api.backend import Backend
+from manager.gateway.host_resources import HostResources
+from manager.gateway.store_limits import StoreLimits
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.host.config import HostConfig
@@ -22,9 +23,6 @@ from shoal.model.changes import Change
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
 from shoal.model.spec.service import ServiceSpec
-
-if TYPE_CHECKING:
-    from manager.gateway.store_limits import StoreLimits
 
 _log = structlog.get_logger(__name__)
 
@@ -46,19 +44,15 @@ async def _admit(
         memory.all_keyed(DeployerSidecar)
     )
     if caller_is_limited() or has_records:
-        return await (await _limits(backend, config)).admit(changes)
+        return await _limits(backend, config).admit(changes)
     return ()
 
 
 async def _privileges(backend: Backend, config: HostConfig, spec: ServiceSpec) -> list[str]:
-    return await (await _limits(backend, config)).privileges(spec)
+    return await _limits(backend, config).privileges(spec)
 
 
-async def _limits(backend: Backend, config: HostConfig) -> "StoreLimits":
-    await import_in_thread("manager.gateway.store_limits")
-    from manager.gateway.host_resources import HostResources
-    from manager.gateway.store_limits import StoreLimits
-
+def _limits(backend: Backend, config: HostConfig) -> StoreLimits:
     return StoreLimits(backend.access, HostResources(backend, config))
 
 

@@ -9,11 +9,11 @@ from aiohttp import web
 from yarl import URL
 
 from manager.access.control import AccessControl
+from manager.access.oidc import Oidc
 from manager.access.sessions import Principal
 from manager.access.users import user_name
 from manager.gateway.browser_rules import own_origin
 from manager.gateway.connections import Connections
-from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.rate_limit import Rate, RateLimit
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
@@ -106,9 +106,6 @@ class LoginHandlers:
         return self._start(call, Principal.of(self._access.users.named(name)))
 
     async def start_oidc(self, call: Call) -> web.StreamResponse:
-        await import_in_thread("manager.access.oidc")
-        from manager.access.oidc import Oidc
-
         self._take(self._addresses, self._network(call))
         url, ticket = await Oidc(self._access).start(own_origin(call) + OIDC_CALLBACK_PATH)
         return call.json({"url": url, "ticket": ticket})
@@ -121,9 +118,6 @@ class LoginHandlers:
 
     async def _authenticate(self, call: Call, login: _Login) -> Principal:
         if login.ticket:
-            await import_in_thread("manager.access.oidc")
-            from manager.access.oidc import Oidc
-
             self._take(self._addresses, self._network(call))
             return await Oidc(self._access).finish(login.ticket, login.state, login.code)
         if login.code:
