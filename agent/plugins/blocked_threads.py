@@ -1,7 +1,7 @@
-"""Finds threads that a file system holds up, by /proc alone. Blocking.
+"""Finds threads that are blocked on a file system, using only /proc. Blocking.
 
-`stat` does not show every hang: a disk that is frozen or lost answers it from memory, and so
-does a FUSE server whose remote end is gone.
+`stat` does not detect every hang: a frozen or lost disk serves it from cache, and so does a
+FUSE server whose remote end is gone.
 """
 
 import os
@@ -15,10 +15,10 @@ _OTHER_WAITS = (b"refrigerator", b"kernel_clone", b"vfork")
 
 
 def blocked_threads(pids: Iterable[int]) -> set[tuple[str, bytes]]:
-    """Return the blocked threads of processes; an entry stays equal until its thread runs."""
+    """Return the processes' blocked threads. An entry is unchanged until its thread runs."""
     found = set()
     for pid in pids:
-        with suppress(OSError):  # it has ended
+        with suppress(OSError):  # the process has exited
             for thread in os.listdir(f"/proc/{pid}/task"):
                 if switches := _switches_if_blocked(Path(f"/proc/{pid}/task/{thread}")):
                     found.add((thread, switches))
@@ -31,6 +31,6 @@ def _switches_if_blocked(thread: Path) -> bytes:
     except OSError:
         return b""
     is_blocked = b"\nState:\tD" in status or place.startswith(_WAITS_FOR_FUSE)
-    if not is_blocked or any(each in place for each in _OTHER_WAITS):
+    if not is_blocked or any(wait in place for wait in _OTHER_WAITS):
         return b""
     return status.partition(b"\nvoluntary_ctxt_switches:")[2]

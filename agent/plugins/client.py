@@ -1,7 +1,7 @@
-"""Calls a plugin: JSON by HTTP POST, on a connection for each call.
+"""Calls a plugin: JSON over HTTP POST, with one connection per call.
 
-Nothing that a plugin sends is trusted: answers are limited in time and size, and redirects are
-not followed.
+Nothing that a plugin sends is trusted: responses are limited in time and size, and redirects
+are not followed.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from shoal.common.outbound.http_client import (
 from shoal.model.errors import ClusterError, InvalidArgument, ResourceExhausted, Unavailable
 
 LONG_SECONDS, SHORT_SECONDS = 120.0, 60.0
-"""Docker's time limits: for Create and Mount, and for the other calls."""
+"""Docker's timeouts: for Create and Mount, and for the other calls."""
 _RETRY_SECONDS = 30.0
 _MEDIA_TYPE = "application/vnd.docker.plugins.v1.2+json"
 _SMALL_ANSWER_BYTES, _MAX_ANSWER_BYTES = 1 << 14, 4 << 20
@@ -33,23 +33,23 @@ _MAX_ERROR_LENGTH = 500
 
 
 class Unreachable(Unavailable):
-    """The plugin has not got the request."""
+    """The plugin did not receive the request."""
 
 
 class Unanswered(Unavailable):
-    """The plugin may have done what it was asked."""
+    """The plugin did not respond, but may have executed the request."""
 
 
 class Refused(ClusterError):
-    """The plugin has answered with an error."""
+    """The plugin responded with an error."""
 
 
 class InvalidAnswer(Refused):
-    """The answer is none of the protocol, or it is not true."""
+    """The response violates the protocol or is false."""
 
 
 class Answer(msgspec.Struct, frozen=True, rename="pascal"):
-    """What every answer may have."""
+    """The fields common to all plugin responses."""
 
     err: str = ""
 
@@ -74,8 +74,8 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
         socket: path of its unix socket; if empty, `url` says where it listens.
         fifos: the host's directory for its log streams.
         root: the host's directory that is the root of a managed plugin.
-        propagated: its propagated mount, as it sees it and on the host.
-        timeout: seconds that shorten the time limits; 0: none.
+        propagated: its propagated mount's path, inside the plugin and on the host.
+        timeout: an upper limit for call timeouts, in seconds; 0 for none.
     """
 
     name: str
@@ -88,7 +88,7 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
     timeout: int = 0
 
     def locate(self, path: str) -> tuple[Path, str]:
-        """Return the host's directory that a plugin's path must stay in, and the path in it."""
+        """Map a plugin's path to the host directory that confines it, and a relative path."""
         given = PurePosixPath(os.path.normpath("/" + path.lstrip("/")))
         if self.propagated is not None and given.is_relative_to(self.propagated[0]):
             return self.propagated[1], str(given.relative_to(self.propagated[0]))
@@ -144,8 +144,8 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
     async def _connector(self, stack: ExitStack) -> aiohttp.BaseConnector:
         if not self.socket:
             return aiohttp.TCPConnector(ssl=await asyncio.to_thread(_tls_context, self.tls))
-        # Through a descriptor: the path may be too long for a socket's address, and a managed
-        # plugin could put a link to one of the host's sockets there.
+        # Connect through a descriptor: the path may be too long for a socket address, and a
+        # managed plugin could replace it with a symlink to a host socket.
         held = os.open(self.socket, os.O_PATH | (os.O_NOFOLLOW if self.root else 0))
         stack.callback(os.close, held)
         return aiohttp.UnixConnector(f"/proc/self/fd/{held}")
@@ -154,7 +154,7 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
 async def with_retries(
     attempt: Callable[[], Awaitable[T]], retried: type[ClusterError] = Unavailable
 ) -> T:
-    """Try again after 1, 2, 4 and 8 seconds, but not later than 30 s, as Docker does."""
+    """Retry after 1, 2, 4 and 8 seconds, for at most 30 s, as Docker does."""
     now, pause = asyncio.get_running_loop().time, 1.0
     end = now() + _RETRY_SECONDS
     while True:
@@ -169,8 +169,8 @@ async def with_retries(
 
 
 def one_line(text: str) -> str:
-    """Return a plugin's text as it may appear in a message."""
-    shown = "".join(each if each.isprintable() else " " for each in text[:_MAX_ERROR_LENGTH])
+    """Sanitize a plugin's text for use in a message."""
+    shown = "".join(char if char.isprintable() else " " for char in text[:_MAX_ERROR_LENGTH])
     return " ".join(shown.split())
 
 

@@ -1,4 +1,4 @@
-"""Finds the plugins that the host runs itself, by their sockets, `.spec` and `.json` files."""
+"""Discovers unmanaged plugins by their sockets, `.spec` and `.json` files."""
 
 import os
 from collections.abc import Iterator, Sequence
@@ -18,7 +18,7 @@ _MAX_FILE_BYTES = 1 << 16
 
 
 class Location(msgspec.Struct, frozen=True):
-    """A directory, the files that count in it, and where its plugins get log streams."""
+    """A plugin directory, its recognized file suffixes, and its log FIFO directory."""
 
     directory: Path
     suffixes: tuple[str, ...] = (".sock", ".spec", ".json")
@@ -26,7 +26,7 @@ class Location(msgspec.Struct, frozen=True):
 
 
 def locations_of(run: Path) -> tuple[Location, ...]:
-    """Return where Docker looks, after a directory that no other host of a sandbox shares."""
+    """Return a host-private plugin directory, then Docker's standard ones."""
     return (
         Location(run / "plugins", fifos=run / "logging"),
         Location(Path("/run/docker/plugins"), (".sock",)),
@@ -48,8 +48,8 @@ def names(locations: Sequence[Location]) -> list[str]:
             entries = os.listdir(location.directory)
         except OSError:
             continue
-        candidates = {*entries, *(each.rpartition(".")[0] for each in entries)}
-        found.update(each for each in candidates if any(_files(location, each)))
+        candidates = {*entries, *(entry.rpartition(".")[0] for entry in entries)}
+        found.update(name for name in candidates if any(_files(location, name)))
     return sorted(found)
 
 
@@ -97,5 +97,6 @@ def _at_address(plugin: Plugin, spec: _Spec) -> Plugin:
         url = URL(f"{'https' if scheme == 'https' else 'http'}://{rest}").origin()
         return msgspec.structs.replace(plugin, url=str(url), tls=spec.tls)
     raise InvalidArgument(
-        f"{address[:100]!r} is no address like unix:///PATH, tcp://HOST:PORT or https://HOST:PORT"
+        f"{address[:100]!r} is not an address like unix:///PATH, tcp://HOST:PORT or"
+        " https://HOST:PORT"
     )

@@ -24,12 +24,12 @@ from shoal.model.plugins import LOG, PROBLEM, SHARED, VOLUME, Entry, note, short
 
 
 class HostPlugins:
-    """Connects the parts, and says what the host has.
+    """Wires up the plugin components, and reports the host's plugins.
 
     Attributes:
         logging: how many running containers log to each plugin, by short name.
-        notes: about the managed plugins, for managers.
-        problems: why a managed plugin is not as it should be, by short name.
+        notes: entries about the managed plugins, for the managers.
+        problems: each failing managed plugin's error, by short name.
         changed: called when `entries` has changed for a managed plugin.
     """
 
@@ -46,7 +46,7 @@ class HostPlugins:
         self.registry = PluginRegistry(locations)
         self.records = VolumeRecords(state / "plugin-volumes", files, local)
         self.children = MountChildren()
-        scopes = {each.driver: each.scope for each in self.records}
+        scopes = {volume.driver: volume.scope for volume in self.records}
         survey = VolumeSurvey(self.registry, scopes, state / "plugin-lists.json", files)
         self.volumes = PluginVolumes(
             self.registry, self.records, local, self.children, survey, clock
@@ -65,8 +65,8 @@ class HostPlugins:
     async def remote_mounts(self) -> RemoteMounts:
         """Return the host's mounts that may hang."""
         paths = []
-        for volume in (each for each in self.records if each.references):
-            with suppress(NotFound, InvalidArgument):  # then the mount's type has to tell
+        for volume in (volume for volume in self.records if volume.references):
+            with suppress(NotFound, InvalidArgument):  # then the mount's type decides
                 plugin = self.registry.find(volume.driver, VOLUME_DRIVER)
                 paths.append(plugin.host_path(volume.mountpoint))
         return await asyncio.to_thread(RemoteMounts, self._state, paths)
@@ -85,9 +85,10 @@ class HostPlugins:
     def check_log_driver(self, driver: str) -> None:
         """Refuse a log driver that is neither built in nor a plugin of this host."""
         try:
-            if is_log_plugin(driver) and not self.logging[short_name(driver)]:  # or it is away
+            # a driver in use may be temporarily down
+            if is_log_plugin(driver) and not self.logging[short_name(driver)]:
                 self.registry.find(driver, LOG_DRIVER)
-        except NotFound as error:  # clients take a 404 for a missing image
+        except NotFound as error:  # clients would read a 404 as a missing image
             raise InvalidArgument(
                 f"logger: no log driver named '{driver}' is registered: {error}; built in are"
                 f" {', '.join(DRIVERS)}",
@@ -95,7 +96,7 @@ class HostPlugins:
             ) from error
 
     def set_problem(self, plugin: str, text: str) -> None:
-        """Record what is wrong with a plugin; "" if nothing is."""
+        """Record a plugin's error; "" clears it."""
         if text:
             self.problems[short_name(plugin)] = text
         else:
@@ -103,8 +104,8 @@ class HostPlugins:
         self.changed()
 
     def users_of(self, plugin: str) -> list[str]:
-        """Name what keeps a managed plugin from being disabled."""
-        users = [f"volume {each.name}" for each in self.records if each.driver == plugin]
+        """List the users that prevent disabling a managed plugin."""
+        users = [f"volume {volume.name}" for volume in self.records if volume.driver == plugin]
         logs = self.logging[short_name(plugin)]
         return users + ([f"the logs of running containers ({logs})"] if logs else [])
 

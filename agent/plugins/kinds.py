@@ -1,4 +1,4 @@
-"""The kinds of plugins, and what Shoal has instead of those that it does not run. Pure."""
+"""The plugin kinds, and Shoal's alternatives to the unsupported ones. Pure."""
 
 from collections.abc import Collection
 
@@ -26,7 +26,7 @@ _INSTEAD = {
 
 
 def check_supported(plugin: str, kinds: Collection[str]) -> None:
-    """Refuse a plugin that is something else than a volume or log driver."""
+    """Reject a plugin that is not a volume or log driver."""
     for kind in kinds:
         if kind not in (VOLUME_DRIVER, LOG_DRIVER):
             other = f"{kind} plugins are not supported: Shoal runs volume and log plugins"

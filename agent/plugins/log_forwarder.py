@@ -1,4 +1,4 @@
-"""Follows one container's log on the host, and hands it to a log plugin block by block."""
+"""Follows one container's local log and forwards it to a log plugin in blocks."""
 
 import asyncio
 import contextlib
@@ -18,12 +18,12 @@ from shoal.model.errors import ClusterError
 _log = structlog.get_logger(__name__)
 
 _REMOVED_SECONDS = 600.0
-"""So long the open log of a removed container waits for the plugin."""
+"""How long a removed container's open log waits for the plugin."""
 _Encoded = tuple[LogLine, bytes]
 
 
 class PluginForwarder:
-    """Sends the lines of the container whose directory it is given."""
+    """Forwards the log lines in a container's directory."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class PluginForwarder:
 
     def _unsent(self, lines: list[LogLine]) -> deque[_Encoded]:
         return deque(
-            (each, encode(each)) for each in lines if not self._position.was_sent(each)
+            (line, encode(line)) for line in lines if not self._position.was_sent(line)
         )
 
     async def _send_block(self, block: deque[_Encoded]) -> None:
@@ -76,7 +76,7 @@ class PluginForwarder:
                 await asyncio.sleep(next(delays))
 
     async def _send_once(self, block: deque[_Encoded]) -> None:
-        """Send a block, and take from it the lines that the plugin has read to their end."""
+        """Send a block, and remove the lines that the plugin has read completely."""
         try:
             await self._stream.send(b"".join(data for _, data in block))
         finally:

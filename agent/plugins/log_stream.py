@@ -1,8 +1,8 @@
 """One container's stream to a log plugin: a FIFO of protobuf `LogEntry` messages.
 
-The protocol has no acknowledgements. An entry counts as delivered when the plugin has read it
-from the FIFO, which the kernel tells. The agent holds only the writing end, so it notices when
-the plugin ends.
+The protocol has no acknowledgements. An entry counts as delivered once the kernel reports that
+the plugin has read it from the FIFO. The agent holds only the write end, so it notices when the
+plugin exits.
 """
 
 import asyncio
@@ -32,13 +32,13 @@ from shoal.model.errors import ClusterError
 _log = structlog.get_logger(__name__)
 
 _OPEN_SECONDS = 10.0
-"""Plugins may open the FIFO after they have answered StartLogging."""
+"""Plugins may open the FIFO after responding to StartLogging."""
 _CHECKS = Backoff(first=0.001, cap=1.0)
 """The kernel has no event for a FIFO that has become empty."""
 
 
 def encode(line: LogLine) -> bytes:
-    """Return the entries of a line, each behind its length."""
+    """Encode a line as length-prefixed entries."""
     seconds = int(line.instant.replace(microsecond=0).timestamp())
     time = seconds * 10**9 + int(line.time[-10:-1])
     encoded = b""
@@ -53,7 +53,7 @@ def encode(line: LogLine) -> bytes:
 
 
 class LogStream:
-    """The stream; it can be started again after a failure.
+    """A log stream that can be restarted after a failure.
 
     Attributes:
         delivered: how many bytes of the last `send` the plugin has read.
@@ -76,7 +76,7 @@ class LogStream:
         if self._fifo >= 0:
             return
         plugin = self._plugin = await self._registry.activated(self.driver, LOG_DRIVER)
-        await self._stop_all(plugin)  # also those of an earlier agent
+        await self._stop_all(plugin)  # including those of a previous agent
         file = plugin.fifos / f"{self._prefix}{new_hex_id()[:32]}"
         self._fifo = _make_fifo(file)
         try:
@@ -90,7 +90,7 @@ class LogStream:
         self._opens_until = asyncio.get_running_loop().time() + _OPEN_SECONDS
 
     async def send(self, data: bytes) -> None:
-        """Return when the plugin has read all; raises `OSError` or `ClusterError`."""
+        """Send data and wait until it is read; raises `OSError` or `ClusterError`."""
         self.delivered = written = 0
         await self.start()
         pauses = _CHECKS.without_jitter()
@@ -108,8 +108,8 @@ class LogStream:
             await asyncio.sleep(next(pauses))
 
     async def stop(self) -> None:
-        """Call StopLogging if the plugin is there, and remove the FIFO."""
-        self.close()  # first: some plugins answer only when they have read to the end
+        """Call StopLogging if the plugin is available, and remove the FIFO."""
+        self.close()  # first, because some plugins respond only after EOF
         try:
             await self._stop_all(self._plugin or self._registry.find(self.driver, LOG_DRIVER))
         except (ClusterError, OSError) as error:
@@ -142,7 +142,7 @@ def _as_seen_by(plugin: Plugin, file: Path) -> str:
 
 
 def _make_fifo(file: Path) -> int:
-    """Make a FIFO in a directory that the plugin can change, and return its writing end."""
+    """Create a FIFO in a plugin-writable directory, and return its write end."""
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     os.mkfifo(file, 0o600)
     reader = os.open(file, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW)

@@ -154,8 +154,8 @@ class OpenMounts:
             made = _Made(stack, memory, working_dir)
             # All builds lock caches in the same order, to avoid deadlocks.
             caches = [opened for opened in self._mounts if opened.mount.type == "cache"]
-            for each in sorted(caches, key=self._cache_key):
-                await self._mount_cache(each, made)
+            for cache in sorted(caches, key=self._cache_key):
+                await self._mount_cache(cache, made)
             for opened in self._mounts:
                 await self._make(opened, made)
             result = made.result()

@@ -1,4 +1,4 @@
-"""A build's progress in BuildKit's terms: each step is a vertex, with its log and its error."""
+"""Reports build progress in BuildKit's format: each step is a vertex with a log."""
 
 import asyncio
 import hashlib
@@ -25,9 +25,10 @@ class ProgressStream:
     """The updates of all vertices of a build, for one reader.
 
     Attributes:
-        failed_lines: the first and last of the step in the Dockerfile that has failed, if any.
-        first_vertex: the load of the Dockerfile. Clients only show warnings of a vertex.
-        stage_images: ids of the images of the stages that are finished.
+        failed_lines: the first and last Dockerfile line of the failed step, if any.
+        first_vertex: the vertex that loads the Dockerfile. Clients show only warnings that have
+            a vertex.
+        stage_images: the image IDs of the finished stages.
     """
 
     def __init__(self, build_id: str, clock: Clock) -> None:
@@ -45,7 +46,7 @@ class ProgressStream:
             yield update
 
     def end(self) -> None:
-        """End the updates: clients wait for that before they call a build successful."""
+        """End the stream: clients wait for that before they report success."""
         self._updates.put_nowait(None)
 
     def send(self, **parts: Any) -> None:
@@ -77,7 +78,7 @@ class BuildProgress:
         return BuildProgress(self._stream)
 
     def start(self, name: str) -> None:
-        """Begin a vertex. What is reported until its end belongs to it."""
+        """Start a vertex. All output until it finishes belongs to it."""
         self._vertex = self._stream.new_vertex(name)
         self._stream.send(vertexes=[self._vertex])
 
@@ -92,7 +93,7 @@ class BuildProgress:
 
     @contextmanager
     def internal_step(self, name: str) -> Iterator[None]:
-        """Report work that is no step of the Dockerfile, such as a transfer."""
+        """Report work that is not a Dockerfile step, such as a transfer."""
         self.start(name)
         try:
             yield
@@ -124,7 +125,7 @@ class BuildProgress:
         self._stream.send(statuses=[status])
 
     async def step_started(self, step: BuildStep) -> None:
-        """Begin a vertex. As with BuildKit, steps that only change settings have none."""
+        """Start a vertex. As in BuildKit, metadata-only steps have none."""
         self._lines = step.lines
         if step.number_in_stage:
             width = len(str(step.count_in_stage))
@@ -141,7 +142,7 @@ class BuildProgress:
         self.finish(error=_CANCELLED)
 
     async def write(self, text: str) -> None:
-        """The classic builder's messages say nothing that a vertex does not."""
+        """Ignore the classic builder's messages: vertices carry the same information."""
 
     async def warn(self, text: str) -> None:
         vertex = self._vertex.digest if self._vertex is not None else self._stream.first_vertex
@@ -160,7 +161,7 @@ class BuildProgress:
         self._stream.send(logs=[line])
 
     async def stage_built(self, image_id: str) -> None:
-        """Remember the image for the build cache; the client only gets to know the result."""
+        """Record the image for cache export; the client is sent only the final result."""
         self._stream.stage_images.append(image_id)
 
     async def pull_progress(self, step: Progress) -> None:

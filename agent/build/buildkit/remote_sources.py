@@ -1,4 +1,4 @@
-"""Files at URLs: remote contexts, and what clients read of them before a build.
+"""Fetches remote build contexts, and serves clients' reads of them before a build.
 
 buildx has the builder fetch a Dockerfile or bake file at a URL, and looks for a policy in every
 remote context.
@@ -21,7 +21,7 @@ from shoal.model.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.model.formats import go_file_mode
 
 UPLOAD = "http://buildkit-session/"
-"""Begins the URL of an archive on the client's standard input."""
+"""The URL prefix of an archive on the client's standard input."""
 
 POLICY_SUFFIX = ".rego"
 NO_POLICIES = (
@@ -33,7 +33,7 @@ _MAX_READ = 4 << 20
 async def fetch_source(
     source: RemoteSource, target: Path, session: ClientSession, *, keeps_git: bool = False
 ) -> Path:
-    """Fetch files into a new directory, and return where in it they are."""
+    """Fetch files into a new directory, and return their root in it."""
     if source.url.startswith(UPLOAD):
         await context.receive_files(session.upload(source.url), target)
         return target
@@ -55,7 +55,7 @@ def stat_file(root: Path, path: str) -> Any:
     """Describe a regular file. Blocks.
 
     Raises:
-        NotFound: in words that clients look for.
+        NotFound: with the wording that clients match.
     """
     try:
         descriptor = open_inside(root, f"/{path}", os.O_PATH)
@@ -66,7 +66,7 @@ def stat_file(root: Path, path: str) -> Any:
     finally:
         os.close(descriptor)
     if not stat.S_ISREG(found.st_mode):
-        raise InvalidArgument(f"{path} is no file")
+        raise InvalidArgument(f"{path} is not a file")
     mode = go_file_mode.from_permissions(found.st_mode)
     return filesync_pb2.Stat(
         path=path, mode=mode, size=found.st_size, modTime=found.st_mtime_ns
@@ -74,7 +74,7 @@ def stat_file(root: Path, path: str) -> Any:
 
 
 def read_file(root: Path, path: str, offset: int, length: int) -> bytes:
-    """Return a part of a file; without a length, all of it. Blocks."""
+    """Read part of a file, or all of it if `length` is 0. Blocking."""
     size = stat_file(root, path).size
     if path.endswith(POLICY_SUFFIX):
         raise Unimplemented(NO_POLICIES)

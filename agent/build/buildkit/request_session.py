@@ -1,4 +1,4 @@
-"""The client of `POST /build?version=2`, whose request may replace parts of a session."""
+"""The session for `POST /build?version=2`, whose request may override parts of it."""
 
 from collections.abc import AsyncIterable, AsyncIterator, Mapping
 

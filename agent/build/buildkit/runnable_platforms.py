@@ -1,4 +1,4 @@
-"""The platforms whose programs this kernel runs, for `buildx ls` and `buildx inspect`."""
+"""Lists the platforms that this kernel can run, for `buildx ls` and `buildx inspect`."""
 
 import platform
 from pathlib import Path
@@ -14,13 +14,15 @@ def runnable_platforms(settings: Path = Path("/proc/sys")) -> list[Platform]:
     if (settings / "abi/vsyscall32").exists():
         found.append("i386")
     found += [
-        each for each in _EMULATORS if _is_usable(settings / f"fs/binfmt_misc/qemu-{each}")
+        emulator
+        for emulator in _EMULATORS
+        if _is_usable(settings / f"fs/binfmt_misc/qemu-{emulator}")
     ]
-    return list(dict.fromkeys(parse_platform(f"linux/{each}") for each in found))
+    return list(dict.fromkeys(parse_platform(f"linux/{machine}") for machine in found))
 
 
 def _is_usable(entry: Path) -> bool:
-    """Whether an emulator is on, and held open by the kernel (F): containers do not have it."""
+    """Whether an emulator is enabled with the F flag, which makes it work in containers."""
     try:
         lines = entry.read_text().splitlines()
     except OSError:

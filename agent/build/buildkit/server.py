@@ -24,11 +24,11 @@ from shoal.model.errors import ClusterError
 
 
 class BuildKitServer:
-    """The server starts with its first client. `directory` is for its sockets.
+    """The BuildKit server, started for the first client. Its sockets are in `directory`.
 
     Attributes:
-        builder: runs the builds; it serves clients of the classic protocol, too.
-        sessions: the clients that serve files and secrets at this moment.
+        builder: runs the builds; it also serves classic clients.
+        sessions: the clients that are currently serving files and secrets.
     """
 
     def __init__(
@@ -43,8 +43,8 @@ class BuildKitServer:
         self._starting = asyncio.Lock()
 
     async def serve(self, call: Call) -> HijackedResponse:
-        """Let a client ask for builds, until it ends the connection."""
-        # gRPC does not tell which connection a call came by: deployers get their own server.
+        """Serve a client's build requests until it disconnects."""
+        # gRPC does not expose a call's connection, so deployers get their own server.
         confined = caller_is_limited()
         socket = self._directory / ("confined" if confined else "grpc")
         async with self._starting:
@@ -63,7 +63,7 @@ class BuildKitServer:
         `on_update` gets each encoded `StatusResponse`.
 
         Raises:
-            ClusterError: the build has failed. All updates were sent before.
+            ClusterError: the build has failed. Raised after all updates were sent.
         """
         build = RunningBuild(request, self._clock, session)
         solver = Solver(self.builder, self._images, self.sessions, confined=caller_is_limited())
@@ -86,7 +86,7 @@ class BuildKitServer:
         return outcome
 
     async def aclose(self) -> None:
-        """End the server, and with it all builds of its clients."""
+        """Stop the server and all its builds."""
         for server in self._servers.values():
             await server.stop(None)
 

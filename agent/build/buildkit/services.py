@@ -1,4 +1,4 @@
-"""The gRPC services that clients of BuildKit's protocol call."""
+"""The gRPC services of the BuildKit protocol."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -42,12 +42,12 @@ _CAPABILITIES = (
     *("source.http", "source.git", "source.git.fullurl", "source.git.keepgitdir"),
     *("source.git.httpauth", "source.git.knownsshhosts", "source.git.mountsshsock"),
     *("source.git.subdir", "source.git.checksum", "source.git.skipsubmodules"),
-    # Without these, clients drop such caches silently, and they could not be refused.
+    # Without these, clients would drop such caches silently instead of getting an error.
     *("cache.gha", "cache.s3"),
 )
 _LABELS = {
     "org.mobyproject.buildkit.worker.moby.host-gateway-ip": HOST_GATEWAY_ADDRESS,
-    # A sign for clients that the engine writes archives and caches, and pushes by itself.
+    # Signals to clients that the engine can export archives and caches, and push.
     "org.mobyproject.buildkit.worker.snapshotter": "overlayfs",
     BUILD_GROUP: "true",
 }
@@ -59,9 +59,9 @@ def _worker() -> Any:
         Labels=_LABELS,
         platforms=[
             control_pb2.Platform(
-                OS=each.os, Architecture=each.architecture, Variant=each.variant
+                OS=platform.os, Architecture=platform.architecture, Variant=platform.variant
             )
-            for each in runnable_platforms()
+            for platform in runnable_platforms()
         ],
         BuildkitVersion=_version(),
     )
@@ -92,7 +92,7 @@ class _SessionStream:
 
 
 class Control(control_pb2_grpc.ControlServicer):
-    """Takes builds and tells their progress."""
+    """Accepts builds and streams their progress."""
 
     def __init__(
         self, builds: RunningBuilds, solver: Solver, caches: BuildCacheUsage, sessions: Sessions
@@ -104,7 +104,7 @@ class Control(control_pb2_grpc.ControlServicer):
 
     @override
     async def Solve(self, request: Any, context: Any) -> Any:
-        """Answer once the build has ended and its result is where the client wants it."""
+        """Respond once the build has finished and its result is exported."""
         with self._builds.add(request) as build:
             try:
                 if request.Frontend:
@@ -155,7 +155,7 @@ class Control(control_pb2_grpc.ControlServicer):
             found = await self._caches.usage(request.filter)
         except ClusterError as error:
             await abort(context, error)
-        return control_pb2.DiskUsageResponse(record=[usage_record(each) for each in found])
+        return control_pb2.DiskUsageResponse(record=[usage_record(cache) for cache in found])
 
     @override
     async def Prune(self, request: Any, context: Any) -> AsyncIterator[Any]:
@@ -164,8 +164,8 @@ class Control(control_pb2_grpc.ControlServicer):
             removed = await self._caches.prune(prune_rules(request))
         except ClusterError as error:
             await abort(context, error)
-        for each in removed:
-            yield usage_record(each)
+        for cache in removed:
+            yield usage_record(cache)
 
 
 class Gateway(gateway_pb2_grpc.LLBBridgeServicer):
@@ -233,12 +233,12 @@ class Gateway(gateway_pb2_grpc.LLBBridgeServicer):
 
     @override
     async def Evaluate(self, request: Any, context: Any) -> Any:
-        """Answer at once: unlike BuildKit's, a result here is built when `Solve` returns it."""
+        """Respond immediately: unlike in BuildKit, `Solve` has already built the result."""
         return gateway_pb2.EvaluateResponse()
 
     @override
     async def Return(self, request: Any, context: Any) -> Any:
-        """Take the result that the client has chosen."""
+        """Record the result that the client has chosen."""
         try:
             build = await self._builds.find(_build_id(context))
         except ClusterError as error:

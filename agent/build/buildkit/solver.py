@@ -1,4 +1,4 @@
-"""Builds a Dockerfile for a client, with files of the client's, and delivers the result."""
+"""Builds a Dockerfile from a client's files, and exports the result."""
 
 import asyncio
 from collections import deque
@@ -74,12 +74,12 @@ class Solver:
         attributes: Mapping[str, str],
         inputs: Mapping[str, Any] = {},
     ) -> Solved:
-        """Build an image for each platform. They stay at least until `release`.
+        """Build an image for each platform. The images are kept at least until `release`.
 
         `inputs` are the results of other builds, as in `parse_options`.
 
         Raises:
-            Unimplemented: the client asks for something that this builder does not have.
+            Unimplemented: the client requests an unsupported feature.
             ClusterError: a step has failed.
         """
         _check_request(build.request, frontend, attributes)
@@ -97,7 +97,9 @@ class Solver:
             confined=self._confined,
             entitlements=frozenset(build.request.Entitlements),
         )
-        names = sorted({parse_reference(name).name for each in outputs for name in each.names})
+        names = sorted(
+            {parse_reference(name).name for output in outputs for name in output.names}
+        )
         images = ImageContexts(self._images, self._results, partial(self._keep, build))
         async with self._builder.temporary_directory() as work, AsyncExitStack() as stack:
             caches = self._builder.cache_mounts
@@ -110,7 +112,7 @@ class Solver:
                 report = await asyncio.to_thread(check_report, files, request.build_args)
                 return Solved(report=report)
             built, here = {}, str(self._images.platform(None))
-            # This host's own is the last, so that the names of base images stay with it.
+            # Build the native platform last, so that base image tags end up pointing to it.
             for platform in sorted(options.platforms, key=lambda each: each == here):
                 named = await given.named_contexts(images, str(self._images.platform(platform)))
                 built[platform] = await self._build_image(
@@ -122,7 +124,7 @@ class Solver:
         return Solved(built)
 
     async def build_and_export(self, build: RunningBuild) -> dict[str, str]:
-        """Run a build whose request names the frontend; return what `export` does."""
+        """Build and export a request that names the frontend; return the export's result."""
         request = build.request
         solved = await self.build(build, request.Frontend, dict(request.FrontendAttrs))
         return await self.export(build, list(solved.images.values())) if solved.images else {}
@@ -164,22 +166,24 @@ class Solver:
         return build.session or await self._sessions.find(build.request.Session)
 
     def _keep(self, build: RunningBuild, image_id: str) -> None:
-        if not build.has_ended:  # else nothing would release it
+        if not build.has_ended:  # otherwise nothing would release it
             owner = new_hex_id()
             self._images.acquire(image_id, owner)
             build.image_owners.append(owner)
 
     async def export(self, build: RunningBuild, image_ids: Sequence[str]) -> dict[str, str]:
-        """Deliver a result as the client wants it, and return what it gets to know of it."""
+        """Export a result to the requested outputs, and return the exporter response."""
         facts: dict[str, str] = {}
         outputs = parse_outputs(build.request)
         session = await self._session_of(build)
         for output in outputs:
-            images = [self._images.find(each) for each in image_ids]
+            images = [self._images.find(image_id) for image_id in image_ids]
             facts |= await self._exporter.export(build, session, output, images)
         for place in parse_cache_places("--cache-to", build.request.Cache.Exports):
             stages = build.updates.stage_images if place.has_all_stages else ()
-            images = [self._images.find(each) for each in dict.fromkeys((*image_ids, *stages))]
+            images = [
+                self._images.find(image_id) for image_id in dict.fromkeys((*image_ids, *stages))
+            ]
             facts |= await self._cache_exporter.export(place, images, session, build.progress)
         return facts
 
@@ -192,8 +196,8 @@ class Solver:
 
 
 def _check_request(request: Any, frontend: str, attributes: Mapping[str, str]) -> None:
-    """Refuse at once what could not be built or delivered."""
-    # For this argument, clients ask for a frontend's image; the parser checks which one.
+    """Reject unsupported frontends, policies and cache exports before building."""
+    # With this argument, clients request a frontend image; the parser checks which one.
     has_syntax = frontend == "gateway.v0" and attributes.get("build-arg:BUILDKIT_SYNTAX")
     if frontend != _FRONTEND and not has_syntax:
         raise Unimplemented(f"the frontend {frontend} is not supported: use {_FRONTEND}")

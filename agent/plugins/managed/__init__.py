@@ -1,1 +1,1 @@
-"""The plugins of `docker plugin`. Imported only on hosts that have or want one."""
+"""The plugins of `docker plugin`. Imported only on hosts that use them."""

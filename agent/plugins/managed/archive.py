@@ -33,11 +33,13 @@ def read_plugin(name: str, archive: Path, work: Path) -> IncomingImage:
             config = parse_config(name, _config(source))
             _copy_rootfs(source, target)
     except (tarfile.TarError, ValueError) as error:
-        raise InvalidArgument(f"plugin {name}: the body is no tar archive: {error}") from error
+        raise InvalidArgument(
+            f"plugin {name}: the body is not a tar archive: {error}"
+        ) from error
     with file.open("rb") as content:
         digest, kind = digest_of_file(content), f"{documents.DOCKER_LAYER}.gzip"
     layer = Descriptor(digest=digest, size=file.stat().st_size, media_type=kind)
-    # Docker too gives the digest of the compressed layer here.
+    # Like Docker, use the digest of the compressed layer here.
     encoded = msgspec.json.encode(
         msgspec.structs.replace(config, rootfs=RootFS(diff_ids=(digest,)))
     )
@@ -67,7 +69,7 @@ def _config(source: tarfile.TarFile) -> bytes:
 
 
 def _copy_rootfs(source: tarfile.TarFile, target: tarfile.TarFile) -> None:
-    members = [each for each in source if _clean(each.name).partition("/")[0] == "rootfs"]
+    members = [member for member in source if _clean(member.name).partition("/")[0] == "rootfs"]
     if not members:
         raise InvalidArgument(
             "no rootfs found: a plugin's directory has config.json and rootfs/"

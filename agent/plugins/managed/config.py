@@ -64,7 +64,7 @@ class _User(Struct, frozen=True, rename="upper", omit_defaults=True):
 
 
 class PluginConfig(Struct, frozen=True, kw_only=True, rename="pascal"):
-    """The configuration, in Docker's shape. As there, `user` is only shown."""
+    """A plugin configuration in Docker's format. As in Docker, `user` has no effect."""
 
     args: _Arguments = _Arguments()
     description: str = ""
@@ -86,7 +86,7 @@ class PluginConfig(Struct, frozen=True, kw_only=True, rename="pascal"):
     def kinds(self) -> tuple[str, ...]:
         """`volumedriver` for `docker.volumedriver/1.0`, and so on."""
         types = self.interface.types
-        return tuple(each.lower().partition("/")[0].removeprefix("docker.") for each in types)
+        return tuple(kind.lower().partition("/")[0].removeprefix("docker.") for kind in types)
 
     @property
     def environment(self) -> tuple[str, ...]:
@@ -113,29 +113,31 @@ def _check(config: PluginConfig) -> None:
             "interface.types must have docker.volumedriver/1.0 or docker.logdriver/1.0"
         )
     if socket in ("", ".", "..") or "/" in socket or not socket.isprintable():
-        raise InvalidArgument(f"interface.socket {socket!r} is no file name like plugin.sock")
+        raise InvalidArgument(
+            f"interface.socket {socket!r} is not a file name like plugin.sock"
+        )
     paths = [
         ("workdir", config.work_dir or "/"),
         ("propagatedMount", config.propagated_mount or "/"),
     ]
     for name, path in (*paths, *(("mounts.destination", m.destination) for m in config.mounts)):
         if not path.startswith("/"):
-            raise InvalidArgument(f"{name} {path!r} is no absolute path")
+            raise InvalidArgument(f"{name} {path!r} is not an absolute path")
     check_capabilities(config.linux.capabilities, "linux.capabilities", ENGINE_WORDING)
 
 
 def privileges_of(config: PluginConfig) -> tuple[Privilege, ...]:
-    """Return what an admin has to grant, in Docker's words and order."""
+    """Return the privileges that an admin must grant, in Docker's wording and order."""
     linux, network, yes = config.linux, config.network.type, ("true",)
     has_network = network not in ("", "null", "bridge")
-    sources = [each.source for each in config.mounts if each.source is not None]
-    devices = [each.path for each in linux.devices if each.path is not None]
+    sources = [mount.source for mount in config.mounts if mount.source is not None]
+    devices = [device.path for device in linux.devices if device.path is not None]
     rows = (
         ("network", "permissions to access a network", (network,) * has_network),
         ("host ipc namespace", "allow access to host ipc namespace", yes * config.ipc_host),
         ("host pid namespace", "allow access to host pid namespace", yes * config.pid_host),
-        *(("mount", "host path to mount", (each,)) for each in sources),
-        *(("device", "host device to access", (each,)) for each in devices),
+        *(("mount", "host path to mount", (source,)) for source in sources),
+        *(("device", "host device to access", (device,)) for device in devices),
         (
             "allow-all-devices",
             "allow 'rwm' access to all devices",
@@ -150,7 +152,7 @@ def check_granted(config: PluginConfig, granted: Sequence[Privilege]) -> None:
     """Refuse a plugin unless exactly its privileges were granted."""
 
     def comparable(privileges: Sequence[Privilege]) -> list[tuple[str, list[str]]]:
-        return sorted((each.name, sorted(each.value)) for each in privileges)
+        return sorted((privilege.name, sorted(privilege.value)) for privilege in privileges)
 
     needed = comparable(privileges_of(config))
     if needed != comparable(granted):
@@ -159,27 +161,28 @@ def check_granted(config: PluginConfig, granted: Sequence[Privilege]) -> None:
 
 
 def settable(config: PluginConfig) -> dict[str, str]:
-    """Return the names that `docker plugin set` takes, each with the field that it sets."""
+    """Map the names that `docker plugin set` accepts to the fields that they set."""
     found: dict[str, str] = {}
     for setting, part in _settings(config):
         if part in setting.settable:
-            found.setdefault(setting.name, part)  # of equal names the first, as in Docker
+            # the first of duplicate names wins, as in Docker
+            found.setdefault(setting.name, part)
     return found
 
 
 def kept_settings(
     before: PluginConfig, after: PluginConfig, settings: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the settings for a new version: a variable must not become a path of the host."""
+    """Return the settings kept by an upgrade. A variable must not become a host path."""
     old, new = settable(before), settable(after)
     return {name: text for name, text in settings.items() if old.get(name) == new.get(name)}
 
 
 def _settings(config: PluginConfig) -> list[tuple[_Setting, str]]:
     return [
-        *((each, "value") for each in (*config.env, config.args)),
-        *((each, "source") for each in config.mounts),
-        *((each, "path") for each in config.linux.devices),
+        *((setting, "value") for setting in (*config.env, config.args)),
+        *((mount, "source") for mount in config.mounts),
+        *((device, "path") for device in config.linux.devices),
     ]
 
 
@@ -192,7 +195,7 @@ def parse_settings(config: PluginConfig, words: Iterable[str]) -> dict[str, str]
         name, _, part = (
             key.rpartition(".") if "." in key and key not in allowed else (key, "", "")
         )
-        if not name or all(each.name != name for each, _ in _settings(config)):
+        if not name or all(setting.name != name for setting, _ in _settings(config)):
             raise InvalidArgument(
                 f'setting "{name}" not found in the plugin configuration: {hint}'
             )

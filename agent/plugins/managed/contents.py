@@ -1,7 +1,7 @@
-"""Gets plugins into the image store, which brings registries, other hosts and content trust.
+"""Stores plugins in the image store, reusing its registry, copy and trust support.
 
-There a plugin has no tag and is not listed. It is downloaded only by a digest whose privileges
-were granted.
+There a plugin has no tag and is not listed. It is pulled only by a digest whose privileges were
+granted.
 """
 
 import asyncio
@@ -25,13 +25,13 @@ from shoal.model.plugins import PluginCopy, Privilege
 
 
 class PluginContents:
-    """New content lasts for an `async with` block, and longer if a plugin acquires it."""
+    """Plugin content is kept for an `async with` block, or longer if a plugin acquires it."""
 
     def __init__(self, images: ImageStore) -> None:
         self._images = images
 
     async def look_up(self, remote: str, auth: RegistryAuth | None) -> tuple[str, PluginConfig]:
-        """Return the digest and the configuration that a registry has under a name."""
+        """Resolve a plugin name to its digest and configuration at the registry."""
         reference = parse_reference(remote).tagged()
         async with self._images.puller.open(reference, auth) as pull:
             pull.accepts_plugin = True
@@ -111,7 +111,7 @@ class PluginContents:
         await self._release(record.content.image_id, _owner(record))
 
     async def remove_unused(self) -> None:
-        """Remove what an agent that ended during an installation has left."""
+        """Remove content left by an agent that exited during an installation."""
         for image in self._images.list(plugins=True):
             await self._remove_if_unused(image.id)
 

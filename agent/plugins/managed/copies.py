@@ -1,4 +1,4 @@
-"""Installs, changes and removes plugins as the leader says. Each order may be repeated."""
+"""Installs, changes and removes plugins on the leader's instructions. Idempotent."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,7 +12,7 @@ from shoal.model.plugins import PluginCopy
 
 
 def copy_of(record: PluginRecord) -> PluginCopy:
-    """Describe a plugin for other hosts. A disabled one may be half way through a change."""
+    """Describe an enabled plugin for other hosts. A disabled one may be mid-change."""
     if not record.enabled:
         raise Conflict(f"plugin {record.name} found but disabled")
     return PluginCopy(
@@ -27,7 +27,7 @@ def copy_of(record: PluginRecord) -> PluginCopy:
 
 
 async def install(plugins: ManagedPlugins, copy: PluginCopy) -> None:
-    """Make this host run the plugin; one that it has is replaced once nothing is mounted."""
+    """Install and enable a plugin. An existing one is replaced once nothing is mounted."""
     name = local_name(copy.name)
     with _reporting(plugins, name):
         record = plugins.named(name)

@@ -18,7 +18,7 @@ from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import InvalidArgument
 
 _STATE_OF_PLUGINS = re.compile(r"/var/lib/(docker/plugins|docker-plugins(/[\w-]+)*)/?")
-"""Directories in which plugins keep their state by custom. A new host has none of them."""
+"""Conventional directories for plugin state, which a new host lacks."""
 
 
 class Layout:
@@ -52,7 +52,7 @@ class Layout:
         config = self._record.config
         if not (config.entrypoint or config.args.value):
             raise InvalidArgument("its config.json has no entrypoint")
-        paths = [each.path for each in config.linux.devices if each.path]
+        paths = [device.path for device in config.linux.devices if device.path]
         root = self.overlay / rootfs.MERGED
         spec = oci_config(
             ContainerRequest(
@@ -69,7 +69,7 @@ class Layout:
                 hostname=socket.gethostname(),
                 mounts=self._own_mounts(config),
                 devices=tuple(
-                    found for each in paths for found in rootfs.resolve_devices(each)
+                    found for path in paths for found in rootfs.resolve_devices(path)
                 ),
                 cgroup_v2=self._settings.cgroup_v2,
                 host_capabilities=self._settings.capabilities,
@@ -112,7 +112,7 @@ def _requested_mounts(config: PluginConfig, remote: RemoteMounts) -> list[dict[s
         if mount.source is None:
             raise InvalidArgument(f"the source of its mount at {mount.destination} is not set")
         is_bind = bool({"bind", "rbind"} & {mount.type, *mount.options})
-        if is_bind and not mount.source:  # how plugins declare an optional mount
+        if is_bind and not mount.source:  # plugins declare optional mounts this way
             continue
         if is_bind and not remote.hold(mount.source):  # else the OCI runtime checks it
             _provide_source(mount.source)
@@ -139,9 +139,9 @@ def _provide_source(source: str) -> None:
 
 
 def _merged(own: list[dict[str, Any]], requested: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return all mounts, outer ones first. The host's /dev or /sys brings what is below it."""
-    taken = {each["destination"] for each in requested}
-    covered = tuple(f"{each}/" for each in taken & {"/dev", "/sys"})
+    """Merge mounts, outermost first. A host /dev or /sys replaces the mounts below it."""
+    taken = {mount["destination"] for mount in requested}
+    covered = tuple(f"{path}/" for path in taken & {"/dev", "/sys"})
     kept = [
         m
         for m in own

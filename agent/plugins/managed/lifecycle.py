@@ -1,7 +1,7 @@
 """The managed plugins of this host: their records, and the commands that change them.
 
-A plugin exists while its `plugin.json` does. Commands for one plugin wait for each other, and
-for no other plugin. An enabled plugin is started again whenever it ends.
+A plugin exists while its `plugin.json` does. Commands are serialized per plugin. An enabled
+plugin is restarted whenever it exits.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ Publish = Callable[[str, str, str, Mapping[str, str]], None]
 
 
 class ManagedPlugins:
-    """All managed plugins. They go on running when the agent ends."""
+    """All managed plugins. They keep running when the agent exits."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class ManagedPlugins:
         return iter(sorted(self._records.values(), key=lambda each: each.name))
 
     async def adopt(self) -> None:
-        """Take over an earlier agent's plugins; those that ended start in the background."""
+        """Adopt a previous agent's plugins, restarting exited ones in the background."""
         for directory in list(self._settings.state.glob("*")):
             try:
                 if not (directory / _RECORD).exists():
@@ -82,19 +82,22 @@ class ManagedPlugins:
     async def _adopt(self, record: PluginRecord) -> None:
         self._records[record.id] = record
         self._announce()
-        with suppress(NotFound):  # its start says so, and an upgrade brings the content back
+        # starting it reports the error, and an upgrade restores the content
+        with suppress(NotFound):
             self.contents.acquire(record)
         is_running = await self._processes.adopt(record)
         if record.enabled:
             self._supervise(record, is_running=is_running)
-        else:  # an earlier agent has asked it to end; the start does not wait for that again
+        else:  # a previous agent already asked it to stop, so do not wait again
             await self._processes.kill(record)
 
     def named(self, name: str) -> PluginRecord | None:
-        return next((each for each in self if short_name(each.name) == short_name(name)), None)
+        return next(
+            (record for record in self if short_name(record.name) == short_name(name)), None
+        )
 
     def find(self, text: str) -> PluginRecord:
-        """Return the plugin with this name, id or beginning of an id."""
+        """Return the plugin with this name, ID or ID prefix."""
         if (record := self.named(text)) is not None:
             return record
         found = [e for e in self if len(text) >= _MIN_ID_LENGTH and e.id.startswith(text)]
@@ -130,7 +133,7 @@ class ManagedPlugins:
             self.publish(record, action)
 
     async def upgrade(self, text: str, content: Content, **fields: Any) -> None:
-        """Replace the content. Settings and the propagated mount's files stay."""
+        """Replace the content, keeping settings and the propagated mount's files."""
         async with self._locked(text) as before:
             self.check_upgrade(before.id)
             kept = kept_settings(before.content.config, content.config, before.settings)
@@ -194,7 +197,10 @@ class ManagedPlugins:
             self.publish(record, "remove")
 
     async def stop_for_shutdown(self) -> None:
-        """Let all plugins write what they hold; they stay enabled for the next boot."""
+        """Stop all plugins so that they flush their data.
+
+        They stay enabled for the next boot.
+        """
         async with asyncio.TaskGroup() as group:
             for record in self:
                 group.create_task(self._stop(record), name=f"stop {record.name}")
@@ -217,7 +223,10 @@ class ManagedPlugins:
             yield self.find(text)
 
     async def _save(self, record: PluginRecord, *, frees: bool = False) -> None:
-        """With `frees` it works on a full disk too: disabling comes before a removal."""
+        """Save a record.
+
+        With `frees` it works on a full disk, since disabling precedes removal.
+        """
         save = self.host.files.keep if frees else self.host.files.write
 
         def write() -> None:
@@ -232,14 +241,18 @@ class ManagedPlugins:
 
     def _announce(self) -> None:
         self.host.registry.installed = {
-            short_name(each.name): Installed(
-                Layout(self._settings, each).plugin(), each.config.kinds, each.enabled
+            short_name(record.name): Installed(
+                Layout(self._settings, record).plugin(), record.config.kinds, record.enabled
             )
-            for each in self
+            for record in self
         }
         self.host.notes = [
-            *(note(REVISION, each.name, each.revision) for each in self if each.enabled),
-            *(note(COPIED, each.name) for each in self if each.copied),
+            *(
+                note(REVISION, record.name, record.revision)
+                for record in self
+                if record.enabled
+            ),
+            *(note(COPIED, record.name) for record in self if record.copied),
         ]
         self.host.changed()
 

@@ -64,7 +64,7 @@ def test_other_kinds_are_refused(kind: str, instead: str) -> None:
 
 
 def test_the_socket_stays_in_its_directory() -> None:
-    with pytest.raises(InvalidArgument, match="no file name"):
+    with pytest.raises(InvalidArgument, match="not a file name"):
         parsed(interface={"socket": "../p.sock", "types": ["docker.logdriver/1.0"]})
 
 
