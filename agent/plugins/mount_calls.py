@@ -1,4 +1,4 @@
-"""The system calls for the mounts of plugins. They block as long as a file system does."""
+"""System calls for plugin mounts. They block for as long as the file system does."""
 
 import errno
 import os
@@ -22,13 +22,14 @@ def make_private(mountpoint: Path) -> None:
 
 
 def flags_of(mount: Path | int) -> int:
-    """Return a mount's flags. This is never cached, so it fails on one that is dead."""
+    """Return a mount's flags. They are never cached, so this fails on a dead mount."""
     try:
         return os.statvfs(mount).f_flag
     except OSError as error:
         if error.errno not in (errno.ENOSYS, errno.EOPNOTSUPP):
             raise
-        return os.ST_NOSUID | os.ST_NODEV  # FUSE's defaults: sshfs with some servers says this
+        # FUSE's defaults; sshfs returns these errors with some servers
+        return os.ST_NOSUID | os.ST_NODEV
 
 
 def make_read_only(mountpoint: Path) -> None:
@@ -37,7 +38,10 @@ def make_read_only(mountpoint: Path) -> None:
 
 
 def mount_in_container(source: Path, pid: int, destination: Path) -> None:
-    """Bind `source` over a path of a running container. This process stays in its namespace."""
+    """Bind `source` over a path in a running container.
+
+    The calling process remains in the container's namespace.
+    """
     clone = libc.clone_mount(source)
     with open(f"/proc/{pid}/ns/mnt") as namespace:
         libc.setns(namespace.fileno(), libc.CLONE_NEWNS)

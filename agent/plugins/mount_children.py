@@ -1,7 +1,7 @@
-"""Runs the child processes that touch remote mounts, each with a deadline.
+"""Runs child processes that access remote mounts, each with a timeout.
 
-Not even SIGKILL ends a process whose request a FUSE server has taken and never answers. So no
-caller waits for a child's end, and no second child is sent where one is still stuck.
+Not even SIGKILL stops a process whose request a FUSE server has accepted but never answers. So
+no caller waits for a child to exit, and no second child starts on a mount where one is stuck.
 """
 
 import asyncio
@@ -32,14 +32,17 @@ _PROGRAM = (sys.executable, "-P", "-m", mount_program.__name__)
 
 
 class MountChildren(TaskOwner):
-    """The children, as an `async with` object."""
+    """Owns the child processes. Use it with `async with`."""
 
     def __init__(self) -> None:
         super().__init__()
         self._running: dict[str, asyncio.Task[None]] = {}
 
     async def bind(self, plugin: str, request: Bind) -> None:
-        """Raises `InvalidAnswer` if there is no usable mount, `Unavailable` if it hangs."""
+        """Bind a plugin's mount.
+
+        Raises `InvalidAnswer` if it is unusable, `Unavailable` if it hangs.
+        """
         what = f"plugin {plugin}: the mount of volume {request.volume}"
         try:
             async with asyncio.timeout(LONG_SECONDS):
@@ -50,7 +53,7 @@ class MountChildren(TaskOwner):
             raise InvalidAnswer(f"{what} cannot be used: {one_line(failure)}")
 
     async def prepare(self, volume: str, request: Subpath | Fill) -> None:
-        """Work on a local volume whose options lead to a remote mount."""
+        """Prepare a local volume whose options point to a remote mount."""
         seconds = _FILL_SECONDS if isinstance(request, Fill) else LONG_SECONDS
         async with mount_deadline([f"volume {volume}"], seconds):
             failure = await self._run(f"volume {volume}", _command(request))
@@ -59,7 +62,10 @@ class MountChildren(TaskOwner):
             raise InvalidArgument(message, field="HostConfig.Mounts")
 
     async def exists(self, path: str) -> bool:
-        """Raises `OSError` if the mount fails, `Unavailable` if it hangs."""
+        """Whether a path exists.
+
+        Raises `OSError` if the mount fails, `Unavailable` if it hangs.
+        """
         try:
             await self._run_on(path, "stat", "--dereference")
         except (FileNotFoundError, NotADirectoryError):
@@ -67,21 +73,23 @@ class MountChildren(TaskOwner):
         return True
 
     async def make_directory(self, path: str) -> None:
-        """Raises as `exists` does."""
+        """Create a directory and its parents. Raises as `exists` does."""
         await self._run_on(path, "mkdir", "--parents")
 
     async def detach_dead(self, directory: str) -> bool:
-        """Unmount what a killed FUSE plugin has left; return whether there was anything."""
+        """Unmount dead mounts of a killed FUSE plugin; return whether there were any."""
         mounted = partial(mount_program.fuse_mounts, Path(directory))
         if not (before := await asyncio.to_thread(mounted)):
             return False
         command = _command(DetachDead(directory))
         if (failure := await self._run_within(directory, command, _DETACH_SECONDS)) != "":
-            _log.warning("dead mounts not removed", at=directory, reason=failure or "it hangs")
+            _log.warning(
+                "failed to remove dead mounts", at=directory, reason=failure or "it hangs"
+            )
         return await asyncio.to_thread(mounted) != before
 
     async def unbind(self, target: str) -> None:
-        """Undo a `bind`. If it is the file system's last mount, that waits for its server."""
+        """Undo a `bind`. Removing a file system's last mount waits for its server."""
         if await asyncio.to_thread(is_mounted, Path(target)):
             command = ("umount", "--lazy", "--internal-only", "--no-canonicalize", target)
             await self._run_within(f"unbind {target}", command, _CHECK_SECONDS)
@@ -92,13 +100,13 @@ class MountChildren(TaskOwner):
         failure = await self._run_within(mountpoint, command, _CHECK_SECONDS)
         if failure is None:
             return errno.ETIMEDOUT
-        return next((each for each in _FAILURES if os.strerror(each) in failure), 0)
+        return next((number for number in _FAILURES if os.strerror(number) in failure), 0)
 
     async def _run_on(self, path: str, *command: str) -> None:
         async with mount_deadline([path]):
             failure = await self._run(path, (*command, "--", path))
         if reason := failure.strip().rpartition(": ")[2]:
-            numbers = (each for each in errno.errorcode if os.strerror(each) == reason)
+            numbers = (number for number in errno.errorcode if os.strerror(number) == reason)
             raise OSError(next(numbers, errno.EIO), reason)
 
     async def _run_within(
@@ -112,7 +120,7 @@ class MountChildren(TaskOwner):
             return None
 
     async def _run(self, key: str, command: tuple[str, ...]) -> str:
-        """Return why a command failed, or "". The caller sets the deadline."""
+        """Run a command; return its error, or "". The caller sets the timeout."""
         failure: str | None = None
 
         async def run() -> None:
@@ -123,7 +131,7 @@ class MountChildren(TaskOwner):
         with cancelled_at_stop():
             while key in self._running:
                 await asyncio.wait([self._running[key]])
-            # Cancelled below, it kills the child; cancelled again at the agent's end, it stops
+            # The cancellation below kills the child; a second one at agent shutdown stops
             # waiting for it.
             task = self._running[key] = self._new_task(run(), key)
             task.add_done_callback(lambda _: self._running.pop(key))
@@ -131,7 +139,7 @@ class MountChildren(TaskOwner):
                 await asyncio.wait([task])
             finally:
                 task.cancel()
-        if failure is None:  # the agent stops, which must not fail the caller's task
+        if failure is None:  # the agent is stopping, which must not fail the caller's task
             raise asyncio.CancelledError
         return failure
 
@@ -156,4 +164,4 @@ async def _failure(command: tuple[str, ...]) -> str:
         return str(error)
     if not child.returncode:
         return ""
-    return output.decode(errors="replace") or f"{command[0]} ended with {child.returncode}"
+    return output.decode(errors="replace") or f"{command[0]} exited with {child.returncode}"

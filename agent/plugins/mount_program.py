@@ -1,6 +1,6 @@
-"""The child process that touches remote mounts; started by `mount_children`.
+"""The child process that accesses remote mounts; started by `mount_children`.
 
-Its argument is a request as JSON. If that fails, it prints the reason and ends with 1.
+Its argument is a request as JSON. On failure, it prints the reason and exits with 1.
 """
 
 import errno
@@ -22,9 +22,9 @@ class Bind(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """Bind the directory `path` in `root`, or its `subpath`, at `target` on the host.
 
     Attributes:
-        destination: where the container has the volume.
+        destination: the volume's mount point in the container.
         fill_from: the container's root, if an empty volume gets the image's content.
-        pid: of a running container, in which this replaces a dead mount.
+        pid: a running container in which this replaces a dead mount.
         is_fuse: the volume was a FUSE mount, so a plain directory is not the volume.
     """
 
@@ -59,7 +59,7 @@ class Fill(msgspec.Struct, frozen=True, tag=True):
 
 
 class DetachDead(msgspec.Struct, frozen=True, tag=True):
-    """Unmount the FUSE mounts at and below `target` whose server has ended."""
+    """Unmount the FUSE mounts at and below `target` whose server has exited."""
 
     target: str
 
@@ -70,7 +70,7 @@ Request = Bind | Subpath | Fill | DetachDead
 def _bind(request: Bind) -> None:
     target = Path(request.target)
     held = rootfs.open_inside(Path(request.root), request.path, os.O_PATH | os.O_DIRECTORY)
-    mount_calls.flags_of(held)  # a file system that hangs does so here
+    mount_calls.flags_of(held)  # if the file system hangs, it hangs here
     if os.path.samestat(os.fstat(held), os.stat("/")):
         raise OSError(errno.EPERM, "it leads to the root of the host", request.path)
     if request.is_fuse and not _has_fuse(Path(os.readlink(f"/proc/self/fd/{held}"))):
@@ -80,7 +80,7 @@ def _bind(request: Bind) -> None:
     rootfs.bind_subpath(Path(f"/proc/self/fd/{held}"), request.subpath or ".", target)
     mount_calls.make_private(target)
     if request.fill_from:
-        # Without a marker: by the next try, another host may have written to the volume.
+        # No marker: by the next attempt, another host may have written to the volume.
         root = Path(request.fill_from)
         image_content.fill(request.volume, root, request.destination, target, None)
     if request.pid:
@@ -95,8 +95,8 @@ def _has_fuse(directory: Path) -> bool:
 
 def fuse_mounts(directory: Path) -> list[Path]:
     """Return the FUSE mounts at and below a directory, without touching them."""
-    found = (each.mount_point for each in mounts() if each.filesystem.startswith("fuse"))
-    return [each for each in found if each.is_relative_to(directory)]
+    found = (mount.mount_point for mount in mounts() if mount.filesystem.startswith("fuse"))
+    return [mountpoint for mountpoint in found if mountpoint.is_relative_to(directory)]
 
 
 def _detach_dead(directory: Path) -> None:
@@ -123,13 +123,13 @@ def _carry_out(request: Request) -> None:
 
 
 def _main() -> None:
-    libc.die_with_parent()  # or it could wake up later, among the mounts of the next agent
+    libc.die_with_parent()  # otherwise it could resume later and affect the next agent's mounts
     request = msgspec.json.decode(sys.argv[1], type=Request)
     try:
         _carry_out(request)
     except OSError as error:
         parts = (error.filename, error.strerror)  # the first may be a descriptor
-        sys.exit(": ".join(each for each in parts if isinstance(each, str)))
+        sys.exit(": ".join(part for part in parts if isinstance(part, str)))
     except ClusterError as error:
         sys.exit(str(error))
 

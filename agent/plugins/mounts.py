@@ -1,7 +1,7 @@
-"""Has plugins mount and unmount volumes for containers.
+"""Calls plugins to mount and unmount volumes for containers.
 
-Each Mount is recorded before it is sent, and stays recorded until the plugin has answered its
-Unmount. So the plugin's counts come out right whenever it or the agent ends.
+Each Mount is recorded before it is sent, and stays recorded until the plugin has responded to
+its Unmount. So the plugin's reference counts stay correct even if it or the agent exits.
 """
 
 import asyncio
@@ -29,11 +29,11 @@ _log = structlog.get_logger(__name__)
 
 _RETRIES = Backoff(first=1.0, cap=15.0)
 _CLEAN_UP_SECONDS = 10.0
-"""So long the end or removal of a container waits for plugins."""
+"""How long stopping or removing a container waits for plugins."""
 
 
 class PluginMounts(TaskOwner):
-    """The references of containers to volumes, as an `async with` object."""
+    """Tracks containers' references to plugin volumes. Use it with `async with`."""
 
     def __init__(
         self, volumes: PluginVolumes, records: VolumeRecords, children: MountChildren
@@ -43,13 +43,13 @@ class PluginMounts(TaskOwner):
         self._records = records
         self._children = children
         self._retried: set[str] = set()
-        self._patience = 0.0  # the agent's start waits for no plugin
+        self._patience = 0.0  # agent startup does not wait for plugins
 
     def adopt(self, containers: Collection[str]) -> None:
-        """Go on with an earlier agent's Unmounts, once its containers are taken over."""
+        """Resume an earlier agent's Unmounts, once its containers are adopted."""
         self._patience = _CLEAN_UP_SECONDS
         for volume in self._records:
-            users = {each.container for each in volume.references.values()}
+            users = {reference.container for reference in volume.references.values()}
             for gone in users.difference(containers):
                 self.give_up(volume.name, gone)
                 self._start_task(self._unmount(volume.name), f"unmount {volume.name}")
@@ -77,7 +77,7 @@ class PluginMounts(TaskOwner):
         return await self._mount(driver, container, request)
 
     async def _repair(self, driver: VolumeDriver, name: str) -> bool:
-        """Undo what a crash of the plugin may have done. True if there was anything."""
+        """Repair the effects of a plugin crash; return whether there were any."""
         volume = self._records[name]
         if was_dead := await self._volumes.clear_mountpoint(driver, name):
             self._records.detached.add(name)
@@ -88,7 +88,9 @@ class PluginMounts(TaskOwner):
 
     async def _mount(self, driver: VolumeDriver, container: str, request: Bind) -> str:
         references = self._records[request.volume].references.values()
-        path = next((each.path for each in references if each.container == container), "")
+        path = next(
+            (reference.path for reference in references if reference.container == container), ""
+        )
         path = path or await self._volumes.add_reference(driver, request.volume, container)
         root, inside = driver.plugin.locate(path)
         is_fuse = request.is_fuse or request.volume in self._records.detached
@@ -99,7 +101,7 @@ class PluginMounts(TaskOwner):
         return driver.plugin.host_path(path)
 
     def give_up(self, name: str, container: str, *, has_died: bool = False) -> bool:
-        """Make the Unmount of a container's reference due; False if it has none.
+        """Mark a container's reference for Unmount; return False if it has none.
 
         If the mount has died, the plugin may have lost its count too.
         """
@@ -112,12 +114,12 @@ class PluginMounts(TaskOwner):
         return False
 
     async def release(self, container: str, names: Collection[str]) -> None:
-        """End a container's references. A plugin that is away or slow is told later."""
+        """Release a container's references. Unavailable or slow plugins are retried later."""
         async with asyncio.TaskGroup() as group:
             for name in names:
                 if self.give_up(name, container):
                     group.create_task(self.briefly(self._unmount(name)), name="release")
-                elif name not in self._retried:  # a Mount may have got no answer
+                elif name not in self._retried:  # a Mount may have had no response
                     self._start_task(self._unmount(name), f"unmount {name}")
 
     async def remove_anonymous(self, name: str, users_of: UsersOf) -> None:
@@ -127,10 +129,10 @@ class PluginMounts(TaskOwner):
         try:
             await self.briefly(self._volumes.remove(volume, users_of, force=False))
         except ClusterError as error:
-            _log.info("anonymous volume stays", volume=name, reason=str(error))
+            _log.info("anonymous volume not removed", volume=name, reason=str(error))
 
     async def briefly(self, work: Coroutine[Any, Any, None]) -> None:
-        """Wait a short while for work that a plugin can hold up; then it goes on alone."""
+        """Wait briefly for work that a plugin can delay; it continues in the background."""
         with contextlib.suppress(TimeoutError), cancelled_at_stop():
             async with asyncio.timeout(self._patience):
                 await self._shielded(work, "clean up a volume")
@@ -149,11 +151,13 @@ class PluginMounts(TaskOwner):
         self._retried.remove(name)
 
     async def _try_unmount(self, name: str) -> str:
-        """Send the Unmounts that are due; return why that failed, or ""."""
+        """Send the pending Unmounts; return the error, or ""."""
         try:
             async with self._records.lock(name):
                 volume = self._records.get(name)
-                if volume and not all(each.container for each in volume.references.values()):
+                if volume and not all(
+                    reference.container for reference in volume.references.values()
+                ):
                     await self._volumes.unmount_due(
                         await self._volumes.survey.driver(volume.driver), name
                     )

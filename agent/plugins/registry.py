@@ -13,7 +13,7 @@ from shoal.model.plugins import short_name
 
 
 class Installed(msgspec.Struct, frozen=True):
-    """A managed plugin, as those see it who call it."""
+    """A managed plugin, as seen by its callers."""
 
     plugin: Plugin
     kinds: tuple[str, ...]
@@ -25,7 +25,7 @@ class _Manifest(Answer, frozen=True):
 
 
 class PluginRegistry:
-    """Looks plugins up anew for each call, so they may come, go and move.
+    """Looks up plugins on each call, so they may appear, disappear or move.
 
     Attributes:
         installed: the managed plugins by short name, kept by `managed.lifecycle`.
@@ -37,17 +37,24 @@ class PluginRegistry:
         self.installed: dict[str, Installed] = {}
 
     def names(self, kind: str) -> list[str]:
-        """Return the enabled plugins of a kind. Until it is used, one counts for volumes."""
+        """Return the enabled plugins of a kind.
+
+        One not yet activated counts as a volume plugin.
+        """
         managed = self.installed.values()
-        return [each.plugin.name for each in managed if each.enabled and kind in each.kinds] + [
+        return [
+            installed.plugin.name
+            for installed in managed
+            if installed.enabled and kind in installed.kinds
+        ] + [
             name
             for name in discovery.names(self._locations)
             if kind in self._activated.get(name, (None, (VOLUME_DRIVER,)))[1]
         ]
 
     def has_directory(self) -> bool:
-        """Whether the host has a directory in which a plugin may be about to appear."""
-        return any(each.directory.is_dir() for each in self._locations)
+        """Whether the host has a plugin directory, where a plugin may still appear."""
+        return any(location.directory.is_dir() for location in self._locations)
 
     def find(self, name: str, kind: str) -> Plugin:
         """Return a plugin without contacting it.
@@ -66,7 +73,7 @@ class PluginRegistry:
         return plugin
 
     async def activated(self, name: str, kind: str) -> Plugin:
-        """Return a plugin that is in use; if it is missing, it is away (`Unreachable`)."""
+        """Return a plugin, activating it if needed; a missing one is `Unreachable`."""
         try:
             plugin = self.find(name, kind)
         except (NotFound, InvalidArgument) as error:
@@ -77,14 +84,14 @@ class PluginRegistry:
         known, kinds = self._activated.get(plugin.name, (None, ()))
         if known != instance or kind not in kinds:
             manifest = await plugin.call("Plugin.Activate", {}, _Manifest)
-            kinds = tuple(each.lower() for each in manifest.implements)
+            kinds = tuple(interface.lower() for interface in manifest.implements)
             self._activated[plugin.name] = instance, kinds
         _check_kind(name, kind, kinds)
         return plugin
 
 
 def _instance(plugin: Plugin) -> object:
-    """Return a value that changes when the plugin makes its socket anew."""
+    """Return a value that changes when the plugin recreates its socket."""
     try:
         return plugin, os.stat(plugin.socket).st_ctime_ns
     except OSError:

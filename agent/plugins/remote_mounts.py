@@ -1,7 +1,7 @@
-"""Tells which paths lead into a remote mount, without touching one. Blocking.
+"""Detects paths on remote mounts, without accessing those mounts. Blocking.
 
-A mount is remote if a program or another machine has to answer for it, so it may hang. Besides
-a plugin's volumes, binds and volumes with options can lead there.
+A mount is remote if another program or machine serves it, so it may hang. Besides plugin
+volumes, binds and volumes with options can be on one.
 """
 
 import os
@@ -18,26 +18,28 @@ _MAX_LINKS = 40  # as in the kernel
 
 
 class RemoteMounts:
-    """The remote mounts at this moment.
+    """A snapshot of the remote mounts.
 
-    Those that hold `state`, the agent's directory, do not count: nothing works without them.
-    Those at `of_plugins` count whatever their type, because a plugin's disk may be remote.
+    Mounts that contain `state`, the agent's directory, are excluded: nothing works without
+    them. Those at `of_plugins` are included whatever their type, because a plugin's disk may be
+    remote.
     """
 
     def __init__(self, state: Path, of_plugins: Iterable[str] = ()) -> None:
         volumes = set(map(Path, of_plugins))
         self._points = {
-            each.mount_point
-            for each in mounts()
-            if each.filesystem.partition(".")[0] in _REMOTE_TYPES or each.mount_point in volumes
+            mount.mount_point
+            for mount in mounts()
+            if mount.filesystem.partition(".")[0] in _REMOTE_TYPES
+            or mount.mount_point in volumes
         } - {state, *state.parents}
 
     def hold(self, path: str) -> bool:
-        """Whether the way to a path leads into one of them."""
+        """Whether a path resolves into a remote mount."""
         return any(map(self.resolve(path).is_relative_to, self._points))
 
     def overlap(self, path: str) -> bool:
-        """Whether a path is in one of them, or has one below it."""
+        """Whether a path is in a remote mount, or has one below it."""
         real = self.resolve(path)
         return any(real.is_relative_to(at) or at.is_relative_to(real) for at in self._points)
 

@@ -1,4 +1,4 @@
-"""What managed plugins need to know of their host."""
+"""The host settings that managed plugins need."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ from msgspec import Struct
 
 
 class PluginSettings(Struct, frozen=True, kw_only=True):
-    """Where all managed plugins have their files, and what the host gives to containers."""
+    """The directories of managed plugins, and the host's container defaults."""
 
     state: Path
     run: Path

@@ -1,4 +1,4 @@
-"""The calls of Docker's volume plugin protocol, each made once."""
+"""The calls of Docker's volume plugin protocol, without retries."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
@@ -19,7 +19,7 @@ _WRITE_BACK = "vfs-write-back"
 def with_defaults(plugin: str, options: Mapping[str, str]) -> Mapping[str, str]:
     """Make rclone upload a cached file when it is closed, not five seconds later.
 
-    Its Unmount drops the uploads that have not begun, and no call flushes or reports them.
+    Its Unmount drops uploads that have not started, and no call flushes or reports them.
     """
     is_rclone = plugin.rpartition("/")[2].partition(":")[0] in _RCLONE
     if not is_rclone or any(
@@ -74,7 +74,7 @@ class VolumeDriver:
         if not is_valid or not path.strip("/.") or ".." in path.split("/"):
             raise InvalidAnswer(
                 f"plugin {self.plugin.name}: VolumeDriver.Mount: the mount point"
-                f" {one_line(path)!r} of volume {name} is no absolute path below /"
+                f" {one_line(path)!r} of volume {name} is not an absolute path below /"
             )
         return path
 
@@ -83,7 +83,7 @@ class VolumeDriver:
             await self._call("Unmount", Name=name, ID=mount_id)
 
     async def path(self, name: str) -> str:
-        """Return where a volume is mounted; "" if the plugin does not tell."""
+        """Return where a volume is mounted; "" if the plugin does not report it."""
         try:
             return (await self._call("Path", Name=name)).mountpoint
         except Refused:
@@ -108,7 +108,7 @@ class VolumeDriver:
         return found
 
     async def scope(self) -> str:
-        """Return `global` or `local`; plugins need not know the call."""
+        """Return `global` or `local`; plugins need not implement the call."""
         try:
             scope = (await self._call("Capabilities")).capabilities.scope
         except Refused:
@@ -117,7 +117,7 @@ class VolumeDriver:
 
     @asynccontextmanager
     async def _turn(self, pause: float) -> AsyncIterator[None]:
-        """Keep a plugin's Mounts and Unmounts apart, unless one of them is slow.
+        """Serialize a plugin's Mounts and Unmounts, unless one of them is slow.
 
         Debian's rclone 1.60 deadlocks if one arrives during an Unmount or right after it.
         """

@@ -1,4 +1,4 @@
-"""What this host knows of the plugins' volumes that it has created or used: a file each."""
+"""Stores one record file for each plugin volume that this host has created or used."""
 
 import asyncio
 import hashlib
@@ -23,8 +23,8 @@ class Reference(msgspec.Struct, frozen=True):
     """One call of Mount that still needs its Unmount.
 
     Attributes:
-        container: that uses it; empty if the Unmount is due.
-        path: the plugin's answer; empty if it is not known whether the plugin counts the call.
+        container: the container that uses it; empty if the Unmount is pending.
+        path: the plugin's response; empty if it is unknown whether the plugin counted the call.
     """
 
     container: str = ""
@@ -35,8 +35,8 @@ class PluginVolume(Volume, frozen=True, kw_only=True):
     """A volume of a plugin. `mountpoint` is the last known one, as the plugin sees it.
 
     Attributes:
-        has_mount: a file system was ever seen mounted there; None if nobody has looked.
-        refused_unmounts: since the last Mount.
+        has_mount: whether a file system was ever seen mounted there; None if never checked.
+        refused_unmounts: the number of refused Unmounts since the last Mount.
     """
 
     driver: str
@@ -52,7 +52,7 @@ class PluginVolume(Volume, frozen=True, kw_only=True):
 
 
 class VolumeRecords:
-    """The records. Whoever calls a plugin to change a volume holds the volume's `lock`.
+    """The volume records. Hold a volume's `lock` while calling a plugin to change it.
 
     Attributes:
         detached: the volumes whose dead FUSE mount was removed, until they have a new one.
@@ -64,7 +64,7 @@ class VolumeRecords:
         self._local = local
         self.detached: set[str] = set()
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
-        self._volumes = {each.name: each for each in self._load()}
+        self._volumes = {volume.name: volume for volume in self._load()}
         self._report()
 
     def __iter__(self) -> Iterator[PluginVolume]:
@@ -98,7 +98,7 @@ class VolumeRecords:
         references = {**volume.references, mount_id: reference}
         self.change(
             name,
-            references={key: each for key, each in references.items() if each is not None},
+            references={key: kept for key, kept in references.items() if kept is not None},
             mountpoint=(reference and reference.path) or volume.mountpoint,
         )
 

@@ -61,7 +61,7 @@ class PluginVolumes:
     ) -> PluginVolume | None:
         """Return a plugin's volume, created if missing; None if it is the local driver's.
 
-        Without a driver, a volume of that name counts, whichever driver has it.
+        Without a driver, any existing volume of that name matches.
         """
         known = self._records.get(name)
         owner = known.driver if known else "local" if name in self._local else ""
@@ -93,12 +93,15 @@ class PluginVolumes:
                 return await with_retries(partial(self._create, name, driver, labels, options))
 
     async def _check_not_listed(self, name: str) -> None:
-        """Refuse a local volume that would hide a plugin's; no other name asks a plugin."""
+        """Refuse a local volume that would hide a plugin's.
+
+        Plugins are queried only for names that they have listed.
+        """
         if self.survey.known_owners(name) and (listed := await self.find(name)):
             raise _name_taken(name, listed.driver)
 
     async def _is_lost(self, volume: PluginVolume) -> bool:
-        """Whether the plugin says that it lacks a volume: another host may have removed it."""
+        """Whether the plugin reports a volume as missing: another host may have removed it."""
 
         async def lacks(driver: VolumeDriver) -> bool:
             return await driver.get(volume.name) is None
@@ -109,7 +112,7 @@ class PluginVolumes:
             return False
 
     async def clear_mountpoint(self, driver: VolumeDriver, name: str) -> bool:
-        """Unmount what a killed plugin has left of a volume; return whether there was any."""
+        """Unmount a killed plugin's dead mounts of a volume; return whether there were any."""
         if (volume := self._records.get(name)) is None or not volume.mountpoint.strip("/."):
             return False
         return await self._children.detach_dead(driver.plugin.host_path(volume.mountpoint))
@@ -156,7 +159,7 @@ class PluginVolumes:
         return self._volume(*found) if found else None
 
     async def inspect(self, volume: PluginVolume) -> Json:
-        """Return Docker's JSON; if the plugin cannot tell, `Status` says why."""
+        """Return Docker's JSON; if the plugin fails, `Status` has the error."""
 
         async def describe(driver: VolumeDriver) -> Json:
             if (remote := await driver.get(volume.name)) is None:
@@ -174,7 +177,7 @@ class PluginVolumes:
     ) -> tuple[list[tuple[PluginVolume, Json]], list[str]]:
         """Return all volumes with their JSON, and a warning for each plugin that fails.
 
-        Only the plugins whose names `is_wanted` accepts are asked.
+        Only plugins whose names pass `is_wanted` are queried.
         """
         before, lists = list(self._records), await self.survey.lists(is_wanted)
         rows: dict[str, tuple[PluginVolume, Json]] = {}
@@ -184,7 +187,7 @@ class PluginVolumes:
                     if each.driver == plugin and each.name not in remotes:
                         self._forget_if_unused(each, users_of)
             rows = await self._rows(plugin, remotes.values()) | rows
-        rows = {each.name: (each, _wire(each, "")) for each in self._records} | rows
+        rows = {record.name: (record, _wire(record, "")) for record in self._records} | rows
         warnings = [failure for _, failure in lists.values() if failure]
         return [row for name, row in rows.items() if name not in self._local], warnings
 
@@ -193,7 +196,7 @@ class PluginVolumes:
     ) -> dict[str, tuple[PluginVolume, Json]]:
         try:
             host_path = self._registry.find(plugin, VOLUME_DRIVER).host_path
-        except ClusterError:  # it has just gone, or a warning names its invalid file
+        except ClusterError:  # it was just removed, or a warning reports its invalid file
             return {}
         rows = {}
         for remote in remotes:
@@ -214,7 +217,7 @@ class PluginVolumes:
     async def remove(
         self, volume: PluginVolume, users_of: UsersOf, *, force: bool, if_claimed: bool = False
     ) -> None:
-        """Have the plugin remove a volume. With `force` this host forgets it in any case."""
+        """Remove a volume through its plugin. With `force`, drop the record even on failure."""
 
         async def attempt() -> None:
             driver = await self.survey.driver(volume.driver)
@@ -223,7 +226,7 @@ class PluginVolumes:
             try:
                 await driver.remove(volume.name)
             except Refused:
-                if any(each.name == volume.name for each in await driver.volumes()):
+                if any(remote.name == volume.name for remote in await driver.volumes()):
                     if not await self._correct_count(driver, volume.name):
                         raise
                     await driver.remove(volume.name)
@@ -240,7 +243,7 @@ class PluginVolumes:
             self.survey.forget_volume(volume.driver, volume.name)
 
     async def _correct_count(self, driver: VolumeDriver, name: str) -> bool:
-        """Mount and unmount a volume whose count may be below zero; True if that was done."""
+        """Mount and unmount a volume to fix a negative count; return whether that was done."""
         if (volume := self._records.get(name)) is None or not volume.refused_unmounts:
             return False
         path = await self.add_reference(driver, name, "")
@@ -250,9 +253,9 @@ class PluginVolumes:
     async def add_reference(self, driver: VolumeDriver, name: str, container: str) -> str:
         """Call Mount for a container, and return the path. The caller has the lock.
 
-        A plugin that has lost its count, as in a reboot, may refuse an Unmount and yet count
-        below zero. It then answers as many Mounts with the bare directory, where writes would
-        stay on the host. Those Mounts only make up for the Unmounts.
+        A plugin that has lost its count, as after a reboot, may refuse an Unmount and still
+        count below zero. It then responds to as many Mounts with the bare directory, where
+        writes would stay on the host. Those Mounts only cancel out the Unmounts.
         """
         await self.unmount_due(driver, name)
         while True:
@@ -280,9 +283,10 @@ class PluginVolumes:
         """Call Unmount for the references that no container uses. The caller has the lock."""
         volume = self._records.get(name)
         references = volume.references if volume is not None else {}
-        is_used = any(each.container for each in references.values())
+        is_used = any(mounted.container for mounted in references.values())
         for mount_id, reference in references.items():
-            # Many plugins only count: an Unmount too many would take the volume from its users.
+            # Many plugins only keep a count: an extra Unmount would take the volume from its
+            # users.
             if reference.container or (is_used and not reference.path):
                 continue
             try:
@@ -292,7 +296,7 @@ class PluginVolumes:
                 refused = self._records[name].refused_unmounts + 1
                 self._records.change(name, refused_unmounts=refused)
             except Unanswered:
-                # Only once more: a plugin may crash at each Unmount that it does not expect.
+                # Retry only once: a plugin may crash on every unexpected Unmount.
                 self._records.set_reference(
                     name, mount_id, Reference() if reference.path else None
                 )

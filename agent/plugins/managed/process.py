@@ -33,7 +33,7 @@ _ROTATION = Rotation(max_size=5 << 20, max_files=2)
 
 
 class PluginProcesses:
-    """Starts and stops plugins. The caller does one thing at a time for each."""
+    """Starts and stops plugins. The caller serializes operations on each plugin."""
 
     def __init__(
         self,
@@ -50,14 +50,14 @@ class PluginProcesses:
         self._watches = watches
 
     async def adopt(self, record: PluginRecord) -> bool:
-        """Take over what an earlier agent has started; return whether it runs."""
+        """Adopt a plugin that an earlier agent started; return whether it is running."""
         namespaces = [] if record.config.pid_host else [{"type": "pid"}]
         linux = {"cgroupsPath": Layout(self.settings, record).cgroup, "namespaces": namespaces}
         found = await self._runtime.adopt(self._bundle(record, {"linux": linux}))
         return found is not None and found.running
 
     async def start(self, record: PluginRecord) -> None:
-        """Start a plugin and wait for its socket; after a failure nothing of it runs."""
+        """Start a plugin and wait for its socket. On failure, nothing is left running."""
         layout = Layout(self.settings, record)
         try:
             await self._runtime.delete(record.id)
@@ -79,14 +79,14 @@ class PluginProcesses:
                 if await asyncio.to_thread(os.path.lexists, socket):
                     return
             else:
-                raise Conflict(f"it ended with {ended.code}{await self._last_output(record)}")
+                raise Conflict(f"it exited with {ended.code}{await self._last_output(record)}")
         raise Conflict(
             f"it has not opened /run/docker/plugins/{socket.name} within {_START_SECONDS:g} s"
             f"{await self._last_output(record)}"
         )
 
     async def wait(self, record: PluginRecord) -> int:
-        """Return the plugin's exit code; until then, keep its output small."""
+        """Wait for the plugin's exit code, rotating its log in the meantime."""
         layout = Layout(self.settings, record)
         rotator = Rotator(layout.state, layout.bundle, _ROTATION, self._watches)
         async with asyncio.TaskGroup() as group:
@@ -107,7 +107,7 @@ class PluginProcesses:
         await self._runtime.delete(record.id)
 
     async def erase(self, *directories: Path) -> None:
-        """Remove directories of a stopped plugin, but never what is mounted in them."""
+        """Remove a stopped plugin's directories, but never the contents of mounts in them."""
         for directory in directories:
             await run_in_dedicated_thread(partial(_erase, directory))
 
@@ -141,7 +141,8 @@ def _prepare(layout: Layout, layers: Sequence[Path]) -> dict[str, Any]:
 
 
 def _erase(directory: Path) -> None:
-    # Outermost first, which takes the inner ones along: a path through them might hang.
+    # Detach the outermost first, which also detaches inner ones: a path through them might
+    # hang.
     while mounted := mount_points_below(directory.resolve()):
         mount_calls.make_private(min(mounted))
         libc.detach_mount(min(mounted))

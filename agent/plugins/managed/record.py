@@ -23,8 +23,8 @@ class PluginRecord(Struct, frozen=True, kw_only=True):
     """The content of `plugin.json`.
 
     Attributes:
-        revision: new with each change of content or settings; copies have their source's.
-        copied: the cluster has installed it, and may remove it.
+        revision: changes with the content or settings; copies have their source's.
+        copied: it was installed by the cluster, which may also remove it.
         timeout: of `docker plugin enable --timeout`.
     """
 
@@ -59,7 +59,7 @@ class PluginRecord(Struct, frozen=True, kw_only=True):
 
 
 def local_name(name: str, remote: str = "") -> str:
-    """Return the name that a plugin has on the host: its alias, or else its remote name."""
+    """Return a plugin's local name: its alias, or else its remote name."""
     reference = parse_reference(name or remote)
     if name and reference.digest is not None:
         raise InvalidArgument("cannot use digest in plugin tag", field="name")

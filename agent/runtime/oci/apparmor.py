@@ -1,8 +1,8 @@
 """Loads the default AppArmor profile, and chooses the profile of a container.
 
-Without a profile of its own, a program in a container gets the host's profile for the same
-path, such as that of `/usr/sbin/mysqld`. The default profile denies what Docker's denies. It is
-not a file in /etc/apparmor.d: the agent loads it at its start, and again if it was unloaded.
+Without its own profile, a program in a container gets the host's profile for the same path,
+such as that of `/usr/sbin/mysqld`. The default profile denies the same as Docker's. It is not a
+file in /etc/apparmor.d: the agent loads it at startup, and again if it was unloaded.
 """
 
 from pathlib import Path
@@ -66,7 +66,7 @@ class AppArmor(msgspec.Struct, frozen=True, kw_only=True):
     profiles: Path = Path("/sys/kernel/security/apparmor/profiles")
 
     def profile_for(self, host: HostConfig) -> str:
-        """Return the name of a container's profile, which is then loaded. Blocking.
+        """Return the name of a container's profile, and ensure it is loaded. Blocking.
 
         Raises:
             FailedPrecondition: the profile is not loaded.

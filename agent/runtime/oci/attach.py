@@ -1,7 +1,7 @@
 """Stdio of a container or exec: one connection to conmon, shared by all attached clients.
 
-conmon blocks the container while a client does not read. So a connection exists only while
-somebody is attached, it is always read, and a client whose buffer is full is dropped. Called by
+conmon blocks the container while a client does not read. So a connection exists only while a
+client is attached, it is always read, and a client whose buffer is full is dropped. Called by
 `agent.runtime.oci.runtime`.
 """
 
@@ -15,10 +15,10 @@ from agent.runtime.oci.conmon import ATTACH
 from agent.runtime.runtime import STDERR, STDOUT
 from shoal.model.errors import Conflict, FailedPrecondition
 
-BUFFER = 4 << 20  # bytes of output that wait for a slow client before it is dropped
+BUFFER = 4 << 20  # bytes of output buffered for a slow client before it is dropped
 _PACKET = 8193  # one byte for the stream, and at most 8192 that conmon reads at once
 _CHUNK = 8192
-_BURST = 64  # packets to read before other work on the event loop gets its turn
+_BURST = 64  # packets to read before yielding to the event loop
 
 
 class StdioAttachment:
@@ -77,7 +77,7 @@ class StdioAttachment:
         self._changed.set()
 
     def end(self) -> None:
-        """No more output will come; buffered output can still be read."""
+        """Mark the end of output; buffered output can still be read."""
         self._ended = True
         self._changed.set()
 
@@ -85,9 +85,9 @@ class StdioAttachment:
 class StdioConnection:
     """The connection to the stdio of one container or exec, through conmon.
 
-    With `half_close` the process sees the end of stdin when the first client closes it. Until
-    then the connection stays open even without clients, because conmon treats a lost connection
-    as the end of stdin.
+    With `half_close` the process sees EOF on stdin when the first client closes it. Until then
+    the connection stays open even without clients, because conmon treats a lost connection as
+    EOF.
     """
 
     def __init__(self, directory: Path, *, stdin: bool, half_close: bool) -> None:
@@ -128,7 +128,7 @@ class StdioConnection:
                 try:
                     self._socket.shutdown(socket.SHUT_WR)
                 except OSError:
-                    return  # the process has ended, and its stdin with it
+                    return  # the process has exited, which closed its stdin
         if not self._attachments:
             self.close()
 

@@ -1,8 +1,8 @@
 """Converts a container request to its OCI runtime configuration, with Docker's defaults. Pure.
 
-The conversion does not look at the host: `ContainerRequest` contains everything that had to be
-looked up. Unsupported options are refused, never ignored. Called by the engine, which passes
-the result to `agent.runtime.oci.runtime` in a `Bundle`.
+The conversion does not inspect the host: `ContainerRequest` contains all host-specific values.
+Unsupported options are refused, never ignored. Called by the engine, which passes the result to
+`agent.runtime.oci.runtime` in a `Bundle`.
 """
 
 from typing import Any
@@ -97,7 +97,7 @@ def _namespaces(request: ContainerRequest) -> list[dict[str, str]]:
         if mode.startswith("container:"):
             if kind not in request.namespaces:
                 raise InvalidArgument(
-                    f"{kind} namespace of {mode} is not there: is it running?"
+                    f"{kind} namespace of {mode} does not exist: is it running?"
                 )
             found[-1]["path"] = request.namespaces[kind]
     private = host.cgroupns_mode == "private" or (
@@ -107,7 +107,7 @@ def _namespaces(request: ContainerRequest) -> list[dict[str, str]]:
 
 
 def _propagation(request: ContainerRequest) -> str:
-    """Return the root's propagation, which must allow that of a shared or slave mount in it."""
+    """Return the root's propagation, which must permit its shared or slave mounts."""
     kinds = {mount.propagation.removeprefix("r") for mount in request.mounts}
     if "shared" in kinds:
         return "shared"
@@ -143,14 +143,14 @@ def check_supported(host: HostConfig, *, init: bool) -> None:
     `init`: whether the host has an init program.
     """
     refusals = (
-        (bool(host.init) and not init, "Init: no static init program (tini) is there"),
+        (bool(host.init) and not init, "Init: no static init program (tini) is installed"),
         (host.userns_mode not in {"", "host"}, f"user namespace mode {host.userns_mode!r}"),
         (bool(host.storage_opt), "storage options"),
         (bool(host.cgroup), "joining another container's cgroup"),
         (bool(host.cpu_count or host.cpu_percent), "CpuCount and CpuPercent (Windows only)"),
         (
             bool(host.kernel_memory or host.kernel_memory_tcp),
-            "KernelMemory and KernelMemoryTCP, which kernels have no more",
+            "KernelMemory and KernelMemoryTCP, which kernels no longer support",
         ),
     )
     for refused, what in refusals:

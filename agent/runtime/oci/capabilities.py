@@ -18,7 +18,7 @@ def capabilities(
 ) -> tuple[str, ...]:
     """Return the capabilities of a container, in the kernel's order.
 
-    `ALL` in `add` or `drop` means all of `known`, the capabilities that this host can give.
+    `ALL` in `add` or `drop` means all of `known`, the capabilities that this host can grant.
     """
     available = set(known)
     if privileged:

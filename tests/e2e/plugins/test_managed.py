@@ -172,7 +172,7 @@ def test_one_that_does_not_start_says_why(host: Cluster, tmp_path: Path) -> None
     host.docker("m1", "plugin", "create", "broken", broken)
     refusal = host.docker("m1", "plugin", "enable", "broken", check=False)
     host.docker("m1", "plugin", "rm", "broken")
-    assert "it ended with 3: no licence" in refusal
+    assert "it exited with 3: no licence" in refusal
 
 
 def test_a_label_brings_it_to_a_newcomer_where_it_survives(

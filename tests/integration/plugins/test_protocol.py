@@ -231,8 +231,8 @@ async def test_a_sandbox_does_not_touch_a_dead_mount(nas: Scripted) -> None:
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        ({}, "no absolute path"),
-        ({"Mountpoint": "/"}, "no absolute path"),
+        ({}, "not an absolute path"),
+        ({"Mountpoint": "/"}, "not an absolute path"),
         ({"Mountpoint": "/no/such/directory"}, "No such file"),
         ({"Mountpoint": 5}, "expected str"),
         (b"<html>", "invalid JSON"),
