@@ -30,7 +30,10 @@ _UNFINISHED = "new"
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """What is kept. Logs give way while the disk has less free than both `free_*` ask for."""
+    """Retention limits.
+
+    Logs are also deleted while free disk space is below both `free_*` limits.
+    """
 
     seconds: int = 7 * 24 * 3600
     size: int = 10**9
@@ -39,7 +42,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LogArchive:
-    """The archived logs of this host; `size` is what they take on the disk."""
+    """The archived logs of this host; `size` is their disk usage."""
 
     def __init__(self, directory: Path, clock: Clock, limits: Limits | None = None) -> None:
         self.directory = directory
@@ -51,30 +54,30 @@ class LogArchive:
         self._oldest = 0
 
     def may_have(self, services: Collection[str]) -> bool:
-        """Whether there may be logs of one of these services; of any, if none is named."""
+        """Whether there may be logs of these services, or of any if none is given."""
         counts = self._logs_of
         if counts is None:
             return True
         return any(counts[name] for name in services) if services else self.size > 0
 
     def keep(self, source: Path, task: str, created: datetime) -> None:
-        """Keep the log in a container's directory. A failure must not hinder its removal."""
+        """Archive a container's log. A failure must not block the container's removal."""
         try:
             with self._lock:
                 self._add(source, task, int(created.timestamp()))
             self.trim()
         except OSError as error:
-            _log.warning("log of ended task not kept", task=task, reason=str(error))
+            _log.warning("failed to archive a task's log", task=task, reason=str(error))
 
     async def run(self) -> None:
-        """Apply the limits until cancelled; no event tells that a disk fills."""
+        """Apply the limits periodically until cancelled: no event signals a full disk."""
         while True:
             if self.may_have(()):
                 await asyncio.to_thread(self.trim)
             await asyncio.sleep(_CHECK_SECONDS)
 
     def trim(self) -> None:
-        """Remove the oldest logs until all limits hold."""
+        """Remove the oldest logs until all limits are met."""
         with self._lock:
             self._counts()
             if not self.size or not self._must_go(self._oldest):
@@ -87,7 +90,8 @@ class LogArchive:
                     remove_tree(log.path(self.directory))
                     self._count(log, -1)
                 remove_tree(hour)
-            self.size, self._logs_of = 0, Counter()  # also if somebody has deleted logs
+            # also correct if logs were deleted externally
+            self.size, self._logs_of = 0, Counter()
 
     def _must_go(self, kept_at: int) -> bool:
         limits, disk = self._limits, os.statvfs(self.directory.parent)
@@ -100,7 +104,7 @@ class LogArchive:
         )
 
     def _counts(self) -> Counter[str]:
-        """Return the number of logs by service; count them at first, and once erased."""
+        """Return the log count per service, recounting at first use or after erasure."""
         if self._logs_of is None or not self.directory.exists():
             counts, self.size = Counter[str](), 0
             for log in archived_logs(self.directory):
@@ -147,7 +151,7 @@ def _size_on_disk(files: list[Path]) -> int:
 
 
 def _copy_end(source: Path, target: Path, size: int) -> None:
-    """Copy the last bytes of a log; readers skip the part of a record at their start."""
+    """Copy the last bytes of a log; readers skip a partial record at the start."""
     with closing(OpenLog(source)) as log, target.open("wb") as file:
         offset = max(0, log.end - size)
         while data := log.read(offset, _COPY_BYTES):

@@ -1,7 +1,7 @@
-"""Where archived logs are: each in a directory `HOUR/CREATED-KEPT-SIZE-TASK`. Blocking.
+"""The layout of archived logs: one directory `HOUR/CREATED-KEPT-SIZE-TASK` each. Blocking.
 
-The name says all that searches and limits need, so there is no index that a crash could damage.
-Finding the oldest logs lists only their hour, however many logs a crash loop has left.
+The name has everything that searches and limits need, so there is no index that a crash could
+damage. Finding the oldest logs lists only their hour, however many logs a crash loop has left.
 """
 
 import os
@@ -15,7 +15,7 @@ _NAME = re.compile(r"(\d+)-(\d+)-(\d+)-(.+)")
 
 
 class ArchivedLog(msgspec.Struct, frozen=True, gc=False):
-    """The log of the task with this name; its lines lie between the two Unix times."""
+    """One task's archived log; its lines are between the two Unix times."""
 
     created_at: int
     kept_at: int

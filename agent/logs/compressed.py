@@ -35,7 +35,7 @@ class _Member(msgspec.Struct, frozen=True):
 
 
 class CompressedFile:
-    """A compressed log file, open; `inode` is that of the original file."""
+    """An open compressed log file; `inode` is that of the original file."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
@@ -46,7 +46,7 @@ class CompressedFile:
         offset = 0
         while header := os.pread(file.fileno(), _HEADER, offset):
             if len(header) < _HEADER or header[len(_FIXED) + 2 :][:2] != _SUBFIELD:
-                raise Internal(f"{file.name} is no log that was compressed here")
+                raise Internal(f"{file.name} is not a log compressed by Shoal")
             _, _, _, self.inode, compressed, plain = _EXTRA.unpack_from(header, len(_FIXED))
             self._members.append(_Member(offset + _HEADER, compressed, self.size))
             self.size += plain

@@ -33,7 +33,7 @@ class PlainFile:
 
     @property
     def size(self) -> int:
-        """The present size; it may grow."""
+        """The current size; it may grow."""
         return os.fstat(self._file.fileno()).st_size
 
     def read(self, offset: int, length: int) -> bytes:
@@ -55,7 +55,7 @@ class _FileAt(Struct, frozen=True):
 
 
 class OpenLog:
-    """All files of one log, open."""
+    """All open files of one log."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -175,7 +175,7 @@ def _open_next_after(directory: Path, known: File | None) -> File | None:
 
 @contextlib.contextmanager
 def _opened_files(paths: Iterable[Path]) -> Iterator[list[File]]:
-    """Open the files that exist; at the end close those that the block leaves in the list."""
+    """Open the files that exist; on exit, close those still in the list."""
     files: list[File] = []
     try:
         for path in paths:

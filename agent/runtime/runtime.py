@@ -35,8 +35,8 @@ class Bundle(msgspec.Struct, frozen=True, kw_only=True):
         log_kept: whether the output is written to the log.
         runtime: the name of the requested OCI program; if empty or not installed, the runtime
             chooses one.
-        remote_mounts: names its mounts that may hang. With any, its processes get a deadline
-            to start, and delay only containers with the same mounts.
+        remote_mounts: the names of its mounts that may hang. If there are any, its processes
+            get a start timeout, and delay only containers with the same mounts.
     """
 
     id: str
@@ -52,10 +52,10 @@ class Bundle(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Exit(msgspec.Struct, frozen=True, kw_only=True):
-    """How a container or exec ended.
+    """How a container or exec exited.
 
     Attributes:
-        code: the exit code; 128 + n if signal n ended it.
+        code: the exit code; 128 + n if signal n killed it.
         lost: the exit code is unknown.
     """
 
@@ -66,9 +66,9 @@ class Exit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AdoptedContainer(msgspec.Struct, frozen=True, kw_only=True):
-    """What `adopt` found out about a container after the agent was away.
+    """The state that `adopt` found for a container after an agent restart.
 
-    Neither running nor with an exit: it was created and never started.
+    If it is not running and has no exit, it was created but never started.
     """
 
     pid: int
@@ -192,7 +192,7 @@ class Runtime(Protocol):
         ...
 
     async def wait(self, container: str) -> Exit:
-        """Return when the container has ended, at once if it already has."""
+        """Wait until the container has exited."""
         ...
 
     async def delete(self, container: str) -> None:
@@ -203,11 +203,11 @@ class Runtime(Protocol):
         ...
 
     async def adopt(self, bundle: Bundle) -> AdoptedContainer | None:
-        """Take over an earlier agent's container; None if nothing of it is left."""
+        """Adopt an earlier agent's container; None if nothing of it is left."""
         ...
 
     def last_exit(self, bundle: Bundle) -> Exit | None:
-        """Return how the last run of a deleted container ended, if that is still known."""
+        """Return the last exit of a deleted container, if it is still known."""
         ...
 
     async def pause(self, container: str) -> None: ...
@@ -221,7 +221,7 @@ class Runtime(Protocol):
     async def exec(self, container: str, spec: ExecSpec) -> StartedExec: ...
 
     async def adopt_exec(self, container: str, identity: str) -> ExecProcess | None:
-        """Take over an earlier agent's exec, running or ended; None if nothing is left."""
+        """Adopt an earlier agent's exec, running or exited; None if nothing is left."""
         ...
 
     async def probe(
@@ -229,7 +229,7 @@ class Runtime(Protocol):
     ) -> tuple[int, bytes]:
         """Run a health check command inside; return its exit code and first 4096 output bytes.
 
-        If it still runs `timeout` seconds after its process began, it is killed and the code is
+        If it is still running `timeout` seconds after it started, it is killed and the code is
         -1.
         """
         ...

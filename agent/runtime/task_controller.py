@@ -1,4 +1,4 @@
-"""The interface between the task manager and whatever runs a task, and its errors.
+"""The interface between the task manager and a task's runtime, and its errors.
 
 A controller is created for one task and exists as long as its task manager. Controllers know
 nothing of desired states; the task state machine (`agent.task.machine`) knows nothing of
@@ -21,7 +21,7 @@ class RuntimeFailure(ClusterError):
     Attributes:
         retryable: the same step may succeed later (an image pull, a port in use), so the task
             continues.
-        exit_code: of the container, if it has one.
+        exit_code: the container's exit code, if it has one.
     """
 
     def __init__(
@@ -33,11 +33,11 @@ class RuntimeFailure(ClusterError):
 
 
 class FilesMissing(RuntimeFailure):
-    """No node that can be reached has an uploaded image."""
+    """An uploaded image is not available on any reachable node."""
 
 
 class OwnerEnded(ClusterError):
-    """A sidecar was stopped because the namespaces that it shared are gone; not its failure."""
+    """A sidecar was stopped because its shared namespaces are gone. It is not a failure."""
 
 
 class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,13 +66,13 @@ class Controller(Protocol):
     async def start(self) -> None:
         """Start the container; return once it is running, and healthy if it has a health check.
 
-        A task runs only once, so a container that has already ended is not started again. Then
-        this returns and `wait` reports the end, or it fails with the exit code.
+        A task runs only once, so a container that has already exited is not restarted. Then
+        this returns and `wait` reports the exit, or it fails with the exit code.
         """
         ...
 
     async def wait(self) -> bool:
-        """Return True when the container ended with code 0; raise `RuntimeFailure` otherwise.
+        """Return True when the container exits with code 0; else raise `RuntimeFailure`.
 
         Returns False if a user has restarted the container: the task continues, with a new
         `state`. An unhealthy container is stopped and reported as a failure.
@@ -82,7 +82,7 @@ class Controller(Protocol):
     async def shutdown(self) -> None:
         """Stop the container gracefully: its stop signal, then SIGKILL after the grace period.
 
-        Up to half of the grace period is for requests that it is still answering.
+        Up to half of the grace period is used to drain requests in progress.
         """
         ...
 
@@ -91,7 +91,7 @@ class Controller(Protocol):
         ...
 
     def progress(self) -> str:
-        """Return how far `prepare` is; the text changes only while there is real progress."""
+        """Return the progress of `prepare`; the text changes only on real progress."""
         ...
 
     def state(self) -> ContainerState:

@@ -81,7 +81,7 @@ class Connection:
             message.acknowledgement
             and await _read(reader, len(message.acknowledgement)) != message.acknowledgement
         ):
-            raise ConnectionError("the log server has acknowledged something else")
+            raise ConnectionError("the log server sent a wrong acknowledgement")
 
     async def _open_stream(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         address = self._address
@@ -114,7 +114,7 @@ async def _connected_socket(family: socket.AddressFamily, target: Any) -> socket
 
 
 def _tls_context(options: Mapping[str, str]) -> ssl.SSLContext:
-    """Return the TLS settings from the `syslog-tls-*` options; their files are the host's."""
+    """Return the TLS context from the `syslog-tls-*` options, which name host files."""
     context = public_tls_context(options.get("syslog-tls-ca-cert") or None)
     if "syslog-tls-skip-verify" in options:
         context.check_hostname = False

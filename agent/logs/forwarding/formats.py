@@ -64,7 +64,7 @@ class ForwardingSource(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def extras(self) -> Mapping[str, str]:
-        """The labels and variables that the log options ask for."""
+        """The labels and variables that the log options select."""
         return {name: value for name, value in self.details.items() if name != "tag"}
 
 

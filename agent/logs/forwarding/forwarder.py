@@ -1,8 +1,8 @@
-"""Follows one container's log on the host, and sends each line until the server has it.
+"""Follows one container's log, and sends each line until it is delivered.
 
-The position is saved beside the log every second, so the next agent continues there. After a
+The position is saved next to the log every second, so the next agent resumes there. After a
 crash the lines of the last second may be sent twice, but none is skipped. If a log server is
-away for long, rotation may delete lines before they are sent.
+down for long, rotation may delete lines before they are sent.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ class SavedPosition:
     """The position in the log of the container with this directory. Close it after use.
 
     Attributes:
-        query: reads the log from about there; `was_sent` skips the rest.
+        query: reads the log from about that position; `was_sent` skips lines already sent.
     """
 
     def __init__(self, directory: Path, is_removed: Callable[[], bool]) -> None:
@@ -134,7 +134,7 @@ class Forwarder:
             position.close()
 
     async def _send_line(self, line: LogLine) -> bool:
-        """Retry until the line has arrived; return False if the container is removed before."""
+        """Retry until the line is delivered; return False if the container is removed first."""
         parts = LineParts(line)
         for part in parts:
             try:
@@ -149,7 +149,7 @@ class Forwarder:
         return True
 
     async def _send_message(self, message: Message) -> bool:
-        """Retry until the message has arrived; return False if the container is removed before.
+        """Retry until it is delivered; return False if the container is removed first.
 
         Raises:
             OSError: the message is too long.

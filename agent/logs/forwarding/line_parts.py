@@ -52,7 +52,7 @@ class LineParts:
             yield LinePart(self._line, text, Partial(identity, self._ordinal, last))
 
     def split(self, part: LinePart) -> bool:
-        """Split a part in two and yield these next; return False if it is short already."""
+        """Split a part in two, to be yielded next; return False if it is already short."""
         if len(part.text) <= _MIN_PART_BYTES:
             return False
         self._texts[:0] = _cut(part.text, len(part.text) // 2 + 3)

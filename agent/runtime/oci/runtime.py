@@ -1,9 +1,9 @@
 """Implements `agent.runtime.runtime`: runs containers with runc or crun under conmon.
 
-What must outlive the agent is in the bundle's directory: `state.json` (the container's
-processes and their boot), conmon's exit file, the log. This module keeps only what a running
-agent needs besides. The engine creates the bundle (`agent.runtime.oci.bundle`) and mounts the
-root file system (`agent.runtime.oci.rootfs`). Created by `agent.__main__`.
+State that must outlive the agent is in the bundle's directory: `state.json` (the container's
+processes and their boot ID), conmon's exit file, the log. This module keeps only the additional
+in-memory state. The engine creates the bundle (`agent.runtime.oci.bundle`) and mounts the root
+file system (`agent.runtime.oci.rootfs`). Created by `agent.__main__`.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ from shoal.model.errors import AlreadyExists, Conflict, NotFound
 log = structlog.get_logger()
 
 LOST = 255  # Docker's exit code if the real one is unknown
-_KILL_SECONDS = 10.0  # seconds after SIGKILL until the OCI program must force the end
+_KILL_SECONDS = 10.0  # seconds after SIGKILL before the OCI program force-deletes it
 
 
 class OciSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -165,13 +165,14 @@ class OciRuntime(TaskOwner):
             raise Conflict(f"container {container} is not waiting to be started")
         started = self._clock.now()  # before the container does anything
         async with mount_deadline(tracked.remote_mounts), asyncio.TaskGroup() as group:
-            # If the init dies before it is released, `start` would wait for ever.
+            # If the init dies before it is released, `start` would wait forever.
             guard = group.create_task(tracked.init.wait())
             released = asyncio.Event()
             starting = group.create_task(tracked.program.start(container, released))
             await asyncio.wait((guard, starting), return_when=asyncio.FIRST_COMPLETED)
             guard.cancel()
-            if not starting.done() and not released.is_set():  # else it has ended quickly
+            # otherwise it ran and exited quickly
+            if not starting.done() and not released.is_set():
                 starting.cancel()
         if starting.cancelled():
             raise Conflict(f"container {container} ended before it was started")
@@ -266,7 +267,7 @@ class OciRuntime(TaskOwner):
         tracked = self._running(container)
         directory = tracked.directory / "exec" / spec.id
         tracked.program.check_installed(container)
-        # An exec that hangs must not keep out the next one, which may be there to find out why.
+        # A hung exec must not block the next one, which may be there to debug it.
         slots = nullcontext() if tracked.remote_mounts else self._slots(tracked)
         async with mount_deadline(tracked.remote_mounts), slots:
             await asyncio.to_thread(conmon.prepare, directory)
@@ -318,7 +319,7 @@ class OciRuntime(TaskOwner):
         await self._running(container).program.update(container, resources)
 
     async def _create_or_error(self, bundle: Bundle, tracked: _Container) -> int | Exception:
-        """Create the container; return errors, as raising one would cancel all other tasks."""
+        """Create the container. Errors are returned: raising would cancel all other tasks."""
         try:
             return await self._create(bundle, tracked)
         except Exception as error:  # noqa: BLE001 - raised again by `create`
@@ -353,7 +354,7 @@ class OciRuntime(TaskOwner):
         return pid
 
     def _slots(self, tracked: _Container) -> asyncio.Semaphore:
-        """Only containers that hang together share slots."""
+        """Return the creation semaphore for containers with the same remote mounts."""
         fresh = asyncio.Semaphore(self._settings.concurrency)
         return self._creation_slots.setdefault(tracked.remote_mounts, fresh)
 
@@ -367,7 +368,7 @@ class OciRuntime(TaskOwner):
         self, tracked: _Container, process: Mapping[str, Any]
     ) -> Mapping[str, Any]:
         root = Path(f"/proc/{tracked.init.identity.pid if tracked.init else 0}/root")
-        if tracked.remote_mounts:  # the search for the command must not lead into them
+        if tracked.remote_mounts:  # the command lookup must not touch them
             root = tracked.root
         return await asyncio.to_thread(tracked.program.exec_process, process, root)
 
@@ -382,7 +383,7 @@ class OciRuntime(TaskOwner):
         finally:
             started.close()
         if message is None or message.data < 0:
-            why = message.message if message else "conmon ended without a word"
+            why = message.message if message else "conmon exited without a message"
             raise program.create_failure(why, process)
         return message.data
 
@@ -421,13 +422,13 @@ class OciRuntime(TaskOwner):
             async with asyncio.timeout(_KILL_SECONDS):
                 await tracked.ended.wait()
         except TimeoutError:
-            log.warning("container does not end; forcing it", container=tracked.id)
+            log.warning("container did not exit; forcing it", container=tracked.id)
             await self._force_delete(tracked)
             if tracked.conmon is not None:
                 tracked.conmon.send(_KILL)
 
     async def _force_delete(self, tracked: _Container) -> None:
-        """Remove a container that does not end, with its OCI program if that is installed."""
+        """Force-remove a container, using its OCI program if that is installed."""
         if tracked.program.path:
             await tracked.program.delete(tracked.id)
             return

@@ -116,7 +116,7 @@ def _compile(encoded: bytes) -> bytes:
 def _with_enosys(
     program: Sequence[_Instruction], default: int, newest: Mapping[int, int | None]
 ) -> Iterator[_Instruction]:
-    """Replace each return of the default action by a jump to a check of the call's number."""
+    """Replace each return of the default action with a jump to a syscall number check."""
     for position, instruction in enumerate(program):
         is_default = instruction == (_RETURN, 0, 0, default)
         yield (_JUMP, 0, 0, len(program) - position - 1) if is_default else instruction

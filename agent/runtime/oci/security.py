@@ -18,14 +18,14 @@ _FIELD = "HostConfig.SecurityOpt"
 
 
 class Security(msgspec.Struct, frozen=True, kw_only=True):
-    """The effect of all options; if one is given twice, the last one counts.
+    """The combined effect of all options; if one is given twice, the last one wins.
 
     Attributes:
         seccomp: `unconfined` or a profile as JSON; empty: the default profile.
         apparmor: `unconfined` or the name of a profile; empty: the default profile.
         writable_cgroups: None: writable in privileged containers only.
         unconfined_paths: nothing in /proc and /sys is hidden or read-only.
-        lsm_options: options that need AppArmor or SELinux, by these names.
+        lsm_options: options that need AppArmor or SELinux, keyed by those names.
     """
 
     no_new_privileges: bool = False

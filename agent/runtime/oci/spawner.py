@@ -66,7 +66,7 @@ class Spawner:
             raise
 
     def close(self) -> None:
-        """End the thread; started processes keep running."""
+        """Stop the thread; started processes keep running."""
         self._executor.shutdown()
         if self._open_cgroup is not None:
             self._open_cgroup.close()

@@ -17,7 +17,7 @@ def find_user(wanted: str, passwd: str, group: str, extra: Sequence[str] = ()) -
     """Return the user for `name`, `uid`, `name:group` and so on, by Docker's rules.
 
     Names must exist, numbers need not. An explicit group replaces the user's other groups.
-    `extra` are further groups by name or number (`GroupAdd`).
+    `extra` are additional groups by name or number (`GroupAdd`).
     """
     name, _, group_name = wanted.partition(":")
     users = [line.split(":") for line in passwd.splitlines() if line.count(":") >= 5]
