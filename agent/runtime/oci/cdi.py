@@ -1,4 +1,4 @@
-"""Devices by name (`--device vendor.com/gpu=0`, `--gpus`), as their vendors describe them.
+"""Resolves named devices (`--device vendor.com/gpu=0`, `--gpus`) from CDI files.
 
 Vendors install Container Device Interface (CDI) files in `DIRECTORIES`. They list what a
 container needs for a device besides its node: variables, libraries, hooks. The files are read
@@ -28,7 +28,10 @@ _FIELD = "HostConfig.DeviceRequests"
 
 
 class DeviceNode(msgspec.Struct, frozen=True, rename="camel"):
-    """A device node. Missing fields are the host's; by default the container's user owns it."""
+    """A device node.
+
+    Unset fields come from the host's node; the default owner is the container's user.
+    """
 
     path: str
     host_path: str = ""
@@ -61,7 +64,7 @@ class Hook(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
 
 
 class ContainerEdits(msgspec.Struct, frozen=True, rename="camel"):
-    """What a container gets with a device."""
+    """The changes that a device makes to a container's configuration."""
 
     env: tuple[str, ...] = ()
     device_nodes: tuple[DeviceNode, ...] = ()
@@ -84,7 +87,7 @@ class Device(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class CdiFile(msgspec.Struct, frozen=True, rename="camel"):
-    """A CDI file: devices of one kind, and what all of them need."""
+    """A CDI file: devices of one kind and their shared edits."""
 
     kind: str
     devices: tuple[Device, ...] = ()
@@ -92,7 +95,7 @@ class CdiFile(msgspec.Struct, frozen=True, rename="camel"):
 
 
 Devices = Mapping[str, tuple[CdiFile, ContainerEdits]]
-"""By full name, such as `vendor.com/gpu=0`: the device's file, and what only this one needs."""
+"""The CDI file and device-specific edits, by full name such as `vendor.com/gpu=0`."""
 
 
 def read_devices(directories: Iterable[Path] = DIRECTORIES) -> Devices:
@@ -115,7 +118,7 @@ def read_devices(directories: Iterable[Path] = DIRECTORIES) -> Devices:
 
 
 def edits_for(requests: Iterable[DeviceRequest], devices: Devices) -> ContainerEdits:
-    """Return what a container needs for all devices that it asks for.
+    """Return the combined container edits for all requested devices.
 
     Raises:
         InvalidArgument: a device does not exist.
@@ -184,7 +187,7 @@ def apply_edits(config: dict[str, Any], edits: ContainerEdits) -> None:
 
 
 def _device_names(request: DeviceRequest, devices: Devices) -> Sequence[str]:
-    """Return the names of the devices that a request asks for."""
+    """Return the names of the requested devices."""
     if request.driver == "cdi":
         if request.count or request.options:
             what = "count" if request.count else "options"

@@ -22,7 +22,7 @@ from shoal.common.linux.mountinfo import mounts
 
 ROOT = Path("/sys/fs/cgroup")
 _UNLIMITED = 1 << 62
-_CHECKS, _CHECK_SECONDS = 100, 0.02  # polling: no event tells that the last process has left
+_CHECKS, _CHECK_SECONDS = 100, 0.02  # polling: there is no event for the last process exiting
 _TICK = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 
 
@@ -112,7 +112,10 @@ class OpenCgroup:
                 )
 
     def add(self, pid: int) -> None:
-        """Move a process into the cgroup. This may block for 5 ms: not for the event loop."""
+        """Move a process into the cgroup.
+
+        May block for 5 ms, so do not call it on the event loop.
+        """
         for file in self._files:
             with contextlib.suppress(OSError):
                 os.write(file, str(pid).encode())
@@ -192,7 +195,7 @@ def resume(cgroups: Hierarchies, path: str) -> None:
     controller, name, value = ("freezer", "freezer.state", "THAWED")
     if cgroups.v2:
         controller, name, value = ("unified", "cgroup.freeze", "0")
-    with contextlib.suppress(FileNotFoundError):  # the container has just ended
+    with contextlib.suppress(FileNotFoundError):  # the container has just exited
         (cgroups.directory(controller, path) / name).write_text(value)
 
 

@@ -1,4 +1,4 @@
-"""Starts conmon and talks to it, through its pipes, its `ctl` fifo and the files it writes.
+"""Starts conmon and controls it through its pipes, its `ctl` fifo and its files.
 
 conmon holds the stdio of one container or exec, writes its log, and keeps its exit code while
 no agent runs. It starts in its own session and cgroup, waits for a byte on the start pipe
@@ -43,13 +43,13 @@ _TICK = timedelta(seconds=time.clock_getres(_CLOCK_REALTIME_COARSE))
 
 
 def reap(pid: int) -> None:
-    """Collect the exit status of a child process that has ended."""
+    """Collect the exit status of a child process that has exited."""
     with contextlib.suppress(ChildProcessError):
         os.waitpid(pid, os.WNOHANG)
 
 
 class Message(msgspec.Struct, frozen=True):
-    """A message of conmon on a pipe: a pid or exit code, or -1 and the error."""
+    """A message from conmon: a pid or exit code, or -1 and the error."""
 
     data: int
     message: str = ""
@@ -90,7 +90,7 @@ class Pipe:
 
 
 class Conmon:
-    """A conmon that was just started, until it has created its process."""
+    """A newly started conmon that has not created its process yet."""
 
     def __init__(self, pid: int, start: int, sync: Pipe, attach: Pipe | None) -> None:
         self.pid = pid
@@ -156,7 +156,7 @@ async def spawn(
         for fd in ours:
             os.close(fd)
         if isinstance(error, OSError):
-            raise Internal(f"conmon cannot be started: {error.strerror}") from error
+            raise Internal(f"cannot start conmon: {error.strerror}") from error
         raise
     return Conmon(pid, start_out, Pipe(sync_in), Pipe(attach_in) if attach else None)
 
@@ -166,7 +166,7 @@ def container_arguments(program: str, runtime: OciProgram, bundle: Bundle) -> li
     directory = bundle.directory
     arguments = _common(program, runtime, bundle.id, bundle.id, directory)
     log = f"k8s-file:{bundle.logs / LOG}" if bundle.log_kept else "none"
-    # No --log-size-max: conmon counts all it ever wrote, and then truncates the log.
+    # No --log-size-max: conmon counts every byte it ever wrote, then truncates the log.
     arguments += ["-n", bundle.id, "-l", log, "--no-sync-log"]
     if bundle.terminal:
         arguments.append("-t")
@@ -219,7 +219,7 @@ def prepare(directory: Path) -> None:
 
 
 def read_pid(directory: Path) -> int:
-    """Return the pid that conmon wrote to its pid file, 0 without one."""
+    """Return the pid from conmon's pid file, or 0 if there is none."""
     try:
         return int((directory / CONMON_PID).read_text())
     except (FileNotFoundError, ValueError):
@@ -235,21 +235,21 @@ def find(directory: Path, unit: str) -> Process | None:
         if held is not None and unit.encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
             return held
     except OSError:
-        pass  # the process has just ended
+        pass  # the process has just exited
     if held is not None:
         held.close()
     return None
 
 
 def abort_start(directory: Path, unit: str) -> None:
-    """Kill an OCI program that hangs in a mount; else it would go on when that answers."""
+    """Kill an OCI program stuck on a hung mount, so it cannot resume later."""
     if (process := find(directory, unit)) is not None:
         kill_descendants(process.pid)
         process.close()
 
 
 def read_exit(directory: Path, container: str, *, oom_killed: bool) -> Exit | None:
-    """Return the exit that conmon recorded, None without one."""
+    """Return the exit that conmon recorded, or None."""
     file = directory / EXITS / container
     try:
         code = int(file.read_text())

@@ -48,10 +48,11 @@ class Crun(OciProgram):
             await self._command("start", container)
             return
         try:
-            # Write at once: if the fifo is closed without a byte, the init polls it for ever.
+            # Write immediately: if the fifo is closed without a byte, the init polls it
+            # forever.
             os.write(fd, b"\0")
             released.set()
-            fifo.unlink(missing_ok=True)  # its absence makes `crun state` say "running"
+            fifo.unlink(missing_ok=True)  # without the fifo, `crun state` reports "running"
             await _wait_until_closed(fd)
         except BrokenPipeError as error:
             raise RuntimeFailure(
@@ -81,7 +82,7 @@ class Crun(OciProgram):
 
     @override
     def reason(self, output: str, action: str, process: Mapping[str, Any]) -> str:
-        """Return the last line of the output, in runc's words; warnings may precede it."""
+        """Return the last output line, in runc's wording. Earlier lines may be warnings."""
         text = output.strip().splitlines()[-1].strip() if output.strip() else ""
         if _NO_CONTAINER.search(text):
             return "container does not exist"

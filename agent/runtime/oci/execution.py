@@ -55,7 +55,7 @@ class ConmonExec:
         return self._exit
 
     def finish(self, code: int | None, now: datetime) -> None:
-        """Record the exit and wake all who wait; `code` None means that it is unknown."""
+        """Record the exit and wake all waiters; `code` is None if unknown."""
         self._exit = Exit(
             code=_LOST if code is None else code, finished_at=now, lost=code is None
         )
@@ -74,7 +74,7 @@ class AdoptedExec(ConmonExec):
         self._watcher = watcher
 
     async def watch(self, clock: Clock) -> None:
-        """Wait until conmon ends, then record the exit code. The runtime runs this."""
+        """Wait for conmon to exit, then record the exit code. Run by the runtime."""
         if self._watcher is not None:
             await self._watcher.wait()
         left = conmon.read_exit(self._directory, self._container, oom_killed=False)
@@ -98,7 +98,7 @@ class AttachedExec(ConmonExec):
 
 
 def adopt(directory: Path, container: str, identity: str) -> AdoptedExec | None:
-    """Take over the exec that an earlier agent started in this directory, if there is one."""
+    """Adopt the exec that an earlier agent started in this directory, if any."""
     try:
         pid = int((directory / conmon.PID).read_text())
     except (FileNotFoundError, ValueError):
@@ -145,7 +145,7 @@ def failure_reason(message: str, directory: Path) -> str:
         logged = (directory / conmon.RUNTIME_LOG).read_text(errors="replace").strip()
     except FileNotFoundError:
         logged = ""
-    return logged.splitlines()[-1] if logged else "conmon ended without a word"
+    return logged.splitlines()[-1] if logged else "conmon exited without an error message"
 
 
 async def _wait_for_socket(
@@ -168,8 +168,8 @@ async def probe(
 ) -> tuple[int, bytes]:
     """Run `process` without conmon; see `Runtime.probe`. Deletes `directory` at the end.
 
-    `killed` keeps the processes of the container's earlier probes until they end. In a mount
-    that hangs they may not, and would use up the host's memory and process ids.
+    `killed` tracks the processes of the container's earlier probes until they exit. On a hung
+    mount they may never exit, and would exhaust the host's memory and pids.
     """
     killed[:] = filter(is_alive, killed)
     if len(killed) >= _MAX_UNKILLABLE:
@@ -213,7 +213,7 @@ def _write_probe(directory: Path, process: Mapping[str, Any]) -> None:
 
 
 async def _wait_until_started(child: asyncio.subprocess.Process, pid_file: Path) -> None:
-    """Wait until the process itself runs: creating it on a busy host is not its time."""
+    """Wait until the process runs, so startup does not count toward its timeout."""
     while not _has_started(child, pid_file):  # noqa: ASYNC110 - no event reports it
         await asyncio.sleep(_POLL_SECONDS)
 

@@ -1,4 +1,4 @@
-"""The mounts of a container, in the order in which the OCI runtime makes them. Pure.
+"""Builds a container's mount list, in mount order. Pure.
 
 Docker's default mounts come first, then the user's. Called by `agent.runtime.oci.bundle`.
 """

@@ -1,4 +1,4 @@
-"""What runc and crun have in common as OCI runtime programs.
+"""The base class for the OCI runtime programs runc and crun.
 
 Both take the same commands. Their own modules contain the differences: how to start a created
 container without another process, what an exec needs besides its specification, and the wording
@@ -31,8 +31,8 @@ class OciProgram(ABC):
     """An OCI runtime program. Its state is in `root`, a directory that a reboot empties.
 
     Attributes:
-        name: of the program, and its value for `docker run --runtime`.
-        init: how the process name of a created container's init begins until its exec.
+        name: the program name, also its value for `docker run --runtime`.
+        init: the process name prefix of a created container's init, before its exec.
     """
 
     name: ClassVar[str]
@@ -43,11 +43,14 @@ class OciProgram(ABC):
 
     @property
     def path(self) -> str:
-        """Where the program is; empty if not installed, as containers may outlive it."""
+        """The program's path, or empty if not installed.
+
+        Containers may outlive the installation.
+        """
         return shutil.which(self.name) or ""
 
     def last_started(self, container: str) -> int:
-        """Return when it created or started this container; 0 if it has no state of it."""
+        """Return when this program created or started the container; 0 if unknown."""
         try:
             return self._state(container).stat().st_mtime_ns
         except FileNotFoundError:
@@ -61,7 +64,7 @@ class OciProgram(ABC):
     async def start(self, container: str, released: asyncio.Event) -> None:
         """Start the created container: its init executes the container's command.
 
-        `released` is set once the init has been told to continue.
+        `released` is set once the init has been signaled to continue.
         """
 
     def container_config(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -76,11 +79,11 @@ class OciProgram(ABC):
     def reason(self, output: str, action: str, process: Mapping[str, Any]) -> str:
         """Return why an action (`create` or `exec`) failed, from the program's output.
 
-        In runc's words, because Docker clients look for them.
+        Uses runc's wording, because Docker clients match it.
         """
 
     def remove_state(self, container: str) -> None:
-        """Remove the state of an ended container whose cgroups are gone."""
+        """Remove the state of an exited container whose cgroups are gone."""
         shutil.rmtree(self._state(container), ignore_errors=True)
 
     async def delete(self, container: str) -> None:
@@ -97,8 +100,8 @@ class OciProgram(ABC):
         """Raise `FailedPrecondition` if the container's program is not installed any more."""
         if not self.path:
             raise FailedPrecondition(
-                f"container {container} was made by {self.name}, which is not installed any"
-                " more: install it again, or restart the container"
+                f"container {container} was created by {self.name}, which is not installed"
+                " any more: install it again, or restart the container"
             )
 
     def create_failure(self, output: str, process: Mapping[str, Any]) -> RuntimeFailure:
@@ -159,8 +162,8 @@ async def wait_for_exec(pid: int, before: str) -> None:
     """Wait until the init has executed the container's command.
 
     The init closes the fifo just before the exec, and the kernel reports no event for the rest.
-    So this polls the process name, nearly always only once. `before` is how the name begins
-    until the exec.
+    So this polls the process name, nearly always only once. `before` is the name's prefix
+    before the exec.
     """
     for _ in range(_MAX_POLLS):
         if not _name_of(pid).startswith(before):
@@ -171,7 +174,7 @@ async def wait_for_exec(pid: int, before: str) -> None:
 def _name_of(pid: int) -> str:
     try:
         return Path(f"/proc/{pid}/comm").read_text()
-    except OSError:  # the process has already ended
+    except OSError:  # the process has already exited
         return ""
 
 

@@ -24,7 +24,7 @@ def with_soft_limit(process: Mapping[str, Any], root: Path) -> Mapping[str, Any]
     Unchanged if the command is not found, so that runc reports the right error, and if the
     image has no shell; its commands then run with the hard limit.
     """
-    limits = [each for each in process.get("rlimits", ()) if each["type"] == "RLIMIT_NOFILE"]
+    limits = [limit for limit in process.get("rlimits", ()) if limit["type"] == "RLIMIT_NOFILE"]
     if not limits or limits[-1]["soft"] == limits[-1]["hard"]:
         return process
     command = process["args"]

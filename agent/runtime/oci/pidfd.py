@@ -1,7 +1,7 @@
 """Watches and signals processes that are not our children, by pidfd.
 
-A pid alone is not enough: while the agent was away, it may have passed to another process. So a
-process is identified by pid and start time. Called by `agent.runtime.oci.runtime`.
+A pid alone is not enough: it may have been reused while the agent was down. So a process is
+identified by pid and start time. Called by `agent.runtime.oci.runtime`.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ class ProcessID(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def identify(pid: int) -> ProcessID | None:
-    """Return the identity of a process that exists now, even as a zombie; None without one."""
+    """Return the identity of an existing process (even a zombie), or None."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
@@ -31,29 +31,32 @@ def identify(pid: int) -> ProcessID | None:
 
 
 def kill_descendants(pid: int) -> list[ProcessID]:
-    """Kill and return all that a process has started, in whatever session or cgroup."""
+    """Kill and return all descendants of a process, in any session or cgroup."""
     found: list[ProcessID] = []
     parents = [pid]
     while parents:
         children = _children(parents.pop())
         found += filter(None, map(identify, children))
         parents += children
-    for each in found:
+    for process in found:
         with contextlib.suppress(ProcessLookupError):
-            os.kill(each.pid, signal.SIGKILL)
+            os.kill(process.pid, signal.SIGKILL)
     return found
 
 
 def _children(pid: int) -> list[int]:
     found: list[int] = []
-    with contextlib.suppress(OSError):  # it has ended
+    with contextlib.suppress(OSError):  # the process has exited
         for thread in os.listdir(f"/proc/{pid}/task"):
             found += map(int, Path(f"/proc/{pid}/task/{thread}/children").read_text().split())
     return found
 
 
 def is_alive(identity: ProcessID) -> bool:
-    """Whether a process still has a thread: a zombie's others may hang in a mount."""
+    """Whether a process has a live thread.
+
+    A zombie's other threads may be stuck on a hung mount.
+    """
     try:
         status = Path(f"/proc/{identity.pid}/status").read_bytes()
     except OSError:
@@ -86,11 +89,11 @@ class Process:
         return self._ended.is_set()
 
     async def wait(self) -> None:
-        """Return when the process has ended, at once if it already has."""
+        """Wait until the process has exited."""
         await self._ended.wait()
 
     def send(self, number: int) -> bool:
-        """Send a signal; return False if the process has ended."""
+        """Send a signal; return False if the process has exited."""
         if self._fd < 0:
             return False
         try:
@@ -114,7 +117,7 @@ class Process:
 
 
 def open_process(identity: ProcessID) -> Process | None:
-    """Open a pidfd; None if the process has ended, even if its pid is in use again."""
+    """Open a pidfd; None if the process has exited, even if its pid was reused."""
     try:
         fd = os.pidfd_open(identity.pid)
     except OSError:

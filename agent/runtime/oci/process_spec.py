@@ -1,4 +1,4 @@
-"""The OCI `process` object of a container's command or an exec, as Docker fills it. Pure."""
+"""Builds the OCI `process` object for a container or an exec, like Docker. Pure."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -16,7 +16,7 @@ INIT = "/sbin/docker-init"
 
 
 class ExecRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """A command for a running container, as `POST /containers/ID/exec` asks for it.
+    """A command for a running container, from `POST /containers/ID/exec`.
 
     Attributes:
         env: added to the container's own variables.
@@ -33,7 +33,7 @@ class ExecRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def command(request: ContainerRequest) -> tuple[str, ...]:
-    """Return entrypoint and command, run by the init program if one is wanted."""
+    """Return entrypoint and command, wrapped in the init program if enabled."""
     args = (*_as_tuple(request.config.entrypoint), *_as_tuple(request.config.cmd))
     if not args or not args[0]:
         raise InvalidArgument("no command specified", field="Cmd")
@@ -64,7 +64,7 @@ def container_process(request: ContainerRequest) -> dict[str, Any]:
 
 
 def exec_process(request: ContainerRequest, exec_request: ExecRequest) -> dict[str, Any]:
-    """Return another process for the container that `request` describes."""
+    """Return the process object for an exec in the container of `request`."""
     if not exec_request.args:
         raise InvalidArgument("No exec command specified", field="Cmd")
     user = exec_request.user or request.user
@@ -122,7 +122,7 @@ def _process(
     granted: Sequence[str],
     directory: str,
 ) -> dict[str, Any]:
-    """Return what a container's process and an exec have in common.
+    """Return the fields shared by a container's process and an exec.
 
     As under Docker, only root has its capabilities from the start. Other users get them through
     set-user-id files, within the bounding set.

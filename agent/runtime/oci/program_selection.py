@@ -1,7 +1,7 @@
 """Chooses the OCI runtime program, runc or crun, for each container.
 
-An existing container stays with the program that created it, whatever is installed or
-configured since; the program's state directory tells which one that is. Used by
+An existing container stays with the program that created it, even if the installation or
+configuration changes; the programs' state directories identify it. Used by
 `agent.runtime.oci.runtime`.
 """
 
@@ -32,10 +32,10 @@ class Programs:
         return next((program for program in (wanted, *others) if program.path), wanted)
 
     def owner(self, container: str) -> OciProgram | None:
-        """Return the program that created the container, None if none has a state of it.
+        """Return the program that created the container; None if none has its state.
 
-        If both have one, the latest counts: earlier versions of this agent know only runc, and
-        leave crun's state behind when they end its containers.
+        If both have state, the newer wins: earlier agent versions know only runc, and leave
+        crun's state behind when they stop its containers.
         """
         last_started = {
             program.last_started(container): program for program in self._all.values()

@@ -1,8 +1,7 @@
-"""The input of `bundle`: a container's options and what was looked up for them. Pure.
+"""The input of `bundle`: a container's options and their resolved values. Pure.
 
-The engine fills it: options merged with the image's, users and devices looked up, files
-generated, namespaces of other containers found. So the conversion itself need not look at the
-host.
+The engine fills it in: it merges the options with the image's, resolves users, devices and
+other containers' namespaces, and generates files. So the conversion need not access the host.
 """
 
 from collections.abc import Mapping
@@ -15,7 +14,7 @@ from shoal.model.linux import CAPABILITIES
 
 
 class User(msgspec.Struct, frozen=True, kw_only=True):
-    """Who runs the command, according to the image's passwd and group files."""
+    """The user that runs the command, resolved from the image's passwd and group files."""
 
     uid: int = 0
     gid: int = 0
@@ -63,7 +62,8 @@ class ContainerRequest(msgspec.Struct, frozen=True, kw_only=True):
             `ipc` or `uts`.
         block_devices: major and minor number, by path, of each device with a weight or rate
             limit.
-        host_capabilities: what this host can give; `ALL` and privileged containers get no more.
+        host_capabilities: the capabilities available on this host; the limit for `ALL` and
+            privileged containers.
         resolv_conf: path of the generated file; empty: none. `hosts` and `hostname_file`
             likewise.
         shm: path of a /dev/shm shared with other containers; empty: its own.

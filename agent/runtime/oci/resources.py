@@ -52,8 +52,8 @@ def resources(
 
 def block_devices(host: HostConfig) -> set[str]:
     """Return the paths of the block devices that have a weight or rate limit."""
-    weights = [each.path for each in host.blkio_weight_device or ()]
-    return {*weights, *(each.path for _, bounds in _throttles(host) for each in bounds)}
+    weights = [device.path for device in host.blkio_weight_device or ()]
+    return {*weights, *(device.path for _, bounds in _throttles(host) for device in bounds)}
 
 
 def _throttles(host: HostConfig) -> Iterable[tuple[str, Iterable[ThrottleDevice]]]:
@@ -69,11 +69,12 @@ def _bounds(host: HostConfig, numbers: Mapping[str, tuple[int, int]]) -> dict[st
         return {"major": major, "minor": minor}
 
     found: dict[str, Any] = {
-        key: [{**of(each.path), "rate": each.rate} for each in bounds]
+        key: [{**of(device.path), "rate": device.rate} for device in bounds]
         for key, bounds in _throttles(host)
     }
     found["weightDevice"] = [
-        {**of(each.path), "weight": each.weight} for each in host.blkio_weight_device or ()
+        {**of(device.path), "weight": device.weight}
+        for device in host.blkio_weight_device or ()
     ]
     return {key: value for key, value in found.items() if value}
 
@@ -131,7 +132,7 @@ def _memory(host: HostConfig) -> dict[str, Any]:
 
 
 def check(host: HostConfig) -> None:
-    """Refuse limits that contradict each other."""
+    """Reject conflicting limits."""
     problem = ""
     if host.nano_cpus and host.cpu_period:
         problem = "Conflicting options: Nano CPUs and CPU Period cannot both be set"
@@ -147,9 +148,9 @@ def check(host: HostConfig) -> None:
         problem = (
             "Minimum memory limit can not be less than memory reservation limit, see usage"
         )
-    elif any(not 10 <= each.weight <= 1000 for each in host.blkio_weight_device or ()):
+    elif any(not 10 <= device.weight <= 1000 for device in host.blkio_weight_device or ()):
         problem = "BlkioWeightDevice: the range of a weight is from 10 to 1000"
-    elif any(each.rate <= 0 for _, bounds in _throttles(host) for each in bounds):
+    elif any(device.rate <= 0 for _, bounds in _throttles(host) for device in bounds):
         problem = "the rate of a block device (BlkioDevice...) must be above 0"
     if problem:
         raise InvalidArgument(problem, field="HostConfig")

@@ -1,8 +1,8 @@
 """A container's root file system: mounts the overlay, and opens files in it safely.
 
 The image store must keep the layers as long as the overlay is mounted, so unmount first. Paths
-in an image are chosen by its author, so every access uses openat2 with RESOLVE_IN_ROOT: no
-symlink leads out of the container. Called by the engine, in a thread.
+in an image are untrusted, so every access uses openat2 with RESOLVE_IN_ROOT: no symlink can
+escape the container. Called by the engine, in a thread.
 """
 
 import contextlib
@@ -61,7 +61,8 @@ def mount(directory: Path, layers: Sequence[Path]) -> Path:
         options = f"lowerdir={':'.join(lower)},{writable}"
         if len(os.fsencode(options)) >= _PAGE:
             raise ResourceExhausted(
-                f"{len(layers)} layers in {directory} pass the {_PAGE} bytes that a mount takes"
+                f"{len(layers)} layers in {directory} exceed the limit of {_PAGE} bytes for"
+                " mount options"
             )
         libc.mount("overlay", merged, 0, "overlay", options)
     return merged
@@ -94,7 +95,7 @@ def unmount_shm(mountpoint: Path) -> None:
 def unmount_others(parent: Path, keep: Iterable[str]) -> list[Path]:
     """Unmount everything below `parent/NAME` for each NAME that is not in `keep`.
 
-    For the agent's start. Returns the directories `parent/NAME` with ended mounts.
+    Called at agent startup. Returns the directories `parent/NAME` that had mounts.
     """
     kept = set(keep)
     ended: list[Path] = []
@@ -132,7 +133,7 @@ def create_workdir(rootfs: Path, path: str, owner: tuple[int, int] | None = None
 
 
 def open_inside(rootfs: Path, path: str, flags: int) -> int:
-    """Open a file as if `rootfs` were the root directory: no path leads out of it.
+    """Open a file with `rootfs` as the root directory, so no path can escape it.
 
     Device nodes are refused: outside the container this would open the host's device.
     """
@@ -163,7 +164,7 @@ def bind_subpath(directory: Path, path: str, mountpoint: Path) -> None:
     """Bind-mount `path` in `directory` at `mountpoint`. Idempotent.
 
     Raises:
-        PermissionError: a link leads out of the directory.
+        PermissionError: a symlink points outside the directory.
         OSError: the path does not exist.
     """
     if is_mounted(mountpoint):
@@ -173,7 +174,7 @@ def bind_subpath(directory: Path, path: str, mountpoint: Path) -> None:
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
-        raise PermissionError(errno.EPERM, "it leads out of the directory", path) from error
+        raise PermissionError(errno.EPERM, "it points outside the directory", path) from error
     try:
         _bind_opened(held, mountpoint)
     finally:
@@ -181,7 +182,7 @@ def bind_subpath(directory: Path, path: str, mountpoint: Path) -> None:
 
 
 def bind_inside(rootfs: Path, path: str, mountpoint: Path) -> None:
-    """Bind-mount `path` in `rootfs` at `mountpoint`; links lead as if `rootfs` were the root.
+    """Bind-mount `path` at `mountpoint`, resolved with `rootfs` as the root.
 
     Raises:
         OSError: the path does not exist.
@@ -194,7 +195,7 @@ def bind_inside(rootfs: Path, path: str, mountpoint: Path) -> None:
 
 
 def _bind_opened(held: int, mountpoint: Path) -> None:
-    """Bind-mount an open file or directory at `mountpoint`, which is made."""
+    """Create `mountpoint` and bind-mount an open file or directory on it."""
     if stat.S_ISDIR(os.fstat(held).st_mode):
         mountpoint.mkdir(exist_ok=True)
     else:
@@ -203,7 +204,7 @@ def _bind_opened(held: int, mountpoint: Path) -> None:
 
 
 def unmount_subpath(mountpoint: Path) -> None:
-    """Unmount all that is mounted at `mountpoint`, and remove it. Idempotent."""
+    """Unmount everything at `mountpoint` and remove it. Idempotent."""
     while is_mounted(mountpoint):
         libc.detach_mount(mountpoint)
     if mountpoint.is_dir():
@@ -218,7 +219,7 @@ def _open_at(directory: Path, path: str, how: _OpenHow) -> int:
     at = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         name, fd = os.fsencode(path), -1
-        # The kernel gives up on `..` if anything on the host is renamed or mounted meanwhile.
+        # Resolving `..` fails with EAGAIN during any concurrent rename or mount on the host.
         for _ in range(_OPEN_ATTEMPTS):
             fd = libc.LIBC.syscall(_OPENAT2, at, name, ctypes.byref(how), ctypes.sizeof(how))
             if fd >= 0 or ctypes.get_errno() != errno.EAGAIN:
@@ -273,7 +274,7 @@ def _device(host_path: str, inside: str, permissions: str) -> ResolvedDevice | N
 
 
 def _device_paths(root: str) -> Iterator[str]:
-    """Yield the device nodes below a directory, except those that each container has itself."""
+    """Yield the device nodes below a directory, except per-container ones."""
     for directory, folders, files in os.walk(root):
         folders[:] = sorted({*folders} - _PER_CONTAINER)
         for name in sorted({*files} - {"console"}):
@@ -285,7 +286,7 @@ def _device_paths(root: str) -> Iterator[str]:
 
 
 def host_devices(root: Path = Path("/dev")) -> Iterator[ResolvedDevice]:
-    """Yield all device nodes of the host, except those that each container has itself."""
+    """Yield all device nodes of the host, except per-container ones."""
     for path in _device_paths(str(root)):
         with contextlib.suppress(FileNotFoundError):
             if (device := _device(path, path, "rwm")) is not None:
@@ -301,7 +302,7 @@ def block_device(path: str) -> tuple[int, int]:
             f"no such block device: {path}", field="HostConfig.Blkio"
         ) from error
     if not stat.S_ISBLK(found.st_mode):
-        raise InvalidArgument(f"{path} is no block device", field="HostConfig.Blkio")
+        raise InvalidArgument(f"{path} is not a block device", field="HostConfig.Blkio")
     return os.major(found.st_rdev), os.minor(found.st_rdev)
 
 
@@ -309,7 +310,7 @@ def block_device(path: str) -> tuple[int, int]:
 def _shortened(links: Path, layers: Sequence[Path]) -> Iterator[list[str]]:
     """Yield the layers' paths, or short ones if they are too long for mount(2).
 
-    These lead through an open descriptor of the directory `links`, whose own path is long.
+    Short paths go through an open descriptor of the directory `links`, whose own path is long.
     """
     plain = [str(layer) for layer in layers]
     if sum(len(os.fsencode(path)) + 1 for path in plain) < _PAGE // 2:

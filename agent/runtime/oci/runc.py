@@ -48,7 +48,7 @@ class Runc(OciProgram):
             if not os.read(fd, 1):
                 raise RuntimeFailure(f"container {container} ended before it could start")
             released.set()
-            fifo.unlink(missing_ok=True)  # its absence makes `runc state` say "running"
+            fifo.unlink(missing_ok=True)  # without the fifo, `runc state` reports "running"
             await readable(fd)
         finally:
             os.close(fd)

@@ -100,7 +100,7 @@ async def test_it_is_found_by_a_file_and_activated_at_first_use(nas: Scripted) -
         json.dumps({"addr": nas.spec.read_text("utf-8-sig")})
     )
     nas.spec.write_text("nas.sock")
-    with pytest.raises(InvalidArgument, match=r"nas\.spec: 'nas\.sock' is no address"):
+    with pytest.raises(InvalidArgument, match=r"nas\.spec: 'nas\.sock' is not an address"):
         await plugins.volumes.ensure("v", "nas", {}, {})
     nas.spec.unlink()
     assert (plugins.entries(), nas.calls) == ((("Volume", "nas"),), [])

@@ -14,7 +14,7 @@ LOGGED = (
 
 def test_runc_has_the_reason_where_conmon_tells_none(tmp_path: Path) -> None:
     assert failure_reason("told", tmp_path) == "told"
-    assert failure_reason("", tmp_path) == "conmon ended without a word"
+    assert failure_reason("", tmp_path) == "conmon exited without an error message"
     (tmp_path / "runtime.log").write_text(LOGGED)
     failure = Runc(tmp_path).exec_failure(failure_reason("", tmp_path), {})
     assert failure.exit_code == 127
