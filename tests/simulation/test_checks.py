@@ -19,7 +19,7 @@ SOON = 20
 @pytest.mark.parametrize(
     ("row", "fault", "sentence", "first"),
     [
-        ("update", planted_faults.update_all_at_once, "down for an update that allows", 8),
+        ("update", planted_faults.update_all_at_once, "down for an update that allows", 5),
         ("schedule", planted_faults.schedule_on_taken_ports, "have port", 1),
         ("start", planted_faults.start_without_delay, "before its delay", 0),
         ("start", planted_faults.start_beside, "was started on", 3),
@@ -29,10 +29,10 @@ SOON = 20
             "replicated",
             planted_faults.keep_what_was_taken_back,
             "version is not the service's",
-            11,
+            3,
         ),
         ("enforcer", planted_faults.stop_what_fits, "for no reason", 16),
-        ("schedule", planted_faults.wait_in_silence, "does not say why", 3),
+        ("schedule", planted_faults.wait_in_silence, "does not say why", 10),
         ("networks", planted_faults.networks_anywhere, "which a host reaches", 1),
         ("subnets", planted_faults.hosts_anywhere, "which a host reaches", 0),
         ("volume claims", planted_faults.claim_no_volumes, "but its volume is on", 3),
@@ -74,7 +74,7 @@ def test_stopping_tasks_of_down_nodes_is_found_in_short_outages() -> None:
 def test_session_of_a_manager_that_lags_is_found_with_slow_watches() -> None:
     components = Components(sessions=planted_faults.hasty_sessions)
     run = partial(simulate, components=components, faults=("slow watch",))
-    _is_objected_to("and it has applied", 3, run)
+    _is_objected_to("and it has applied", 1, run)
 
 
 def _is_objected_to(sentence: str, first: int, history: Callable[[int], History]) -> None:
