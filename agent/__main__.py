@@ -87,7 +87,7 @@ from shoal.model.audit import HOST_AUDIT_PATH
 from shoal.model.errors import ClusterError
 from shoal.model.resources import parse_generic_resources
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _NO_CONTROL = -1
 _END_SECONDS = 8.0
@@ -132,10 +132,10 @@ async def _run(config: AgentConfig, control_fd: int) -> None:
     loop.add_signal_handler(MACHINE_SHUTDOWN_SIGNAL, stop_all)
     async with AsyncExitStack() as stack:
         stop_containers = await _serve(config, control_fd, stack)
-        log.info("agent is ready", socket=str(config.socket))
+        _log.info("agent is ready", socket=str(config.socket))
         await stopping.wait()
         shutting_down = machine_shutdown.is_set()
-        log.info("agent stops", containers="stopped too" if shutting_down else "keep running")
+        _log.info("agent stops", containers="stopped too" if shutting_down else "keep running")
         if shutting_down:
             await stop_containers()
         else:
@@ -300,7 +300,7 @@ async def _stop_containers(
         try:
             await supervisor.need_time(seconds)
         except ClusterError as error:
-            log.warning("shutdown may not wait for containers", reason=str(error))
+            _log.warning("shutdown may not wait for containers", reason=str(error))
     await asyncio.wait([membership], timeout=_END_SECONDS / 2)
     await engine.stop_for_shutdown()
     await engine.managed_plugins.plugins.stop_for_shutdown()
@@ -366,7 +366,7 @@ def _runtimes(requested: str, hierarchies: cgroups.Hierarchies) -> Mapping[str, 
     found = oci_runtimes.installed_versions()
     default = oci_runtimes.choose_default(found, v2=hierarchies.v2, configured=requested)
     if requested and requested != default:
-        log.warning("default_runtime is not installed", requested=requested, instead=default)
+        _log.warning("default_runtime is not installed", requested=requested, instead=default)
     return {default: found.get(default, ""), **found}
 
 

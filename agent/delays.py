@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator, Seque
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 
+from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 
 _NOTICED_SECONDS = 3.0
@@ -68,7 +69,7 @@ def delayed_by(reason: str) -> Iterator[None]:
             yield
     finally:
         timer.cancel()
-        if loop.time() >= timer.when():
+        if monotonic() >= timer.when():
             report_delay("")
 
 

@@ -82,7 +82,7 @@ class ActiveManager:
             parts.authorities, memory, parts.commit, parts.barrier, host.clock, random.ids
         )
         self._join_listener = JoiningListener(
-            registrar, host.identity, host.clock, agent_port=config.agent_port
+            registrar, host.identity, agent_port=config.agent_port
         )
 
     async def load(self, group: asyncio.TaskGroup) -> None:

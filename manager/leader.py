@@ -15,6 +15,7 @@ from manager.membership.port_probe import Probe
 from manager.store.election import Candidate, Election, Leader
 from manager.store.kv import KV
 from shoal.common.aio.background_loops import in_own_task
+from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -66,7 +67,7 @@ class Leadership:
                 _log.warning("leadership lost", reason=str(group.exceptions[0]))
 
     async def _lead_epoch(self, epoch: int) -> None:
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         # None if no other manager has led since this one did.
         last_answer, self._last_answer = self._last_answer, None
         await self._lead(epoch, now - last_answer if last_answer is not None else 0.0)
@@ -104,19 +105,18 @@ class Leadership:
 
         Time alone is not enough: this process may have been stalled itself.
         """
-        loop = asyncio.get_running_loop()
-        self._last_answer = answered = loop.time()
+        self._last_answer = answered = monotonic()
         missed = 0
         while self.election.leader() == leader:
-            began = loop.time()
+            began = monotonic()
             if await self._probe(leader, PROBE_SECONDS if missed else None):
-                self._last_answer = answered = loop.time()
+                self._last_answer = answered = monotonic()
                 missed = 0
             else:
                 missed += 1
-            if missed >= MISSED_PROBES and loop.time() - answered >= PROBE_LIMIT:
+            if missed >= MISSED_PROBES and monotonic() - answered >= PROBE_LIMIT:
                 return
-            await asyncio.sleep(began + PROBE_SECONDS - loop.time())
+            await asyncio.sleep(began + PROBE_SECONDS - monotonic())
 
     async def _probe(self, leader: Leader, seconds: float | None) -> bool:
         """Whether the leader answers, within `seconds` or the probe's own time limit."""

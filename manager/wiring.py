@@ -130,13 +130,13 @@ class ManagerParts:
         self.env, self.kv, self.clock = env, kv, clock
         self.memory, self.sealer = memory, sealer
         self._blueprint = blueprint
-        self.keep_running = LoopSupervisor(clock, rng).keep_running
+        self.keep_running = LoopSupervisor(rng).keep_running
         self._feed = Feed(kv, memory, rng)
         self.barrier = barrier = ReadBarrier(kv, memory.wait_for, SoleWriter(memory, node))
         self.commit = Commit(kv, memory, ids)
         self.operations = Operations(node, kv, memory, barrier, sealer, clock, env.random)
         self.authorities = Authorities(memory, sealer)
-        self.members = EtcdMembership(kv, clock)
+        self.members = EtcdMembership(kv)
         self.managers = ManagerList(self.members, memory, self.commit, barrier, clock)
         self.image_hosts = ImageHosts(memory, env.agents, env.agent_port)
         self.problems = ProblemWatch(self.operations, env.agents, clock)

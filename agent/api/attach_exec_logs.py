@@ -34,7 +34,7 @@ from shoal.model.errors import ClusterError, Conflict, InvalidArgument, Unimplem
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.logs.options import log_details
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _EXIT_SECONDS = 5.0
 _STREAMS = {STDOUT: frames.STDOUT, STDERR: frames.STDERR}
@@ -105,7 +105,7 @@ class StreamHandlers:
         try:
             attachment = await self._engine.attach(container)
         except (ClusterError, ConnectionError) as error:
-            log.debug("attach ended early", container=container.id, reason=str(error))
+            _log.debug("attach ended early", container=container.id, reason=str(error))
             return
         self._engine.lifecycle.publish(container, "attach")
         if await copy_streams(client, attachment, options):
@@ -228,7 +228,7 @@ class StreamHandlers:
             async with asyncio.timeout(_EXIT_SECONDS):
                 await self._engine.execs.wait(one)  # the client asks for the code next
         except TimeoutError:
-            log.debug("exec closed its output but still runs", exec=one.id)
+            _log.debug("exec closed its output but still runs", exec=one.id)
         return connection.close()
 
     @handles(docker_routes.EXEC_RESIZE)

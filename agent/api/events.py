@@ -25,7 +25,7 @@ from shoal.common.engine_http.versions import Version
 from shoal.model.api import docker_routes
 from shoal.model.errors import Unavailable
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _IMAGE_CREATE_VERSION = (1, 46)
 
@@ -138,7 +138,7 @@ async def _until_disconnected(lines: JSONLines | None) -> AsyncIterator[bytes]:
         async for line in lines:
             yield line
     except Unavailable as error:
-        log.info("event stream of the manager broke off", reason=str(error))
+        _log.info("event stream of the manager broke off", reason=str(error))
 
 
 def _line(event: Event) -> bytes:

@@ -50,7 +50,7 @@ def observe_host(
     }
     if address := config.host.metrics_address:
         loops["metrics"] = partial(serve_metrics, address, router)
-    supervisor = LoopSupervisor(clock, random.SystemRandom())
+    supervisor = LoopSupervisor(random.SystemRandom())
     return {name: supervisor.keep_running(name, run) for name, run in loops.items()}
 
 

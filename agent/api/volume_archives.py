@@ -30,7 +30,7 @@ from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailab
 
 _SERVICE = "com.docker.swarm.service.name"
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class VolumeArchiveHandlers:
@@ -76,7 +76,7 @@ class VolumeArchiveHandlers:
             stream = await call.stream("application/gzip")
             await archives.pack(Path(volume.mountpoint), stream.write)
         except FailedPrecondition as error:
-            log.warning("volume not read", volume=volume.name, reason=str(error))
+            _log.warning("volume not read", volume=volume.name, reason=str(error))
             # The answer must not end properly: the client would keep an incomplete archive.
             if call.request.transport is not None:
                 call.request.transport.abort()

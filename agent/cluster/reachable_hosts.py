@@ -10,6 +10,8 @@ from collections.abc import Sequence
 
 import structlog
 
+from shoal.common.clock import monotonic
+
 _log = structlog.get_logger(__name__)
 
 ANSWER_SECONDS = 1.0
@@ -25,7 +27,7 @@ class ReachableHosts:
 
     async def among(self, addresses: Sequence[str]) -> tuple[str, ...]:
         """Return those that accept connections, in the same order."""
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         self._silent_until = {
             each: until for each, until in self._silent_until.items() if now < until
         }
@@ -41,8 +43,7 @@ class ReachableHosts:
                 _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
         except TimeoutError:
             _log.warning("a host with an image does not answer: is its port open?", at=address)
-            loop = asyncio.get_running_loop()
-            self._silent_until[address] = loop.time() + SILENT_SECONDS
+            self._silent_until[address] = monotonic() + SILENT_SECONDS
             return False
         except OSError as error:  # told at once, so there is nothing to save
             _log.info("a host with an image refuses connections", at=address, why=str(error))

@@ -16,6 +16,7 @@ from agent.cluster.assignments import NOTHING, merge
 from agent.cluster.status_report import Reports
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
+from shoal.common.clock import monotonic
 from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import NodeReport
@@ -216,16 +217,15 @@ class Session:
     # -- sending, by one task only
 
     async def _send_messages(self) -> None:
-        loop = asyncio.get_running_loop()
         last = float("-inf")
         while True:
             for message in self._messages_to_send():
                 await self._stream.write(message)
             due = last + self._heartbeat
-            if loop.time() >= due:
+            if monotonic() >= due:
                 beat = dispatcher_pb2.AgentMessage(heartbeat=dispatcher_pb2.Heartbeat())
                 await self._stream.write(beat)
-                last = loop.time()
+                last = monotonic()
                 due = last + self._heartbeat
             try:
                 async with asyncio.timeout_at(due):

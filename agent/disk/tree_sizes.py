@@ -11,6 +11,8 @@ import os
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from shoal.common.clock import monotonic
+
 _MAX_THREADS = 2
 
 
@@ -32,13 +34,12 @@ class TreeSizes:
 
     async def of(self, directory: Path) -> int:
         """Return how many bytes the files in a directory hold."""
-        time = asyncio.get_running_loop().time
-        requested_at = time()
+        requested_at = monotonic()
         measurement = self._measurements.setdefault(directory, _Measurement())
         async with measurement.lock:
             if measurement.started < requested_at:
                 async with self._threads:
-                    started = time()
+                    started = monotonic()
                     measurement.size = await asyncio.to_thread(size_of, directory)
                     measurement.started = started
             return measurement.size

@@ -27,7 +27,7 @@ from shoal.common.linux import inotify
 from shoal.common.linux.inotify import Inotify
 from shoal.common.random_values import new_hex_id
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class BackgroundTasks:
@@ -99,7 +99,7 @@ class BackgroundTasks:
         try:
             await work
         except Exception:
-            log.exception("background task of container failed", container=container.id)
+            _log.exception("background task of container failed", container=container.id)
 
     async def _watch_for_oom(self, container: Container) -> None:
         """Record and publish an OOM kill.

@@ -19,6 +19,7 @@ from agent.engine.grace_periods import grace_period
 from agent.engine.lifecycle import Lifecycle
 from agent.network.inbound_connections import count_inbound
 from agent.network.tcp_activity import Connection, connections_of
+from shoal.common.clock import monotonic
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.defaults import DRAIN_FRACTION
 
@@ -35,7 +36,7 @@ async def stop(
     others_serve: Callable[[], bool] = lambda: True,
 ) -> None:
     """Stop the container when its connections have ended or their time is over. Idempotent."""
-    deadline = asyncio.get_running_loop().time() + grace_period(container) * DRAIN_FRACTION
+    deadline = monotonic() + grace_period(container) * DRAIN_FRACTION
     await wait_for_connections(container, deadline, others_serve)
     await pre_stop()
     await lifecycle.stop(container)
@@ -57,7 +58,7 @@ async def wait_for_connections(
     container: Container, deadline: float, others_serve: Callable[[], bool] = lambda: True
 ) -> None:
     """Wait until nobody is connected to the container, or until the loop's time is over."""
-    loop, pause = asyncio.get_running_loop(), _FIRST_POLL_SECONDS
+    pause = _FIRST_POLL_SECONDS
     requests = RequestsInProgress()
     while container.state.running and container.record.endpoint is not None:
         pid = container.state.pid
@@ -65,9 +66,9 @@ async def wait_for_connections(
             return
         if not others_serve() and await asyncio.to_thread(_has_answered_all, pid, requests):
             return
-        if loop.time() >= deadline:
+        if monotonic() >= deadline:
             return
-        await asyncio.sleep(min(pause, deadline - loop.time()))
+        await asyncio.sleep(min(pause, deadline - monotonic()))
         pause = min(pause * 1.03, _LAST_POLL_SECONDS)  # Traefik may wait for days
 
 

@@ -9,7 +9,7 @@ from agent.engine.lifecycle import Lifecycle
 from shoal.common.engine_http.shared_filters import PruneFilters
 from shoal.model.errors import ClusterError
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _STOPPED = ("created", "exited", "dead")
 
@@ -37,7 +37,7 @@ async def prune(
         try:
             await lifecycle.remove(container)
         except (ClusterError, OSError) as error:
-            log.warning("container not pruned", container=container.id, reason=str(error))
+            _log.warning("container not pruned", container=container.id, reason=str(error))
             continue
         deleted.append(container.id)
         freed += written

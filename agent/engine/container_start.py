@@ -23,7 +23,7 @@ from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal, InvalidArgument
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _NOT_FOUND = re.compile("executable file not found|no such file or directory")
 _NOT_ALLOWED = re.compile("permission denied|is a directory")
@@ -176,7 +176,7 @@ def _cluster_error(error: Exception) -> ClusterError:
         return error
     if (full := disk_full_error(error)) is not None:
         return full
-    log.error("container start failed", exc_info=error)
+    _log.error("container start failed", exc_info=error)
     return Internal(f"the container could not be started: {error}")
 
 

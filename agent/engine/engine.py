@@ -77,7 +77,7 @@ from shoal.common.linux.inotify import Inotify
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _ADOPTED_AT_ONCE = 8
 
@@ -140,7 +140,7 @@ class Engine:
             links,
             PluginVolumeMounts(self.plugins, PreparedMounts(state / "parts")),
         )
-        self.restarts = RestartCounts(clock)
+        self.restarts = RestartCounts()
         self.log_archive = LogArchive(settings.directory.with_name("task-logs"), clock)
         self._remover = ContainerRemover(
             self.registry, images, volumes, self.log_archive, self.plugins
@@ -223,7 +223,9 @@ class Engine:
         found = await asyncio.to_thread(lambda: list(records.load_all(directory, read)))
         for container_directory, record in found:
             if record is None or record.state.status == "removing":
-                log.warning("removing incomplete container", directory=container_directory.name)
+                _log.warning(
+                    "removing incomplete container", directory=container_directory.name
+                )
                 await asyncio.to_thread(container_remove.delete_leftovers, container_directory)
                 continue
             self._restore(self._directories.container(record))
@@ -247,7 +249,7 @@ class Engine:
                     if container.state.running:
                         await self.execs.adopt(container)
                 except Exception:
-                    log.exception("container could not be adopted", container=container.id)
+                    _log.exception("container could not be adopted", container=container.id)
 
         async with asyncio.TaskGroup() as group:
             for container in self.registry:
@@ -266,7 +268,7 @@ class Engine:
             for owner, image in images_and_subpaths.images_by_owner(container.record).items():
                 self._images.acquire(image, owner, lambda: container.state.running)
         except NotFound:
-            log.warning("image of container is missing", container=container.id)
+            _log.warning("image of container is missing", container=container.id)
 
     # -- containers ---------------------------------------------------------------------------
 

@@ -19,6 +19,7 @@ from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Attachment, ExecProcess, ExecSpec, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.background import TaskOwner
+from shoal.common.clock import monotonic
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, Conflict, Internal, InvalidArgument, NotFound
 
@@ -68,7 +69,7 @@ class Exec:
     def end(self, exit_code: int) -> None:
         """Record the end; later calls change nothing."""
         if self.exit_code is None:
-            self.exit_code, self.ended_at = exit_code, asyncio.get_running_loop().time()
+            self.exit_code, self.ended_at = exit_code, monotonic()
 
     def to_wire(self) -> dict[str, object]:
         """Return Docker's JSON."""

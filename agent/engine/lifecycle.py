@@ -27,7 +27,7 @@ from shoal.model.errors import ClusterError, Conflict, NotFound, ResourceExhaust
 from shoal.model.formats import signals
 from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _KILL_SECONDS = 20.0
 _ALREADY_ENDED = (Conflict, NotFound)
@@ -201,7 +201,7 @@ class Lifecycle(TaskOwner):
         try:
             await self._terminate(container, signum, grace_at_shutdown(container))
         except ClusterError as error:
-            log.warning(
+            _log.warning(
                 "not stopped before shutdown", container=container.id, reason=str(error)
             )
 
@@ -235,7 +235,7 @@ class Lifecycle(TaskOwner):
         try:
             await self._run_until_stopped(container)
         except Exception:
-            log.exception("supervision of container failed", container=container.id)
+            _log.exception("supervision of container failed", container=container.id)
 
     async def _run_until_stopped(self, container: Container) -> None:
         while True:
@@ -307,9 +307,9 @@ class Lifecycle(TaskOwner):
                 except (Unavailable, ResourceExhausted) as error:
                     attempt = restart_policy.next_retry_delay(attempt)
                     container.change_state(status="restarting", error=str(error))
-                    log.warning("restart delayed", container=container.id, reason=str(error))
+                    _log.warning("restart delayed", container=container.id, reason=str(error))
                 except ClusterError as error:
-                    log.warning("restart failed", container=container.id, reason=str(error))
+                    _log.warning("restart failed", container=container.id, reason=str(error))
                     container.notify_exit(container.state.exit_code)
                     return False
                 else:
@@ -328,7 +328,7 @@ class Lifecycle(TaskOwner):
         try:
             await self.remove(container, volumes=True)
         except ClusterError as error:
-            log.warning("automatic removal failed", container=container.id, reason=str(error))
+            _log.warning("automatic removal failed", container=container.id, reason=str(error))
 
     async def remove(
         self, container: Container, *, force: bool = False, volumes: bool = False
@@ -339,7 +339,7 @@ class Lifecycle(TaskOwner):
             Conflict: it runs and `force` is not set.
         """
         while not await self._try_to_remove(container, force=force, volumes=volumes):
-            log.debug("container was started during its removal", container=container.id)
+            _log.debug("container was started during its removal", container=container.id)
 
     async def _try_to_remove(self, container: Container, *, force: bool, volumes: bool) -> bool:
         """Return False if the container was started meanwhile: `force` stops it again."""

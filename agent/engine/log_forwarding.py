@@ -24,7 +24,7 @@ from shoal.model.logs.forwarding import FORWARDING_DRIVERS
 from shoal.model.logs.options import is_log_plugin
 from shoal.model.plugins import short_name
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class LogForwarding(TaskOwner):
@@ -91,7 +91,7 @@ class LogForwarding(TaskOwner):
                 else:
                     await (await self._forwarder(container)).run(ended)
         except Exception:
-            log.exception("log forwarding failed", container=container.id)
+            _log.exception("log forwarding failed", container=container.id)
 
     async def _forwarder(self, container: Container) -> Forwarder:
         record = container.record

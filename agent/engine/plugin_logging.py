@@ -12,7 +12,7 @@ from agent.plugins.log_stream import LogStream
 from agent.plugins.registry import PluginRegistry
 from shoal.model.errors import InvalidArgument, Unavailable
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _START_SECONDS = 5.0
 
@@ -34,7 +34,7 @@ class PluginLogging:
         except Refused as error:
             raise InvalidArgument(f"failed to initialize logging driver: {error}") from error
         except (Unavailable, OSError) as error:  # a timeout is an OSError
-            log.warning("log plugin is away", container=container.id, reason=str(error))
+            _log.warning("log plugin is away", container=container.id, reason=str(error))
 
     def forwarder(self, container: Container) -> PluginForwarder:
         stream = self._started.pop(container.id, None) or self._stream(container)

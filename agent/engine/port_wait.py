@@ -6,13 +6,13 @@ Outside an update there is no version to go back to, so the task runs anyway aft
 
 import asyncio
 import math
-import time
 from collections.abc import Callable, Sequence
 
 import structlog
 
 from agent.engine.container import Container
 from agent.network.listeners import Listener, tcp_listeners
+from shoal.common.clock import monotonic
 from shoal.model.assignment import RoutedPorts
 from shoal.model.ingress.port_readiness import (
     IMAGE_PORT,
@@ -47,7 +47,7 @@ class PortWait:
     def __init__(
         self,
         routed: Callable[[], RoutedPorts | None],
-        now: Callable[[], float] = time.monotonic,
+        now: Callable[[], float] = monotonic,
     ) -> None:
         self._routed = routed
         self._now = now

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from shoal.common.clock import Clock
+from shoal.common.clock import monotonic
 from shoal.model.assignment import AssignedTask
 from shoal.model.states import RestartCondition
 
@@ -12,19 +12,18 @@ _KEPT_SECONDS = 3600.0
 class RestartCounts:
     """The counts since the agent started."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    def __init__(self) -> None:
         self._counts: dict[str, tuple[int, float]] = {}  # with the time of the last restart
 
     def task_ended(self, task: AssignedTask, *, failed: bool) -> None:
         condition = task.restart_condition or RestartCondition.ON_FAILURE
         if condition == RestartCondition.ANY or (failed and condition != RestartCondition.NONE):
             count, _ = self._counts.get(task.service_name, (0, 0))
-            self._counts[task.service_name] = count + 1, self._clock.monotonic()
+            self._counts[task.service_name] = count + 1, monotonic()
 
     def read(self, present: Collection[str]) -> dict[str, int]:
         """Return the counts of the services on this host, and of those that left it lately."""
-        since = self._clock.monotonic() - _KEPT_SECONDS
+        since = monotonic() - _KEPT_SECONDS
         self._counts = {
             name: (count, at)
             for name, (count, at) in self._counts.items()

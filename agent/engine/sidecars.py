@@ -19,6 +19,7 @@ from agent.engine.engine import Engine
 from agent.engine.grace_periods import grace_period
 from agent.engine.registry import Registry
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
+from shoal.common.clock import monotonic
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.container import ContainerCreate, HostConfig
 from shoal.model.defaults import DRAIN_FRACTION
@@ -101,7 +102,7 @@ class Owners:
         holder = network_holder(self._registry, container)
         if holder is not container and container.state.running and not holder.stops_sidecars:
             seconds = grace_period(container) * DRAIN_FRACTION
-            deadline = asyncio.get_running_loop().time() + seconds
+            deadline = monotonic() + seconds
             await wait_for_connections(holder, deadline, others_serve=lambda: False)
 
     def _of(self, container: Container) -> Mapping[str, Container | None]:

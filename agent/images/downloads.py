@@ -23,7 +23,7 @@ from agent.images.pulls_under_way import GrowingFile, PullsUnderWay
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.model.errors import InvalidArgument, Unavailable
@@ -153,7 +153,7 @@ class _Download:
         self._file = file
         self._on_progress = on_progress
         self._growing = growing
-        self._reported_at = asyncio.get_running_loop().time()
+        self._reported_at = monotonic()
 
     async def attempt(self) -> None:
         """Download the rest of the file.
@@ -219,7 +219,7 @@ class _Download:
 
     def _report(self, size: int) -> None:
         self._growing.has_changed()
-        total, now = self._layer.size, asyncio.get_running_loop().time()
+        total, now = self._layer.size, monotonic()
         if size > total:
             raise InvalidArgument(
                 f"filesystem layer verification failed for digest {self._layer.digest}:"

@@ -19,6 +19,7 @@ from yarl import URL
 
 from agent.ingress.configuration import HOLD_PORT, hold_addresses
 from agent.network.published_ports.userland_proxy import relay
+from shoal.common.clock import monotonic
 from shoal.model.defaults import HOLD_SECONDS
 from shoal.model.ingress.delivery import Routing
 
@@ -92,7 +93,7 @@ class HeldConnections:
         Closing `turn` lets the backend's next connection go on.
         """
         address = client.getsockname()[0]
-        deadline = asyncio.get_running_loop().time() + self._seconds
+        deadline = monotonic() + self._seconds
         turns = self._turns.setdefault(address, asyncio.Semaphore(_TURNS))
         self.count += 1
         try:
@@ -114,13 +115,12 @@ class HeldConnections:
         self, client: socket.socket, address: str, deadline: float
     ) -> bool:
         """Return whether the backend has a task before the deadline."""
-        now = asyncio.get_running_loop().time
-        while now() < deadline and not _is_closed(client):
+        while monotonic() < deadline and not _is_closed(client):
             servers, is_held = self._state_of(address)
             if servers or not is_held:
                 return bool(servers)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(min(deadline, now() + _CHECK_SECONDS)):
+                async with asyncio.timeout_at(min(deadline, monotonic() + _CHECK_SECONDS)):
                     await self._changed.wait()
         return False
 

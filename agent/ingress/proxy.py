@@ -23,6 +23,7 @@ from agent.ingress.stalled_clients import drop_stalled_clients
 from agent.network.desired_state import GWBRIDGE
 from agent.network.host_network import HostNetwork
 from agent.network.proxy_access import Backends, route_through_gateway
+from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError
 from shoal.model.ingress.certificates import KeyPair
 from shoal.model.ingress.delivery import Routing
@@ -199,14 +200,13 @@ class Proxy:
         self._held.update(wanted.routing)
         self._is_loading = True
         probe = await asyncio.to_thread(self._write, wanted)
-        now = asyncio.get_running_loop().time
-        pause, slow_at, is_slow = _FIRST_POLL_SECONDS, now() + _SLOW_SECONDS, False
+        pause, slow_at, is_slow = _FIRST_POLL_SECONDS, monotonic() + _SLOW_SECONDS, False
         written = wanted
         while not await traefik.has_loaded(probe):
             if pid != self._pid or (is_slow and written is wanted and wanted != self.wanted):
                 return
             await asyncio.sleep(pause)
-            if not is_slow and now() >= slow_at:
+            if not is_slow and monotonic() >= slow_at:
                 is_slow = True
                 _log.warning("Traefik has not loaded its routes yet", container=container)
                 if (last := self._accepted) is not None:
@@ -220,7 +220,7 @@ class Proxy:
             await asyncio.to_thread(self._write, wanted)  # in case that it was only slow
         if not self.is_ready:
             self.version = await traefik.version()
-        deadline = now() + _CLOSE_AFTER_SECONDS
+        deadline = monotonic() + _CLOSE_AFTER_SECONDS
         for backend in self._open - wanted.routing.backends:
             self._closing.setdefault(backend, deadline)
         self._loaded, self._is_loading = (pid, wanted), False
@@ -237,7 +237,7 @@ class Proxy:
 
     async def _update_firewall(self, container: str, needed: Backends) -> None:
         """Open it for these backends, and close it for those whose time is over."""
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         over = {backend for backend, deadline in self._closing.items() if deadline <= now}
         backends = (self._open - over) | needed
         content = msgspec.json.encode((container, backends))

@@ -8,7 +8,7 @@ from agent.engine.container import Container
 from agent.metrics.ingress_requests import Series, read_series, requests_by_route
 from agent.metrics.meter import cpu_seconds
 from agent.metrics.route_errors import RouteErrors
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.api.host_usage import FailingRoute
 
 _IDLE_SECONDS = 10.0
@@ -45,7 +45,7 @@ class RecentActivity:
 
     async def refresh(self) -> None:
         async with self._reading:
-            now, last = self._clock.monotonic(), self._last
+            now, last = monotonic(), self._last
             if last is not None and now - last[0] < _FRESH_SECONDS:
                 return
             busy = cpu_seconds()

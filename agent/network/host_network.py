@@ -38,7 +38,7 @@ from agent.network.peer_probe import PeerProbe
 from agent.network.proxy_access import Backends
 from agent.network.published_ports.userland_proxy import UserlandProxy
 from agent.network.reconciler import NetworkReconciler
-from shoal.common.clock import Clock, SystemClock
+from shoal.common.clock import Clock, SystemClock, monotonic
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal
 from shoal.model.objects import TakenPort, TunnelKey
 
@@ -313,7 +313,7 @@ class HostNetwork:
         loop = asyncio.get_running_loop()
         changed = self._changed
         filenos = self._require_started().filenos()
-        due = loop.time() + _COMPARE_SECONDS
+        due = monotonic() + _COMPARE_SECONDS
         while True:
             for fileno in filenos:
                 loop.add_reader(fileno, _stop_watching, loop, filenos, changed)
@@ -328,10 +328,10 @@ class HostNetwork:
                     loop.remove_reader(fileno)
             changed.clear()
             try:
-                if loop.time() < due:
+                if monotonic() < due:
                     await self._call(self._require_started().handle_events)
                     continue
-                due = loop.time() + _COMPARE_SECONDS
+                due = monotonic() + _COMPARE_SECONDS
                 await self.repair()
             except ClusterError:
                 _log.exception("network repair failed")

@@ -14,6 +14,7 @@ import structlog
 from agent.network.desired_state import GatewayNetwork, Peer
 from agent.network.link_plan import gateway_of
 from agent.network.nftables.host_table import PROBE_PORT
+from shoal.common.clock import monotonic
 from shoal.common.linux import ping
 from shoal.model.errors import Unavailable
 
@@ -61,10 +62,9 @@ class PeerProbe:
         Raises:
             Unavailable: none responds.
         """
-        loop = asyncio.get_running_loop()
-        began, seconds = loop.time(), _JOIN_ATTEMPT_SECONDS
+        began, seconds = monotonic(), _JOIN_ATTEMPT_SECONDS
         while True:
-            network, waited = self._gateway_network(), loop.time() - began
+            network, waited = self._gateway_network(), monotonic() - began
             peers = [p for p in network.peers if p.node in managers] if network else []
             peers = [p for p in peers if network and p.subnet != network.subnet]
             if await _answering(peers, seconds) or (not peers and waited > _SUBNET_SECONDS):

@@ -26,6 +26,7 @@ from agent.plugins.kinds import LOG_DRIVER
 from agent.plugins.registry import PluginRegistry
 from proto.log_plugin_pb2 import LogEntry
 from shoal.common.aio.backoff import Backoff
+from shoal.common.clock import monotonic
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError
 
@@ -87,7 +88,7 @@ class LogStream:
             if isinstance(error, Refused):
                 file.unlink(missing_ok=True)
             raise
-        self._opens_until = asyncio.get_running_loop().time() + _OPEN_SECONDS
+        self._opens_until = monotonic() + _OPEN_SECONDS
 
     async def send(self, data: bytes) -> None:
         """Send data and wait until it is read; raises `OSError` or `ClusterError`."""
@@ -103,7 +104,7 @@ class LogStream:
             self.delivered = max(written - unread, 0)
             if self.delivered == len(data):
                 return
-            if not has_reader and asyncio.get_running_loop().time() >= self._opens_until:
+            if not has_reader and monotonic() >= self._opens_until:
                 raise BrokenPipeError(f"plugin {self.driver} does not read its log stream")
             await asyncio.sleep(next(pauses))
 

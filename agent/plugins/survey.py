@@ -21,6 +21,7 @@ from agent.plugins.kinds import VOLUME_DRIVER
 from agent.plugins.registry import PluginRegistry
 from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
 from shoal.common.aio.background import TaskOwner
+from shoal.common.clock import monotonic
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError
 
@@ -121,7 +122,7 @@ class VolumeSurvey(TaskOwner):
         history = self._histories[name]
         history.silent_since = None
         if history.greeted_at is None:
-            history.greeted_at = asyncio.get_running_loop().time()
+            history.greeted_at = monotonic()
             if history.refreshing is None or history.refreshing.done():
                 self.refresh(name)
 
@@ -192,8 +193,8 @@ class VolumeSurvey(TaskOwner):
         return volumes
 
     async def _ask(self, plugin: str, call: str, question: _Question) -> _Volumes:
-        now, history = asyncio.get_running_loop().time, self._histories[plugin]
-        began = now()
+        history = self._histories[plugin]
+        began = monotonic()
         if history.silent_since is None:
             history.silent_since = began
         try:
@@ -205,8 +206,8 @@ class VolumeSurvey(TaskOwner):
         self._save()
         history.overdue.pop(call, None)
         # A hang is not its usual pace, unless it has never been faster.
-        if now() - began < MAX_WAIT_SECONDS or call not in history.seconds:
-            history.seconds[call] = now() - began
+        if monotonic() - began < MAX_WAIT_SECONDS or call not in history.seconds:
+            history.seconds[call] = monotonic() - began
         return volumes
 
     async def _ask_all(
@@ -221,8 +222,8 @@ class VolumeSurvey(TaskOwner):
         return {plugin: task.result() for plugin, task in asked.items()}
 
     async def _ask_briefly(self, plugin: str, call: str, question: _Question) -> Reply:
-        now, history = asyncio.get_running_loop().time, self._histories[plugin]
-        began, replies, scope = now(), list[Reply](), self.scopes.get(plugin, "")
+        history = self._histories[plugin]
+        began, replies, scope = monotonic(), list[Reply](), self.scopes.get(plugin, "")
 
         async def ask() -> None:
             try:
@@ -232,7 +233,8 @@ class VolumeSurvey(TaskOwner):
 
         task = self._new_task(ask(), f"ask {plugin}")
         while (
-            not task.done() and (left := history.deadline(call, began, scope) - now()) > _TICK
+            not task.done()
+            and (left := history.deadline(call, began, scope) - monotonic()) > _TICK
         ):
             await asyncio.wait([task], timeout=left)
             if replies:

@@ -13,7 +13,7 @@ from ipaddress import ip_network
 import msgspec
 
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.assignment import AssignedTask
 from shoal.model.ids import TaskID
 from shoal.model.states import EXIT_CODE_LOST
@@ -173,7 +173,7 @@ class FakeController:
     async def prepare(self) -> None:
         if self._task.id in self._host.containers:
             return
-        self._started_at = asyncio.get_running_loop().time()
+        self._started_at = monotonic()
         await asyncio.sleep(self._behaviour.prepare)
         self._fail(self._behaviour.prepare_error)
         self._host.create(self._task)
@@ -241,7 +241,7 @@ class FakeController:
             container.end(KILLED, ContainerEvent.REMOVED)
 
     def progress(self) -> str:
-        passed = asyncio.get_running_loop().time() - self._started_at
+        passed = monotonic() - self._started_at
         return f"{min(passed, self._behaviour.progress_seconds):.0f} MB"
 
     def state(self) -> ContainerState:

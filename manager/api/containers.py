@@ -16,6 +16,7 @@ from aiohttp import web
 from manager.agents.agent_http import agent_client, get
 from manager.api.backend import Backend
 from manager.store.memory import Memory
+from shoal.common.clock import monotonic
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
@@ -95,7 +96,7 @@ class ContainerHandlers:
             if node.state is NodeState.READY and node.id != operations.me
         }
         found: list[NodeID] = []
-        began = asyncio.get_running_loop().time()
+        began = monotonic()
 
         async def ask_node(node: NodeID) -> None:
             try:

@@ -39,7 +39,7 @@ from manager.store.codec import encode_object
 from manager.store.tables import Tables, tables_of
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.apps import DeployRequest, Plan, RollbackRequest
 from shoal.model.apps.address_plan import AddressPlan
@@ -107,12 +107,12 @@ class Deployer:
         """Check external volumes, waiting one heartbeat for newly created ones."""
         app = (await self._with_options_checked(target)).app
         wait = heartbeat_interval(self._memory.cluster()).total_seconds() + _REPORT_SECONDS
-        deadline = self._clock.monotonic() + wait
+        deadline = monotonic() + wait
         while True:
             refusals, notices = missing_volumes(self._memory, app)
             if not refusals:
                 return replace(target, app=replace(app, notices=(*app.notices, *notices)))
-            if self._clock.monotonic() > deadline:
+            if monotonic() > deadline:
                 raise InvalidArgument.listing(refusals)
             await asyncio.sleep(1)
 

@@ -14,6 +14,7 @@ import structlog
 from manager.apps.images import AskAgent
 from manager.serving import is_wanted_and_running
 from manager.view import View, adopted_volumes
+from shoal.common.clock import monotonic
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import ClusterError
 from shoal.model.formats.json_names import SwarmJSON
@@ -38,7 +39,7 @@ class _Container(SwarmJSON, frozen=True):
 async def image_volume_notices(view: View, names: Iterable[str], ask: AskAgent) -> list[str]:
     """Return a notice for each unmounted VOLUME, as far as nodes respond."""
     notices = []
-    deadline = asyncio.get_running_loop().time() + _SECONDS
+    deadline = monotonic() + _SECONDS
     for service in filter(None, map(view.service_named, names)):
         task = next(filter(is_wanted_and_running, view.tasks_of_service(service.id)), None)
         if task is None:

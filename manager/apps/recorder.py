@@ -15,7 +15,7 @@ from manager.apps.app_records import AppRecords
 from manager.apps.versions import adding, settled, stored_versions, unstored_version
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Group, Update
@@ -87,15 +87,15 @@ class VersionRecorder:
         if batch.after != self._last_number(app):
             await self._store_version(app)
             batch.after = self._last_number(app)
-        batch.ends_at = self._clock.monotonic() + batch.pause
+        batch.ends_at = monotonic() + batch.pause
         return batch
 
     def _open_batch(self, app: str) -> _Batch | None:
         batch = self._batches.get(app)
-        return batch if batch is not None and self._clock.monotonic() < batch.ends_at else None
+        return batch if batch is not None and monotonic() < batch.ends_at else None
 
     def _begin(self, app: str, pause: float) -> _Batch:
-        now = self._clock.monotonic()
+        now = monotonic()
         self._batches = {
             key: other for key, other in self._batches.items() if now < other.ends_at
         }

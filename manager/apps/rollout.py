@@ -23,7 +23,7 @@ from manager.apps.status import app_status
 from manager.apps.target import Target
 from manager.apps.versions import kept_versions
 from manager.control.operations import Operations
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
 from shoal.model.apps.versions import VersionState
 from shoal.model.errors import Conflict, Unavailable
@@ -67,7 +67,7 @@ class Rollout:
             for step in plan.services
         }
         self._shown: dict[str, Progress] = {}
-        self._sent_at = clock.monotonic()
+        self._sent_at = monotonic()
 
     async def run(self, send: Send) -> None:
         """Send progress events, then the verdict."""
@@ -106,16 +106,16 @@ class Rollout:
         ]
 
     async def _follow(self, send: Send) -> None:
-        answered_at = self._clock.monotonic()
+        answered_at = monotonic()
         with self._memory.woken_by(Service, Task) as changed:
             while True:
                 changed.clear()
                 try:
                     if await self._advance(send):
                         return
-                    answered_at = self._clock.monotonic()
+                    answered_at = monotonic()
                 except Unavailable:
-                    if self._clock.monotonic() > answered_at + STORE_SECONDS:
+                    if monotonic() > answered_at + STORE_SECONDS:
                         raise
                     await send(DeployEvent())
                 await asyncio.sleep(_REST_SECONDS)
@@ -178,8 +178,8 @@ class Rollout:
 
     async def _report(self, progress: Progress, send: Send) -> None:
         is_new = self._shown.get(progress.name) != progress
-        if is_new or self._clock.monotonic() > self._sent_at + KEEP_ALIVE_SECONDS / 2:
-            self._shown[progress.name], self._sent_at = progress, self._clock.monotonic()
+        if is_new or monotonic() > self._sent_at + KEEP_ALIVE_SECONDS / 2:
+            self._shown[progress.name], self._sent_at = progress, monotonic()
             await send(DeployEvent(progress=progress if is_new else None))
 
     def _verdict(self, stopped: str) -> Verdict:

@@ -13,6 +13,7 @@ from manager.store.etcd import connect
 from manager.store.kv import KV, MAX_REQUEST_BYTES, MAX_TXN_OPS
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
+from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_metrics import SOCKET_NAME
 from shoal.common.host.etcd_programs import choose_etcd
@@ -78,9 +79,8 @@ def _command(config: HostConfig) -> tuple[str, ...]:
 
 
 async def _becomes_ready(kv: KV, process: asyncio.subprocess.Process) -> bool:
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + _START_SECONDS
-    while process.returncode is None and loop.time() < deadline:
+    deadline = monotonic() + _START_SECONDS
+    while process.returncode is None and monotonic() < deadline:
         try:
             await kv.range(b"ready")
         except Unavailable:

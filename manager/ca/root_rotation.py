@@ -13,7 +13,7 @@ from manager.ca.tokens import RandomBytes
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.common.cluster.certificate_renewal import FOLLOW_SECONDS
 from shoal.model.changes import Group, Update
 from shoal.model.objects import Cluster
@@ -44,7 +44,7 @@ class RootRotation:
         self._settled_at = 0.0
 
     async def reconcile(self) -> float | None:
-        cluster, now = self._cluster_if_step_done(), self._clock.monotonic()
+        cluster, now = self._cluster_if_step_done(), monotonic()
         if cluster != self._settling:
             self._settling, self._settled_at = cluster, now + _SETTLE_SECONDS
         if cluster is None:

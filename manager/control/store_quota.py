@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from manager.store.codec import encode_object
 from manager.store.kv import KV, Compacted
 from manager.store.memory import Memory
+from shoal.common.clock import monotonic
 from shoal.model.access.records import EndedSession
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backup import LastBackup
@@ -102,21 +103,20 @@ class StoreQuota:
 
     async def _make_room(self, growth: Growth) -> None:
         """Compact and wait for free space. Raise a user-facing error on timeout."""
-        loop = asyncio.get_running_loop()
-        give_up = loop.time() + ROOM_SECONDS
+        give_up = monotonic() + ROOM_SECONDS
         freed_by = give_up
         compacted = False
         while True:
-            if not compacted and loop.time() >= self._compact_after:
+            if not compacted and monotonic() >= self._compact_after:
                 await self._compact()
-                compacted, freed_by = True, loop.time() + FREED_SECONDS
+                compacted, freed_by = True, monotonic() + FREED_SECONDS
             await asyncio.sleep(POLL_SECONDS)
             usage = self._with_smallest_quota(await self._fetch_usage())
             if usage.has_room(self._pending):
                 return
-            if loop.time() > freed_by and not usage.defragmentation_due:
+            if monotonic() > freed_by and not usage.defragmentation_due:
                 raise ResourceExhausted(_refusal(growth, usage, self._memory))
-            if loop.time() > give_up:
+            if monotonic() > give_up:
                 raise Unavailable(MAKING_ROOM, retry_after=ROOM_SECONDS)
 
     async def _recent_usage(self) -> StoreUsage:
@@ -124,7 +124,7 @@ class StoreQuota:
         usage = self._usage
         if (
             usage is None
-            or asyncio.get_running_loop().time() > self._usage_valid_until
+            or monotonic() > self._usage_valid_until
             or self._written > USAGE_PART * usage.quota
         ):
             usage = await self._fetch_usage()
@@ -153,7 +153,7 @@ class StoreQuota:
             _log.info("store usage unknown", reason=str(error))
             usage = StoreUsage(quota=0, file=0, data=0)
         self._usage, self._written = usage, 0
-        self._usage_valid_until = asyncio.get_running_loop().time() + USAGE_SECONDS
+        self._usage_valid_until = monotonic() + USAGE_SECONDS
         return usage
 
     async def _compact(self) -> None:
@@ -165,7 +165,7 @@ class StoreQuota:
         except Unavailable as error:
             _log.info("history not compacted", reason=str(error))
         again = (await self._fetch_usage()).reading_seconds
-        self._compact_after = asyncio.get_running_loop().time() + again
+        self._compact_after = monotonic() + again
 
 
 def growth_of(memory: Memory, group: Group) -> Growth | None:

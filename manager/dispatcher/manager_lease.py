@@ -14,6 +14,7 @@ import structlog
 from manager.store.kv import KV
 from manager.store.lease import HeldLease, LeaseSettings, grant
 from shoal.common.aio.backoff import Backoff
+from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -40,7 +41,7 @@ class ManagerLease:
         """For how many seconds this manager has held its current lease."""
         if self.lease is None:
             return 0.0
-        return asyncio.get_running_loop().time() - self._began
+        return monotonic() - self._began
 
     def on_loss(self, callback: Callable[[], None]) -> None:
         """Call `callback` whenever the lease is, or may be, lost."""
@@ -56,7 +57,7 @@ class ManagerLease:
                 _log.info("no lease from the store yet", reason=str(error))
                 await asyncio.sleep(next(delays))
                 continue
-            self._began = asyncio.get_running_loop().time()
+            self._began = monotonic()
             delays = BACKOFF.delays(self._rng)
             try:
                 reason = await held.keep()

@@ -5,7 +5,6 @@ with more sessions than another ends some; those agents connect to another manag
 tenths of a second. Runs on every manager.
 """
 
-import asyncio
 from collections import Counter
 from collections.abc import Mapping
 
@@ -15,6 +14,7 @@ from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.membership.port_probe import Probe, probe_all
 from manager.store.memory import Memory
 from manager.view import managers_in
+from shoal.common.clock import monotonic
 from shoal.model.ids import NodeID
 from shoal.model.states import NodeState
 
@@ -69,7 +69,7 @@ class SessionBalancer:
         answers = await probe_all(self._listens, fewer)
         reached = {node: held[node] for node, answered in answers.items() if answered}
         count = surplus_sessions({**reached, self._me: held[self._me]}, self._me)
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         chosen = self._movable(now)[:count]
         for session in chosen:
             _log.info("session ended: another manager has fewer", node=session.node)

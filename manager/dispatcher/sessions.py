@@ -31,7 +31,7 @@ from manager.store.keys import (
 from manager.store.kv import KV, DeleteRange, ModRevisionIs, Op, Put, ValueIs
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import PermissionDenied, Unavailable
 from shoal.model.formats.addresses import is_subnet
@@ -351,7 +351,7 @@ class Sessions:
             session.end()
 
     def _time(self) -> float:
-        return asyncio.get_running_loop().time()
+        return monotonic()
 
 
 def _report_writes(

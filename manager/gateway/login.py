@@ -15,6 +15,7 @@ from manager.access.users import user_name
 from manager.gateway.browser_rules import own_origin
 from manager.gateway.connections import Connections
 from shoal.common.aio.rate_limit import Rate, RateLimit
+from shoal.common.clock import monotonic
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import acting_as
@@ -141,7 +142,7 @@ class LoginHandlers:
         return principal.caller("dashboard", self._connections.peer(call).address)
 
     def _take(self, limit: RateLimit, key: str) -> None:
-        if wait := math.ceil(limit.take(key, self._access.clock.monotonic())):
+        if wait := math.ceil(limit.take(key, monotonic())):
             raise Throttled(f"too many attempts: try again in {wait} s", retry_after=wait)
 
     def _network(self, call: Call) -> str:

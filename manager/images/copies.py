@@ -14,6 +14,7 @@ from manager.agents.connector import AgentConnector
 from manager.images.hosts import COPIES, Copy, ImageHosts
 from manager.store.memory import Memory
 from shoal.common.aio.pacing import paced
+from shoal.common.clock import monotonic
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.shoal_routes import IMAGE_COPY
 from shoal.model.apps.project_binds import is_data_image
@@ -42,13 +43,12 @@ class ImageCopies:
         self._next_check: dict[str, float] = {}  # by digest
 
     async def reconcile(self) -> float | None:
-        now = asyncio.get_running_loop().time
         if (keepers := [node.id for node in self._hosts.keepers()]) != self._keepers:
             self._keepers, self._next_check = keepers, {}
         for digest, name in (await self._named_images()).items():
-            if self._next_check.get(digest, 0.0) <= now():
+            if self._next_check.get(digest, 0.0) <= monotonic():
                 pause = _CHECK_SECONDS if await self.keep(name) else _RETRY_SECONDS
-                self._next_check[digest] = now() + pause
+                self._next_check[digest] = monotonic() + pause
         return _RETRY_SECONDS if self._next_check else None
 
     async def _named_images(self) -> dict[str, str]:

@@ -26,7 +26,7 @@ from manager.membership.etcd_flags import (
 )
 from manager.store.kv import KV, Status
 from manager.store.kv import Member as RaftMember
-from shoal.common.clock import Clock
+from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig, host_and_port
 from shoal.common.host.etcd_known_bugs import Version
 from shoal.common.host.etcd_programs import choose_etcd
@@ -133,9 +133,8 @@ class EtcdMembership:
     Implements `MemberAPI`.
     """
 
-    def __init__(self, kv: KV, clock: Clock) -> None:
+    def __init__(self, kv: KV) -> None:
         self._kv = kv
-        self._clock = clock
         self._last_asked: dict[int, float] = {}
         # Held across awaits on purpose: Raft drops a membership change while another one is in
         # progress, and the caller would only see a timeout. Two managers can still conflict;
@@ -147,7 +146,7 @@ class EtcdMembership:
             return await self._add_learner(name, peer_url)
 
     async def promote(self, member: int) -> None:
-        self._last_asked[member] = self._clock.monotonic()
+        self._last_asked[member] = monotonic()
         try:
             async with self._lock:
                 await self._kv.member_promote(member)
@@ -207,7 +206,7 @@ class EtcdMembership:
             raise Unavailable(
                 f"no manager can join at this moment: {error}", retry_after=1.0
             ) from error
-        self._last_asked[added.id] = self._clock.monotonic()
+        self._last_asked[added.id] = monotonic()
         members = await self._kv.member_list()
         peers = tuple(_peer(entry, added.id, name) for entry in members)
         return AddedLearner(added.id, peers)
@@ -221,7 +220,7 @@ class EtcdMembership:
         await self._kv.member_remove(member.id)
 
     async def _refuse_while_joining(self, learner: RaftMember) -> None:
-        now = self._clock.monotonic()
+        now = monotonic()
         last_asked = self._last_asked.setdefault(learner.id, now)
         if now - last_asked > _LEARNER_SECONDS:
             _log.warning("silent learner removed", member=f"{learner.id:x}", name=learner.name)

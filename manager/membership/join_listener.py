@@ -25,7 +25,7 @@ from typing_extensions import override
 
 from manager.ca.authority import requested_key
 from shoal.common.aio.rate_limit import Rate, RateLimit
-from shoal.common.clock import Clock
+from shoal.common.clock import monotonic
 from shoal.common.cluster.join_wire import (
     CERTIFICATES_PATH,
     MAX_REQUEST_BYTES,
@@ -130,13 +130,11 @@ class JoiningListener:
         self,
         backend: JoiningBackend,
         current: CurrentIdentity,
-        clock: Clock,
         limits: Limits | None = None,
         agent_port: int = 0,
     ) -> None:
         self._agent_port = agent_port
         self._backend = backend
-        self._clock = clock
         self._limits = limits if limits is not None else Limits()
         self._rates = RateLimit(self._limits.rate)
         self._context = joining_context(current)
@@ -258,7 +256,7 @@ class JoiningListener:
         return web.Response(status=status, body=body, content_type="application/json")
 
     def _count(self, caller: str) -> None:
-        wait = self._rates.take(caller, self._clock.monotonic())
+        wait = self._rates.take(caller, monotonic())
         if wait:
             raise ResourceExhausted(
                 f"too many requests from {caller}; try again in {max(1, round(wait))} s"

@@ -14,6 +14,7 @@ from manager.agents.agent_http import (
 from manager.agents.connector import AgentConnector
 from manager.serving import is_down
 from manager.view import View
+from shoal.common.clock import monotonic
 from shoal.common.engine_http.client_request import Request
 from shoal.model.api.host_usage import USAGE_SECONDS, HostUsage
 from shoal.model.api.shoal_routes import HOST_USAGE
@@ -78,7 +79,6 @@ class HostUsages:
             await asyncio.sleep(_OLD_AGENT_SECONDS)
 
     async def _read(self, node: NodeID, target: str) -> None:
-        loop = asyncio.get_running_loop()
         try:
             async with (
                 asyncio.timeout(USAGE_SECONDS) as deadline,
@@ -89,13 +89,13 @@ class HostUsages:
                     self.usages.pop(node, None)
                     return
                 async for line in response.lines():
-                    deadline.reschedule(loop.time() + 2 * USAGE_SECONDS)
+                    deadline.reschedule(monotonic() + 2 * USAGE_SECONDS)
                     self.usages[node] = msgspec.json.decode(line, type=HostUsage)
                     self._note_answer()
         except (ClusterError, OSError, msgspec.MsgspecError):
             self.silent.add(node)
-            since = self._silent_since.setdefault(node, loop.time())
-            if loop.time() - since >= _LONG_SILENCE_SECONDS:
+            since = self._silent_since.setdefault(node, monotonic())
+            if monotonic() - since >= _LONG_SILENCE_SECONDS:
                 self.long_silent.add(node)
             self._note_answer()
 

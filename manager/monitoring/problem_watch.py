@@ -19,7 +19,7 @@ from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.standing import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.serving import is_wanted_and_running
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.api.problems import Problem
 from shoal.model.errors import Unavailable
 from shoal.model.ids import ServiceID, TaskID
@@ -49,7 +49,7 @@ class ProblemWatch:
         self._operations = operations
         self._view = operations.memory
         self._clock = clock
-        self._outputs = TaskOutputs(agents, clock, eager=eager)
+        self._outputs = TaskOutputs(agents, eager=eager)
         self._loops = CrashLoops(operations.audit)
         # Held during a diagnosis, so that a second caller reuses the result.
         self._looking = asyncio.Lock()
@@ -70,7 +70,7 @@ class ProblemWatch:
         """Query the store and the nodes, and return the problems."""
         had_quorum = self.lost_quorum_at is None
         await self._check_quorum()
-        now = self._clock.monotonic()
+        now = monotonic()
         pause = _INGRESS_USAGE_SECONDS if active_settings(self._view) else _USAGE_SECONDS
         if now - self._asked_at >= pause or (had_quorum and self.lost_quorum_at):
             await self.hosts.ask()
@@ -173,7 +173,7 @@ class ProblemWatch:
         self._suspects = [standing for standing in standings.values() if not standing.is_calm]
 
     def _update_ingress(self) -> None:
-        is_quiet, now = self._view.revision == self._ingress_revision, self._clock.monotonic()
+        is_quiet, now = self._view.revision == self._ingress_revision, monotonic()
         if active_settings(self._view) is None:
             self._certificates = self._routes = ()
         elif now - self._ingress_at >= (

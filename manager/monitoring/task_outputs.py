@@ -11,7 +11,7 @@ import structlog
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.monitoring.problems.facts import TaskOutput
-from shoal.common.clock import Clock
+from shoal.common.clock import monotonic
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.host_usage import HealthCheck
 from shoal.model.api.shoal_routes import HEALTH_TRIAL
@@ -45,10 +45,9 @@ class _Container(SwarmJSON, frozen=True):
 class TaskOutputs:
     """Fetches task output: once for ended tasks, repeatedly for starting ones."""
 
-    def __init__(self, agents: AgentConnector, clock: Clock, *, eager: bool) -> None:
+    def __init__(self, agents: AgentConnector, *, eager: bool) -> None:
         self._is_eager = eager
         self._agents = agents
-        self._clock = clock
         self._next_at: dict[tuple[TaskID, bool], float] = {}
         self.known: dict[TaskID, TaskOutput] = {}
 
@@ -61,7 +60,7 @@ class TaskOutputs:
             for task in sorted(
                 tasks, key=lambda task: (self._next_at[_key(task)], not task.ended)
             )
-            if self._next_at[_key(task)] <= self._clock.monotonic()
+            if self._next_at[_key(task)] <= monotonic()
             if task.node_id and task.status.container and task.status.container.container_id
         ]
         async with asyncio.TaskGroup() as group:
@@ -77,7 +76,7 @@ class TaskOutputs:
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
             _log.debug("failed to fetch task output", task=task.id, reason=str(error))
             pause = _STARTING_SECONDS if self._next_at[_key(task)] == 0 else _RETRY_SECONDS
-        self._next_at[_key(task)] = self._clock.monotonic() + pause
+        self._next_at[_key(task)] = monotonic() + pause
 
     async def _ask(self, task: Task, node: NodeID, identity: str) -> TaskOutput:
         health, path = None, f"/containers/{identity}"

@@ -21,6 +21,7 @@ from msgspec import Struct, json
 from manager.store import kv
 from manager.store.keys import LEADER_KEY
 from manager.store.lease import HeldLease, LeaseSettings, grant
+from shoal.common.clock import monotonic
 from shoal.model import errors
 
 _log = structlog.get_logger(__name__)
@@ -177,7 +178,7 @@ class Election:
                 leader = leader_of(found)
             if leader != self._leader:
                 self._leader = leader
-                self._leader_since = asyncio.get_running_loop().time()
+                self._leader_since = monotonic()
             self._leader_changed.notify_all()
 
     async def _wait_until_vacant(self) -> None:
@@ -274,7 +275,7 @@ class Election:
         then this manager's own connection is more likely to be the problem than another dead
         leader. Raises `Unavailable` (also `OutcomeUnknown`); it is safe to call again.
         """
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         if not observed or self.epoch or now < self._no_takeover_before:
             return False
         if self._leader is not None and now - self._leader_since > self._settings.stable_after:

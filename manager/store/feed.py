@@ -17,6 +17,7 @@ from manager.store.keys import AUDIT, LEADER_KEY, ROOT
 from manager.store.kv import KV, Compacted, KeyValue, Prefix, WatchResponse, pages
 from manager.store.memory import KEPT_PREFIXES, Entry, Memory
 from shoal.common.aio.backoff import Backoff
+from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -68,7 +69,7 @@ class Feed:
 
     async def _follow(self) -> None:
         """Apply the watch until it is time to read all keys again."""
-        until = asyncio.get_running_loop().time() + RELIST_SECONDS
+        until = monotonic() + RELIST_SECONDS
         delays = BACKOFF.delays(self._rng)
         while True:
             reached = self._memory.revision

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from manager.store import kv
 from shoal.common.aio.hedged_requests import hedged
+from shoal.common.clock import monotonic
 from shoal.model import errors
 
 _log = structlog.get_logger(__name__)
@@ -57,18 +58,17 @@ class HeldLease:
     @property
     def valid(self) -> bool:
         """Whether the holder may still act."""
-        return asyncio.get_running_loop().time() < self._until
+        return monotonic() < self._until
 
     async def keep(self) -> str:
         """Renew the lease until that fails. Return the reason, for the log."""
-        loop = asyncio.get_running_loop()
         pause = self._settings.renew_every
         while True:
             # Renew at multiples of the period, so that a process wakes once for all its leases.
             period = pause * self._ttl
-            wake = min(round(loop.time() / period + 1) * period, self._until)
-            await asyncio.sleep(wake - loop.time())
-            if loop.time() >= self._until:
+            wake = min(round(monotonic() / period + 1) * period, self._until)
+            await asyncio.sleep(wake - monotonic())
+            if monotonic() >= self._until:
                 return "could not renew the lease in time"
             try:
                 async with asyncio.timeout_at(self._until):
@@ -82,7 +82,7 @@ class HeldLease:
                 pause = self._settings.renew_every
 
     async def _renew(self) -> None:
-        sent = asyncio.get_running_loop().time()
+        sent = monotonic()
         self._ttl = await self._store.lease_keepalive(self.id)
         self._until = max(self._until, self._usable_until(sent))
 
@@ -106,7 +106,7 @@ async def grant(store: kv.KV, settings: LeaseSettings) -> HeldLease:
     Raises `OutcomeUnknown` if the store does not respond within the TTL. A lease that was
     created anyway will expire.
     """
-    sent = asyncio.get_running_loop().time()
+    sent = monotonic()
     try:
         async with asyncio.timeout(settings.ttl):
             lease = await store.lease_grant(settings.ttl)

@@ -18,6 +18,7 @@ from manager.store.codec import encode
 from manager.store.keys import DEFRAGMENTING_KEY, usage_key
 from manager.store.kv import KV, Compacted, CreateRevisionIs, Put, Status
 from manager.store.memory import Memory
+from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.store_usage import DISK_RESERVE, MIN_RECLAIMED, StoreUsage, within_disk
@@ -115,7 +116,7 @@ class Maintenance:
 
     async def _usage(self, status: Status) -> StoreUsage:
         """Return the usage from `status`, with a periodically refreshed quota."""
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         if self._measured is None or now >= self._measure_at:
             self._measured = await self._store.usage()
             self._measure_at = now + MEASURE_SECONDS
@@ -141,7 +142,7 @@ class Maintenance:
 
     async def _compact_if_due(self, usage: StoreUsage, pause: float) -> None:
         """Compact a large history, keeping revisions that readers may still need."""
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         self._revisions.append((now, self._memory.revision))
         while len(self._revisions) > 1 and self._revisions[1][0] <= now - usage.reading_seconds:
             self._revisions.popleft()
@@ -204,15 +205,14 @@ class Maintenance:
         return False
 
     async def _defragment(self, usage: StoreUsage) -> None:
-        loop = asyncio.get_running_loop()
-        begun = loop.time()
+        begun = monotonic()
         await self._store.defragment()
         self._idle_checks = 0
         _log.info(
             "store defragmented",
             before=usage.file,
             after=(await self._store.status()).db_size,
-            seconds=round(loop.time() - begun, 2),
+            seconds=round(monotonic() - begun, 2),
         )
 
     # -- a full store ------------------------------------------------------------------------
@@ -238,7 +238,7 @@ class Maintenance:
         if usage.free_pages > usage.quota / 100:
             await self._defragment(usage)
             usage = await self._store.usage()
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         for member in status.full:
             cleared_at = self._disarmed.get(member)
             if (

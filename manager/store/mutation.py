@@ -17,6 +17,7 @@ import structlog
 
 from manager.store import kv
 from manager.store.keys import mutation_key
+from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
 
@@ -124,7 +125,7 @@ class Mutations:
         return None
 
     async def _shared_lease(self) -> int:
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         if not self._lease or now >= self._lease_until:
             try:
                 async with asyncio.timeout(ATTEMPT_SECONDS):

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from manager.store import kv
 from manager.store.mvcc import Mvcc, put_bytes
 from manager.store.simulated_quota import QuotaFiles
+from shoal.common.clock import monotonic
 from shoal.model import errors
 from shoal.model.store_usage import StoreUsage
 
@@ -163,7 +164,7 @@ class SimulatedEtcd:
 
     def lease_time_to_live(self, number: int) -> kv.LeaseState:
         lease = self._lease(number)
-        remaining = max(int(lease.ends - asyncio.get_running_loop().time()), 0)
+        remaining = max(int(lease.ends - monotonic()), 0)
         return kv.LeaseState(remaining, lease.granted, self.state.lease_keys(number))
 
     def compact(self, revision: int) -> None:
@@ -221,7 +222,7 @@ class SimulatedEtcd:
 
     def _schedule(self, number: int, lease: _Lease) -> None:
         loop = asyncio.get_running_loop()
-        lease.ends = loop.time() + lease.granted
+        lease.ends = monotonic() + lease.granted
         noticed = lease.ends + self.delay(self.faults.lease_lag)
         lease.timer = loop.call_at(noticed, self._end_lease, number)
 

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 import structlog
 from msgspec.structs import replace
 
-from shoal.common.clock import Clock
+from shoal.common.clock import monotonic
 from shoal.common.cluster.advertise import Advertised, load_choice, save_choice, with_interface
 from shoal.common.cluster.host_addresses import addresses_by_interface, is_own_address
 from shoal.common.host.config import HostConfig
@@ -28,15 +28,14 @@ class AddressWatch:
         deadline: monotonic time of the next check; None once the host has the address.
     """
 
-    def __init__(self, config: HostConfig, clock: Clock) -> None:
+    def __init__(self, config: HostConfig) -> None:
         self._config = config
-        self._clock = clock
         self.deadline: float | None = None
         self._check()
 
     def tick(self) -> bool:
         """Check if it is time; return whether the address changed, so daemons must restart."""
-        is_due = self.deadline is not None and self._clock.monotonic() >= self.deadline
+        is_due = self.deadline is not None and monotonic() >= self.deadline
         return is_due and self._check()
 
     def _check(self) -> bool:
@@ -62,7 +61,7 @@ class AddressWatch:
         return chosen.own_address != saved.own_address
 
     def _wait(self, chosen: Advertised, *, log: bool) -> None:
-        self.deadline = self._clock.monotonic() + _POLL_SECONDS
+        self.deadline = monotonic() + _POLL_SECONDS
         if log:
             _log.warning(
                 "waiting for the advertised address; if it is gone for good, set `address` in"

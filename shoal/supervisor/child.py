@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import structlog
 
-from shoal.common.clock import Clock
+from shoal.common.clock import monotonic
 
 _log = structlog.get_logger("shoal.supervisor")
 
@@ -34,12 +34,11 @@ class Child:
     `spawn` creates the process and returns its pid, or raises OSError.
     """
 
-    def __init__(self, name: str, spawn: Callable[[], int], clock: Clock) -> None:
+    def __init__(self, name: str, spawn: Callable[[], int]) -> None:
         self.name = name
         self.pid: int | None = None
         self.pidfd = -1
         self._spawn = spawn
-        self._clock = clock
         self._wanted = False
         self._stopping = False
         self._failures = 0
@@ -91,13 +90,13 @@ class Child:
         self._on_stopped.append(then)
         if not self._stopping:
             self._stopping = True
-            self._next_tick = self._clock.monotonic() + limit
+            self._next_tick = monotonic() + limit
             signal.pidfd_send_signal(self.pidfd, number)
 
     def postpone_kill(self, seconds: float) -> None:
         """Let a program that is stopping live for so long from now."""
         if self._stopping:
-            self._next_tick = self._clock.monotonic() + seconds
+            self._next_tick = monotonic() + seconds
 
     @property
     def deadline(self) -> float | None:
@@ -106,7 +105,7 @@ class Child:
 
     def tick(self) -> None:
         """Start the process again, or kill it, if it is time for that."""
-        if self._next_tick is None or self._clock.monotonic() < self._next_tick:
+        if self._next_tick is None or monotonic() < self._next_tick:
             return
         self._next_tick = None
         if self.pid is None:
@@ -122,7 +121,7 @@ class Child:
         result = os.waitid(os.P_PIDFD, self.pidfd, os.WEXITED | os.WNOHANG)
         if result is None:
             return
-        lifetime = self._clock.monotonic() - self._started
+        lifetime = monotonic() - self._started
         log = _log.bind(
             child=self.name,
             pid=self.pid,
@@ -137,7 +136,7 @@ class Child:
         self._failures = 1 if lifetime >= _HEALTHY_SECONDS else self._failures + 1
         delay = restart_delay(self._failures)
         log.error("child exited unexpectedly", restart_in=delay)
-        self._next_tick = self._clock.monotonic() + delay
+        self._next_tick = monotonic() + delay
         self.tick()
 
     def _finish_stop(self, log: structlog.stdlib.BoundLogger) -> None:
@@ -157,12 +156,12 @@ class Child:
             _log.error(
                 "child cannot be started", child=self.name, cause=str(error), restart_in=delay
             )
-            self._next_tick = self._clock.monotonic() + delay
+            self._next_tick = monotonic() + delay
 
     def _start_process(self) -> None:
         self.pid = self._spawn()
         self.pidfd = os.pidfd_open(self.pid)
-        self._started = self._clock.monotonic()
+        self._started = monotonic()
         self._next_tick = None
         _log.info("child started", child=self.name, pid=self.pid)
 

@@ -11,6 +11,7 @@ import shlex
 import time
 from pathlib import Path
 
+from shoal.common.clock import monotonic
 from shoal.model.errors import FailedPrecondition
 
 # The kernel kills the children at once, but etcd may still be in a slow fsync.
@@ -26,7 +27,7 @@ def lock_directory(directory: Path) -> int:
     """
     path = directory / "host.lock"
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    deadline = time.monotonic() + _WAIT_SECONDS
+    deadline = monotonic() + _WAIT_SECONDS
     while not _try_lock(descriptor):
         holder = os.pread(descriptor, 64, 0).decode(errors="replace")
         if _is_running(holder):
@@ -35,7 +36,7 @@ def lock_directory(directory: Path) -> int:
                 f"{directory} belongs to the host process {holder.split()[0]}, which is "
                 f"running: stop it, or give this one directories of its own"
             )
-        if time.monotonic() > deadline:
+        if monotonic() > deadline:
             os.close(descriptor)
             raise FailedPrecondition(
                 f"{directory} is still held by children of a host process that is gone: "

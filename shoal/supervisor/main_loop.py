@@ -11,7 +11,7 @@ from pathlib import Path
 
 import structlog
 
-from shoal.common.clock import Clock
+from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig
 from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE, Pids
 from shoal.supervisor.address_watch import AddressWatch
@@ -32,17 +32,14 @@ class Supervisor:
         self,
         config: HostConfig,
         programs: Programs,
-        clock: Clock,
         locks: tuple[int, ...],
         systemd: Systemd,
     ) -> None:
         self._signal_reader, self._signal_writer = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
-        self._clock = clock
-        self._address_watch = AddressWatch(config, clock)
+        self._address_watch = AddressWatch(config)
         self._processes = Processes(
             config,
             programs,
-            clock,
             locks=locks,
             private_descriptors=(self._signal_reader, self._signal_writer),
         )
@@ -112,7 +109,7 @@ class Supervisor:
         deadlines = [deadline for deadline in due if deadline is not None]
         timeout = None
         if deadlines:
-            timeout = max(0.0, min(deadlines) - self._clock.monotonic()) * 1000 + 1
+            timeout = max(0.0, min(deadlines) - monotonic()) * 1000 + 1
         return {descriptor for descriptor, _ in poll.poll(timeout)}
 
     def _handle_signals(self) -> None:

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.common.host.supervisor_messages import Pids
 from shoal.common.linux.process_memory import StartupMemory
@@ -52,7 +51,6 @@ class Processes:
         self,
         config: HostConfig,
         programs: Programs,
-        clock: Clock,
         *,
         locks: tuple[int, ...],
         private_descriptors: tuple[int, ...],
@@ -70,9 +68,9 @@ class Processes:
         )  # a later version may move the others
         self._locks = locks
         self._private_descriptors = private_descriptors
-        self.agent = Child("agent", lambda: self._fork("agent", programs.agent), clock)
-        self.manager = Child("manager", lambda: self._fork("manager", programs.manager), clock)
-        self.etcd = Child("etcd", self._execute_etcd, clock)
+        self.agent = Child("agent", lambda: self._fork("agent", programs.agent))
+        self.manager = Child("manager", lambda: self._fork("manager", programs.manager))
+        self.etcd = Child("etcd", self._execute_etcd)
 
     @property
     def children(self) -> tuple[Child, ...]:

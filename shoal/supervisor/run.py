@@ -9,7 +9,6 @@ import resource
 import sys
 from pathlib import Path
 
-from shoal.common.clock import SystemClock
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import remove_unlocked_key, take_over_unlocked_key
 from shoal.common.host.release_files import record_start
@@ -33,7 +32,7 @@ def run_supervisor(config: HostConfig, programs: Programs) -> None:
     take_over_unlocked_key(config)
     raise_descriptor_limit()
     preload(programs.shared, (programs.agent, programs.manager))
-    supervisor = Supervisor(config, programs, SystemClock(), locks, systemd)
+    supervisor = Supervisor(config, programs, locks, systemd)
     if supervisor.run():
         systemd.prepare_exec(supervisor.persistent_descriptors)
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - no shell

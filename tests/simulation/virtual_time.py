@@ -112,6 +112,3 @@ class VirtualClock:
 
     def now(self) -> datetime:
         return BEGIN + timedelta(seconds=asyncio.get_running_loop().time())
-
-    def monotonic(self) -> float:
-        return asyncio.get_running_loop().time()

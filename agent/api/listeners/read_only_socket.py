@@ -28,7 +28,7 @@ _CONNECTION_HEADERS = frozenset(
     {"connection", "content-length", "transfer-encoding", "keep-alive"}
 )
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class ReadOnlyApi:
@@ -77,7 +77,7 @@ async def _forward_answer(call: Call, answer: Response) -> web.StreamResponse:
         if masking is not None:
             await response.write(masking.end())
     except (Unavailable, ValueError) as error:
-        log.warning("answer of the API broke off", path=call.path, reason=str(error))
+        _log.warning("answer of the API broke off", path=call.path, reason=str(error))
         raise ConnectionResetError("the answer broke off") from error
     return response
 

@@ -25,7 +25,7 @@ from shoal.model.assignment import AssignedNetwork
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.validate.network import NAME_LENGTH
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class ClusterNetworks:
@@ -43,7 +43,7 @@ class ClusterNetworks:
                     "GET", build_target("/networks", query={"filters": text} if text else {})
                 )
             except Unavailable as error:
-                log.warning(
+                _log.warning(
                     "manager not available, list of networks is incomplete", reason=str(error)
                 )
             else:

@@ -17,7 +17,7 @@ from agent.engine.health.health_check import (
     seconds_until_next,
     timeout_seconds,
 )
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.container import HealthConfig
 from shoal.model.errors import ClusterError
 from shoal.model.formats.units import go_duration
@@ -83,15 +83,14 @@ class Prober:
         health: Health,
     ) -> None:
         """Probe until cancelled; call `report` with the health after each probe."""
-        now = asyncio.get_running_loop().time
         while True:
-            due = now() + seconds_until_next(config, health, started, self._clock.now())
+            due = monotonic() + seconds_until_next(config, health, started, self._clock.now())
             if health.status == "healthy":
                 self._early = None
             elif success := await self._probe_early(config, process, started, due):
                 health, self._early = add_early_success(health, success), None
                 report(health)
-            await asyncio.sleep(due - now())
+            await asyncio.sleep(due - monotonic())
             result = await self._probe(self._runtime, config, process)
             health = add_result(config, health, started, result)
             report(health)
@@ -103,7 +102,7 @@ class Prober:
         while self._early is not None:
             age = (self._clock.now() - started).total_seconds()
             pause = seconds_until_early(config, age, self._probe_seconds)
-            if asyncio.get_running_loop().time() + pause >= due:
+            if monotonic() + pause >= due:
                 break
             await asyncio.sleep(pause)
             result = await self._probe(self._early.runtime, config, process)

@@ -26,7 +26,7 @@ from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.linux import mountinfo
 from shoal.model.errors import ClusterError
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _CHECK_SECONDS = 5.0
 """The kernel has no event for the end of a FUSE server, or for a hang."""
@@ -135,10 +135,10 @@ class PluginVolumeMounts:
                     await self._plugins.mounts.mount(container, request)
             except ClusterError as error:
                 if failure != str(error):
-                    log.warning("mount is dead", container=container, reason=str(error))
+                    _log.warning("mount is dead", container=container, reason=str(error))
                 failure = str(error)
             else:
-                log.info("dead mount replaced", container=container, volume=volume)
+                _log.info("dead mount replaced", container=container, volume=volume)
                 return
             # Before the pause: a plugin that counts mounts anew only when all have let go.
             self._plugins.mounts.give_up(volume, container)

@@ -17,6 +17,7 @@ from agent.logs.lines import LineAssembler, LogLine
 from agent.logs.query import find_record
 from agent.logs.search.messages import ContainerLog, SearchRequest
 from agent.logs.search.task_log import Tail, begun_lines, blocks, time_before
+from shoal.common.clock import monotonic
 from shoal.model.logs.search import (
     MAX_LIMIT,
     MAX_PAGE_CHARACTERS,
@@ -46,13 +47,13 @@ class HostLogs:
     def pages(self, seconds: float) -> Iterator[LogPage]:
         """Yield the pages of what was written so far; each ends early after `seconds`."""
         steps = self._merged(*self._all_steps())
-        writer, reached, deadline = PageWriter(self._search), "", time.monotonic() + seconds
+        writer, reached, deadline = PageWriter(self._search), "", monotonic() + seconds
         for at, entry in steps:
             if not self._search.includes_time(at):
                 continue
-            if reached and at != reached and (writer.is_full or time.monotonic() > deadline):
+            if reached and at != reached and (writer.is_full or monotonic() > deadline):
                 yield writer.page(reached)
-                writer, deadline = PageWriter(self._search), time.monotonic() + seconds
+                writer, deadline = PageWriter(self._search), monotonic() + seconds
             reached = at
             if entry is not None:
                 writer.add(entry)

@@ -19,6 +19,7 @@ from agent.network.dns.held_virtual_ips import HeldVirtualIps
 from agent.network.dns.network_views import ClusterViews, NetworkView, app_of_container
 from agent.network.nftables.inbound_rules import add_inbound_rules
 from agent.network.subnet_routes import add_routes, missing_routes, several_subnets
+from shoal.common.clock import monotonic
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import ClusterError, Internal, Unavailable
 
@@ -160,7 +161,7 @@ class DnsServiceDiscovery:
         await self._set_views(_CLUSTER, self._cluster_views(networks))
 
     def _cluster_views(self, networks: ClusterNetworks) -> Mapping[str, NetworkView]:
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         views = self._holds.added_to(self._views.update(networks), networks, now)
         if self._holds.next_end is not None:
             self._has_holds.set()
@@ -175,7 +176,7 @@ class DnsServiceDiscovery:
             await self._has_holds.wait()
             self._has_holds.clear()
             if (end := self._holds.next_end) is not None:
-                await asyncio.sleep(end - asyncio.get_running_loop().time())
+                await asyncio.sleep(end - monotonic())
             if self._networks is not None and self._holds.next_end is not None:
                 await self._dns.set_views(_CLUSTER, self._cluster_views(self._networks))
 

@@ -19,6 +19,7 @@ from pathlib import Path
 import structlog
 
 from agent.network.dns import messages
+from shoal.common.clock import monotonic
 
 _log = structlog.get_logger(__name__)
 _TOTAL_SECONDS = 4.0
@@ -79,13 +80,12 @@ async def query_servers(
     chosen = [server for server in servers if is_address(server)][:_MAX_SERVERS]
     if len(chosen) == 1:
         chosen *= 2  # a packet may get lost
-    loop = asyncio.get_running_loop()
-    end = loop.time() + _TOTAL_SECONDS
+    end = monotonic() + _TOTAL_SECONDS
     refusal: bytes | None = None
     for number, server in enumerate(chosen):
         query_id = rng.getrandbits(16).to_bytes(2)
         try:
-            async with asyncio.timeout((end - loop.time()) / (len(chosen) - number)):
+            async with asyncio.timeout((end - monotonic()) / (len(chosen) - number)):
                 answer = await _query_server(
                     server, query_id + message[2:], query, open_socket, by_tcp=by_tcp
                 )

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from agent.network.netlink import link_requests
 from agent.network.netlink.channel import Channel
+from shoal.common.clock import monotonic
 from shoal.model.errors import FailedPrecondition, Internal
 
 _SOCKETS = Path("/run/wireguard")
@@ -108,7 +109,7 @@ class WireGuard:
             setsid=True,
         )
         self._programs[name] = running
-        deadline = time.monotonic() + _COMMAND_SECONDS
+        deadline = monotonic() + _COMMAND_SECONDS
         while not self._answers(name):
             code = _exit_code(running)
             if code is not None:
@@ -117,7 +118,7 @@ class WireGuard:
                     f"wireguard-go exited with code {code} while creating {name}: check that"
                     " /dev/net/tun exists"
                 )
-            if time.monotonic() > deadline:
+            if monotonic() > deadline:
                 raise FailedPrecondition(f"wireguard-go timed out while creating {name}")
             time.sleep(0.01)
 
@@ -169,9 +170,9 @@ class WireGuard:
         self._channel.apply([link_requests.delete_link(name)])
         running = self._programs.pop(name, None)
         if running is not None:
-            deadline = time.monotonic() + _COMMAND_SECONDS
+            deadline = monotonic() + _COMMAND_SECONDS
             while _exit_code(running) is None:
-                if time.monotonic() > deadline:
+                if monotonic() > deadline:
                     os.kill(running, signal.SIGKILL)
                 time.sleep(0.005)
         (_SOCKETS / f"{name}.sock").unlink(missing_ok=True)

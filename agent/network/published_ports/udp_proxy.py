@@ -19,6 +19,7 @@ from agent.network.published_ports.backend_connection import (
     RequestedPort,
     connect_backend,
 )
+from shoal.common.clock import monotonic
 
 _log = structlog.get_logger(__name__)
 
@@ -86,10 +87,9 @@ class UdpProxy:
 
 async def _relay(key: _FlowKey, queue: asyncio.Queue[bytes], backend: socket.socket) -> None:
     """Forward datagrams both ways until the idle timeout."""
-    loop = asyncio.get_running_loop()
 
     def on_traffic() -> None:
-        idle_timeout.reschedule(loop.time() + _IDLE_SECONDS)
+        idle_timeout.reschedule(monotonic() + _IDLE_SECONDS)
 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_IDLE_SECONDS) as idle_timeout, asyncio.TaskGroup() as group:

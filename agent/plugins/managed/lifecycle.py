@@ -23,6 +23,7 @@ from agent.plugins.managed.process import PluginProcesses
 from agent.plugins.managed.record import Content, PluginRecord
 from agent.plugins.registry import Installed
 from shoal.common.aio.backoff import Backoff
+from shoal.common.clock import monotonic
 from shoal.common.linux.synced_files import replace_file, sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
@@ -268,9 +269,9 @@ class ManagedPlugins:
         self._supervisors[record.id] = self._start_task(work, f"plugin {record.name}")
 
     async def _keep_running(self, record: PluginRecord, *, is_running: bool) -> None:
-        now, delays = asyncio.get_running_loop().time, _RESTARTS.without_jitter()
+        delays = _RESTARTS.without_jitter()
         while True:
-            began = now()
+            began = monotonic()
             try:
                 if not is_running:
                     await self._processes.start(record)
@@ -284,7 +285,7 @@ class ManagedPlugins:
                     "plugin failed, will restart", plugin=record.name, reason=str(error)
                 )
                 self.host.set_problem(record.name, "it does not start; the host's log says why")
-            if now() - began > _STABLE_SECONDS:
+            if monotonic() - began > _STABLE_SECONDS:
                 delays = _RESTARTS.without_jitter()
             is_running = False
             await asyncio.sleep(next(delays))

@@ -19,7 +19,7 @@ from shoal.model.container import DeviceRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import fold_keys
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 DIRECTORIES = (Path("/etc/cdi"), Path("/var/run/cdi"))
 """If both describe a device, the later directory wins."""
@@ -109,7 +109,7 @@ def read_devices(directories: Iterable[Path] = DIRECTORIES) -> Devices:
                 fields = fold_keys(msgspec.yaml.decode(file.read_bytes()), CdiFile)
                 description = msgspec.convert(fields, CdiFile)
             except (OSError, msgspec.DecodeError) as error:
-                log.warning("CDI file is invalid", file=file, reason=str(error))
+                _log.warning("CDI file is invalid", file=file, reason=str(error))
                 continue
             for device in description.devices:
                 name = f"{description.kind}={device.name}"

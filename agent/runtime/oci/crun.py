@@ -21,7 +21,7 @@ from agent.runtime.oci.seccomp_bpf import compile_bpf
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.host import oci_runtimes
 
-log = structlog.get_logger()
+_log = structlog.get_logger()
 
 _BPF_ANNOTATION = "run.oci.seccomp_bpf_data"
 _NOT_FOUND = re.compile(r"executable file `(.*)` not found")
@@ -69,7 +69,7 @@ class Crun(OciProgram):
             program = compile_bpf(seccomp) if seccomp else None
         except (OSError, ValueError) as error:
             # crun reports an invalid profile, and a static crun has its own libseccomp.
-            log.warning("leaving the seccomp filter to crun", reason=str(error))
+            _log.warning("leaving the seccomp filter to crun", reason=str(error))
             return config
         if program is None:
             return config

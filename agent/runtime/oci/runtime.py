@@ -42,7 +42,7 @@ from shoal.common.linux.synced_files import replace_file
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import AlreadyExists, Conflict, NotFound
 
-log = structlog.get_logger()
+_log = structlog.get_logger()
 
 LOST = 255  # Docker's exit code if the real one is unknown
 _KILL_SECONDS = 10.0  # seconds after SIGKILL before the OCI program force-deletes it
@@ -405,7 +405,7 @@ class OciRuntime(TaskOwner):
         oom = oom or (tracked.directory / conmon.OOM).exists()
         tracked.exit = conmon.read_exit(tracked.directory, tracked.id, oom_killed=oom)
         if tracked.exit is None:
-            log.warning("exit code of the container is lost", container=tracked.id)
+            _log.warning("exit code of the container is lost", container=tracked.id)
             tracked.exit = Exit(
                 code=LOST, finished_at=self._clock.now(), oom_killed=oom, lost=True
             )
@@ -422,7 +422,7 @@ class OciRuntime(TaskOwner):
             async with asyncio.timeout(_KILL_SECONDS):
                 await tracked.ended.wait()
         except TimeoutError:
-            log.warning("container did not exit; forcing it", container=tracked.id)
+            _log.warning("container did not exit; forcing it", container=tracked.id)
             await self._force_delete(tracked)
             if tracked.conmon is not None:
                 tracked.conmon.send(_KILL)

@@ -17,7 +17,7 @@ from agent.volumes.seeding.entries import Entry
 from agent.volumes.seeding.record import Record, Seed, Summary
 from shoal.common.linux.synced_files import sync_directory
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 T = TypeVar("T")
 
@@ -44,7 +44,7 @@ class RecordFile:
         except FileNotFoundError:
             return None
         except msgspec.DecodeError as error:
-            log.warning("seed record is damaged", path=str(self._file), reason=str(error))
+            _log.warning("seed record is damaged", path=str(self._file), reason=str(error))
             return None
         return summary if summary.inode == self._root.stat().st_ino else None
 
@@ -55,7 +55,7 @@ class RecordFile:
             body = self._file.read_bytes().partition(b"\n")[2]
             entries = msgspec.msgpack.decode(body, type=_Entries)
         except msgspec.DecodeError as error:
-            log.warning("seed record is damaged", path=str(self._file), reason=str(error))
+            _log.warning("seed record is damaged", path=str(self._file), reason=str(error))
             return None
         return Record(
             summary=summary,

@@ -34,7 +34,7 @@ from shoal.common.linux.libc import sync_file_system
 from shoal.common.linux.synced_files import sync_directory
 from shoal.model.apps.project_binds import SeedState, content_digest, is_data_image
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _MAX_NAMED = 20
 
@@ -218,7 +218,7 @@ class SeededVolume:
             try:
                 self.record_file.save(current)
             except OSError as error:  # the next check finds the same writes
-                log.warning("seed record not saved", path=str(self._root), reason=str(error))
+                _log.warning("seed record not saved", path=str(self._root), reason=str(error))
         changed = changed_files(current, found)
         state = _state_of(current.summary)
         return replace(state, changed=_first_names(changed), changed_count=len(changed))

@@ -25,7 +25,7 @@ from agent.volumes.seeding.seeded_volume import SeededVolume, UnpackedSeed
 from agent.volumes.seeding.seeder import Seeder
 from shoal.model.apps.project_binds import content_digest, is_data_image
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class SeedImages(Protocol):
@@ -121,7 +121,7 @@ class VolumeSeeding:
             try:
                 await self._compare_with(volume, seed)
             except FilesMissing as error:  # a comparison changes no file, so the task can start
-                log.warning("volume not compared", volume=volume.name, reason=str(error))
+                _log.warning("volume not compared", volume=volume.name, reason=str(error))
             else:
                 return
 

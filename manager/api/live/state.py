@@ -17,6 +17,7 @@ from manager.api.live.picture import Picture, difference, snapshot, take_picture
 from manager.api.live.revisions import following_revisions
 from manager.monitoring.problem_watch import ProblemWatch
 from shoal.common.aio.broadcast import Broadcast, Relist
+from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -113,7 +114,7 @@ class _Feed:
                     await _wait(woken, _LOOK_SECONDS - pause)
 
     async def _publish(self, revisions: Revisions) -> None:
-        old, now = self._picture, self._backend.clock.monotonic()
+        old, now = self._picture, monotonic()
         picture = await take_picture(self._backend, self._watch, old)
         self._picture = replace(picture, revisions=revisions)
         if self._has_picture.is_set():

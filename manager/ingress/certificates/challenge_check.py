@@ -17,6 +17,7 @@ from yarl import URL
 from manager.ingress.proxy_service import ingress_nodes, is_chosen
 from manager.serving import is_down
 from manager.view import View
+from shoal.common.clock import monotonic
 from shoal.common.outbound.http_client import failure_reason, read_small_body
 from shoal.model.errors import ResourceExhausted
 from shoal.model.ingress.certificates import CHALLENGE_PATH
@@ -74,8 +75,8 @@ class ChallengeCheck:
         If the domain does not resolve here, every ingress node must respond on the first
         attempt.
         """
-        addresses, loop = await self._resolve(name), asyncio.get_running_loop()
-        deadline, needs_all = loop.time() + self._seconds, not (addresses or is_retry)
+        addresses = await self._resolve(name)
+        deadline, needs_all = monotonic() + self._seconds, not (addresses or is_retry)
         connector = aiohttp.TCPConnector(force_close=True)
         async with aiohttp.ClientSession(
             connector=connector, timeout=_TIMEOUT, headers={"Host": name}
@@ -87,7 +88,7 @@ class ChallengeCheck:
                         group.create_task(self._ask(session, node, token, response))
                         for node in nodes
                     ]
-                is_late = loop.time() >= deadline
+                is_late = monotonic() >= deadline
                 answers = [
                     (node, task.result()) for node, task in zip(nodes, asked, strict=True)
                 ]

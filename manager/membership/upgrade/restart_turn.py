@@ -17,6 +17,7 @@ from manager.store.codec import decode
 from manager.store.kv import KV, CreateRevisionIs, Get, Put, RangeResult
 from manager.store.lease import HeldLease, LeaseSettings, grant
 from shoal.common.aio.background_loops import stoppable_group
+from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Node, NodeReport
 
@@ -87,7 +88,6 @@ class RestartTurn:
         await self._wait(self._own_obstacle)
 
     async def _wait(self, find_obstacle: Callable[[], Awaitable[str]]) -> None:
-        loop = asyncio.get_running_loop()
         first_seen: dict[str, float] = {}
         while True:
             try:
@@ -97,9 +97,9 @@ class RestartTurn:
             if not obstacle:
                 return
             if obstacle not in first_seen:
-                first_seen[obstacle] = loop.time()
+                first_seen[obstacle] = monotonic()
                 self._report(obstacle)
-            if loop.time() - first_seen[obstacle] > PATIENCE_SECONDS:
+            if monotonic() - first_seen[obstacle] > PATIENCE_SECONDS:
                 raise Unavailable(f"after {PATIENCE_SECONDS:.0f} s, {obstacle}")
             await asyncio.sleep(_POLL_SECONDS)
 
@@ -124,7 +124,7 @@ class RestartTurn:
 
     async def _renewed_lease(self) -> HeldLease:
         """Reuse the lease between attempts: a write whose response was lost may hold it."""
-        now = asyncio.get_running_loop().time()
+        now = monotonic()
         if self._lease is not None and self._lease.until - now < _LEASE.ttl * 0.75:
             await self._lease.revoke()
             self._lease = None

@@ -1,7 +1,5 @@
 """Applies `docker swarm update --snapshot-interval`, which etcd reads only at startup."""
 
-import asyncio
-
 import structlog
 
 from manager.membership.etcd_member import EtcdMember
@@ -9,6 +7,7 @@ from manager.membership.upgrade.restart_turn import turn_for_etcd
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.raft_log import SNAPSHOT_ENTRIES
+from shoal.common.clock import monotonic
 from shoal.model.objects import Cluster
 
 _log = structlog.get_logger(__name__)
@@ -30,7 +29,7 @@ class SnapshotInterval:
         self._settled_at = 0.0
 
     async def reconcile(self) -> float | None:
-        cluster, now = self._memory.cluster(), asyncio.get_running_loop().time()
+        cluster, now = self._memory.cluster(), monotonic()
         if cluster != self._settling:
             self._settling, self._settled_at = cluster, now + SETTLE_SECONDS
         wanted = (cluster.spec.raft.snapshot_interval if cluster else 0) or SNAPSHOT_ENTRIES

@@ -10,7 +10,7 @@ from manager.monitoring.alerts.messages import Message, PartlyDelivered, message
 from manager.monitoring.alerts.rules import Tracker, settings_of
 from manager.view import View
 from shoal.common.aio.backoff import Backoff
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.errors import ClusterError
@@ -50,7 +50,7 @@ class Outbox:
 
     async def beat(self) -> None:
         """Call the heartbeat URLs that are due."""
-        now, pause = self._clock.monotonic(), settings_of(self._view).heartbeat
+        now, pause = monotonic(), settings_of(self._view).heartbeat
         for channel in self._ready():
             last = self._beats.get(channel.sealed)
             is_due = channel.kind == ChannelKind.HEARTBEAT and (
@@ -62,18 +62,18 @@ class Outbox:
     def _ready(self) -> Iterator[AlertChannel]:
         for channel in self._view.all_keyed(AlertChannel):
             retry = self._retries.get(channel.sealed)
-            if retry is None or retry[0] <= self._clock.monotonic():
+            if retry is None or retry[0] <= monotonic():
                 yield channel
 
     async def _send_to(self, channel: AlertChannel, tracker: Tracker) -> None:
-        end = self._clock.monotonic() + _TURN_SECONDS
+        end = monotonic() + _TURN_SECONDS
         for alert in tracker.due(self._view, channel, self._clock.now()):
             problem = None if alert.resolved_at else tracker.problems[alert.cause]
             if not await self._try(channel, message_of(self._view, self._me, alert, problem)):
                 tracker.failed(alert, channel.name)
                 return
             tracker.delivered(alert, channel.name, self._clock.now())
-            if self._clock.monotonic() > end:
+            if monotonic() > end:
                 return
 
     async def _try(self, channel: AlertChannel, message: Message | None) -> bool:
@@ -86,6 +86,6 @@ class Outbox:
             _log.warning("alert not delivered", channel=channel.name, reason=str(error))
             self.errors[key] = str(error)
             if not isinstance(error, PartlyDelivered):
-                self._retries[key] = self._clock.monotonic() + next(pauses), pauses
+                self._retries[key] = monotonic() + next(pauses), pauses
                 return False
         return True

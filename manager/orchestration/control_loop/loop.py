@@ -40,7 +40,7 @@ from manager.store.memory import Memory
 from manager.view import View
 from shoal.common.aio.pacing import Pace
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Decision, Event, Group
 from shoal.model.defaults import replicas_of
 from shoal.model.errors import Unavailable
@@ -120,9 +120,9 @@ class ControlLoop:
             self._woken.set()
             while True:
                 await self._wait()
-                started = self._clock.monotonic()
+                started = monotonic()
                 await self._pass()
-                self._statistics.add_pass(self._clock.monotonic() - started)
+                self._statistics.add_pass(monotonic() - started)
                 await self._rest_if_busy(started)
         finally:
             stop_listening()

@@ -27,6 +27,7 @@ from shoal.cli.compose.relative_binds import (
     relative_binds,
     relative_devices,
 )
+from shoal.common.clock import monotonic
 from shoal.model.api.apps import DeployRequest, Progress
 from shoal.model.api.shoal_routes import APP_BINDS, FILES_UPLOAD
 from shoal.model.apps.project_binds import (
@@ -201,16 +202,16 @@ class BindFiles:
 
         Progress is throttled because plain output prints every update.
         """
-        clock, total = asyncio.get_running_loop().time, part.content.size
+        total = part.content.size
         chunks = archive.chunks(with_headers=is_upload)
-        shown_at, shown_cells = clock(), -1
+        shown_at, shown_cells = monotonic(), -1
         while chunk := await asyncio.to_thread(next, chunks, b""):
             yield chunk
             cells = _BAR_CELLS * archive.bytes_read // max(total, 1)
-            if clock() - shown_at > (
+            if monotonic() - shown_at > (
                 _REFRESH_SECONDS if cells == shown_cells else _QUIET_SECONDS
             ):
-                shown_at, shown_cells = clock(), cells
+                shown_at, shown_cells = monotonic(), cells
                 amount = f"{format_size(archive.bytes_read)} of {format_size(total)}"
                 bar = f"[{'=' * cells:{_BAR_CELLS}}] {amount}"
                 self._show(part.scan, "Uploading" if is_upload else "Reading", bar)

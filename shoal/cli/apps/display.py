@@ -11,7 +11,7 @@ from rich.console import Console, Group
 from rich.live import Live
 from rich.text import Text
 
-from shoal.common.clock import Clock, SystemClock
+from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.apps import Progress
 
@@ -61,7 +61,7 @@ def open_display(title: str, mode: str) -> Iterator[Display]:
     if mode == "plain" or not can_draw:
         yield PlainDisplay()
         return
-    display = TerminalDisplay(title, console, SystemClock())
+    display = TerminalDisplay(title, console)
     with display.live:
         try:
             yield display
@@ -106,17 +106,16 @@ class TerminalDisplay:
     A rich thread draws it from copies of the state.
     """
 
-    def __init__(self, title: str, console: Console, clock: Clock) -> None:
+    def __init__(self, title: str, console: Console) -> None:
         self.has_ended = False
         self._title = title
         self._console = console
-        self._clock = clock
         self._rows: dict[tuple[str, str], _Row] = {}
         self._output: deque[str] = deque(maxlen=_OUTPUT_LINES)
         self.live = Live(self, console=console, refresh_per_second=10, redirect_stdout=False)
 
     def update(self, progress: Progress) -> None:
-        key, now = (progress.kind, progress.name), self._clock.monotonic()
+        key, now = (progress.kind, progress.name), monotonic()
         before = self._rows.get(key)
         if before is None or before.progress != progress:
             self._rows[key] = _Row(progress, before.began if before else now, now)
@@ -154,7 +153,7 @@ class TerminalDisplay:
         return Group(title, *(self._line(row, width) for row in rows), *output)
 
     def _line(self, row: _Row, width: int) -> Text:
-        progress, now = row.progress, self._clock.monotonic()
+        progress, now = row.progress, monotonic()
         if progress.failed:
             mark, color = "✘", "red"
         elif progress.done:

@@ -14,6 +14,7 @@ from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.verification import verify
 from shoal.model.api.apps import (
     KEEP_ALIVE_SECONDS,
@@ -107,7 +108,6 @@ class RolloutClient:
         self, step: Callable[[], Awaitable[Verdict]], display: Display
     ) -> Verdict:
         """Retry a step while the manager restarts or the cluster elects a leader."""
-        clock = asyncio.get_running_loop().time
         self._give_up_at, last_reason = math.inf, ""
         while True:
             try:
@@ -115,8 +115,8 @@ class RolloutClient:
                     return await step()
             except Unavailable as error:
                 self.has_begun = True
-                self._give_up_at = min(self._give_up_at, clock() + _RECONNECT_SECONDS)
-                if clock() > self._give_up_at:
+                self._give_up_at = min(self._give_up_at, monotonic() + _RECONNECT_SECONDS)
+                if monotonic() > self._give_up_at:
                     raise
                 if str(error) != last_reason:
                     display.note(f"Retrying: {error}")

@@ -10,6 +10,7 @@ from msgspec import Struct
 from shoal.cli.apps.execute import run_in_container
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
+from shoal.common.clock import monotonic
 from shoal.model.api.shoal_routes import (
     HOLD_CREATE,
     HOLD_FINISH,
@@ -124,19 +125,19 @@ class HostVolume(Struct, frozen=True):
 
     async def wait_for_services(self) -> None:
         """Wait for the volume's services. Pulls and health checks have their own timeouts."""
-        loop, said = asyncio.get_running_loop(), set[str]()
-        begun = loop.time()
+        said = set[str]()
+        begun = monotonic()
         while self.node:
             places = await places_of(self.client, self.name)
             here = [place for place in places if place.node_id == self.node]
             waiting = [why for place in here for why in place.waiting]
             if not waiting:
                 return
-            if not here[0].is_starting and loop.time() > begun + _PATIENCE_SECONDS:
+            if not here[0].is_starting and monotonic() > begun + _PATIENCE_SECONDS:
                 raise Unavailable(
                     f"{self.title} is in place, but a service is not running: {waiting[0]}"
                 )
-            if loop.time() > begun + 5 and waiting[0] not in said:
+            if monotonic() > begun + 5 and waiting[0] not in said:
                 print(f"Waiting for {waiting[0]}", file=sys.stderr)
                 said.add(waiting[0])
             await asyncio.sleep(_POLL_SECONDS)
@@ -232,16 +233,15 @@ async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterato
 
 
 async def _renew(client: Client, hold: HoldStatus, stopped: asyncio.Event) -> None:
-    loop = asyncio.get_running_loop()
-    begun = renewed = loop.time()
+    begun = renewed = monotonic()
     while True:
         try:
             if (await client.call("POST", HOLD_RENEW.path(id=hold.id), HoldStatus)).stopped:
                 stopped.set()
-            renewed = loop.time()
+            renewed = monotonic()
         except Unavailable:  # a leader change must not abort a long copy
-            if loop.time() - renewed > HOLD_TIME.seconds:
+            if monotonic() - renewed > HOLD_TIME.seconds:
                 raise
-        if not stopped.is_set() and loop.time() - begun > hold.stop_seconds + _PATIENCE_SECONDS:
+        if not stopped.is_set() and monotonic() - begun > hold.stop_seconds + _PATIENCE_SECONDS:
             raise Unavailable("the volume's tasks did not stop, or the leader is not upgraded")
         await asyncio.sleep(2 if stopped.is_set() else _POLL_SECONDS)

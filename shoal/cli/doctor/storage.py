@@ -5,12 +5,12 @@ import os
 import shutil
 import stat
 import tempfile
-import time
 from collections.abc import Iterable
 from pathlib import Path
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.cli.doctor.ports import own_pids
+from shoal.common.clock import monotonic
 from shoal.common.host.etcd_metrics import SOCKET_NAME, read_usage
 from shoal.common.host.log_limit import DEFAULT_SIZE, log_limit
 from shoal.common.linux.disk_space import ADVICE, is_full
@@ -108,10 +108,10 @@ def sync(host: CheckedHost) -> Iterable[Finding]:
     try:
         with tempfile.TemporaryFile(dir=directory) as file:
             for _ in range(_WRITES):
-                began = time.monotonic()
+                began = monotonic()
                 os.write(file.fileno(), b"0" * 2300)
                 os.fdatasync(file.fileno())
-                taken.append(time.monotonic() - began)
+                taken.append(monotonic() - began)
     except OSError as error:
         return [
             problem(f"{directory} cannot be written: {error.strerror}", "mount it read-write")

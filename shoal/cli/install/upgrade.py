@@ -9,6 +9,7 @@ from shoal import __version__
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
+from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig, check_keys_known_to
 from shoal.common.host.release_files import REFUSED_STATUS, check_release, load_last_start
 from shoal.common.host.systemd_unit import require_root, unit_config, unit_config_file
@@ -114,12 +115,12 @@ def _row(node: NodeRelease) -> tuple[str, ...]:
 
 async def _finish(client: Client, _: argparse.Namespace) -> int:
     status = await client.call("POST", UPGRADE_FINISH.path(), UpgradeStatus)
-    deadline = asyncio.get_running_loop().time() + _FINISH_SECONDS
+    deadline = monotonic() + _FINISH_SECONDS
     reported = ""
     while behind := _managers_behind(status):
         if behind != reported:
             print(f"waiting for {(reported := behind)}", flush=True)
-        if asyncio.get_running_loop().time() > deadline:
+        if monotonic() > deadline:
             raise Unavailable(f"not yet at the new format: {behind}; see `journalctl -u shoal`")
         await asyncio.sleep(1)
         try:

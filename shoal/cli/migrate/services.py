@@ -9,6 +9,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.migrate.groups import Member
 from shoal.cli.migrate.inventory import Node, Service, Task, read, read_tasks
 from shoal.cli.migrate.progress import Phase, RawSpec, config_of, labels_of, started, stopped
+from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.defaults import Mode, is_job, longest_stop_time, mode_of
 from shoal.model.errors import ClusterError, NotFound, Unavailable
@@ -69,8 +70,7 @@ async def start(swarm: Client, member: Member, constraints: Sequence[str]) -> No
 
 async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
     """Poll `missing` until it returns an empty string."""
-    loop = asyncio.get_running_loop()
-    begun, said = loop.time(), {""}
+    begun, said = monotonic(), {""}
     while True:
         try:
             what = await missing()
@@ -78,9 +78,9 @@ async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
             what = f"a response: {error}"
         if not what:
             return
-        if loop.time() - begun > seconds:
+        if monotonic() - begun > seconds:
             raise Unavailable(f"gave up waiting for {printable(what)}")
-        if loop.time() - begun > _QUIET_SECONDS and what not in said:
+        if monotonic() - begun > _QUIET_SECONDS and what not in said:
             print(f"Waiting for {printable(what)}", flush=True)
             said.add(what)
         await asyncio.sleep(_POLL_SECONDS)
@@ -91,11 +91,11 @@ async def wait_until_running(client: Client, members: Sequence[Member], seconds:
     ids = {
         service.name: service.id for service in await read(client, "/services", list[Service])
     }
-    loop, since = asyncio.get_running_loop(), dict[str, float]()
+    since = dict[str, float]()
 
     def is_steady(task: Task) -> bool:
         return (
-            task.runs and loop.time() - since.setdefault(task.id, loop.time()) > _STEADY_SECONDS
+            task.runs and monotonic() - since.setdefault(task.id, monotonic()) > _STEADY_SECONDS
         )
 
     async def missing() -> str:

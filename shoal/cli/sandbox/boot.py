@@ -15,6 +15,7 @@ from typing import NoReturn
 
 from shoal.cli.sandbox import cgroups, mounts, network, processes
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
+from shoal.common.clock import monotonic
 from shoal.common.engine_http.blocking_client import try_get
 from shoal.common.linux import libc
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK
@@ -144,14 +145,14 @@ def wait_until_up(host: HostPlan, seconds: float) -> None:
 
     If the daemons exit first, the error includes the tail of their log.
     """
-    deadline = time.monotonic() + seconds
+    deadline = monotonic() + seconds
     supervisor = processes.supervisor(host)
     while not agent_answers(host):
         if supervisor is None or not processes.is_alive(supervisor):
             raise Unavailable(
                 f"the daemons of {host.name} exited during startup:\n{_end_of_log(host)}"
             )
-        if time.monotonic() > deadline:
+        if monotonic() > deadline:
             raise Unavailable(
                 f"{host.name} is not responding after {seconds:.0f} s:\n{_end_of_log(host)}"
             )

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
+from shoal.common.clock import monotonic
 from shoal.model.errors import Internal
 
 
@@ -77,9 +78,9 @@ def remove(group: str) -> list[Path]:
 
 def remove_when_empty(group: str, seconds: float = 2) -> list[Path]:
     """Remove the group, with retries: exited processes stay in it briefly."""
-    deadline = time.monotonic() + seconds
+    deadline = monotonic() + seconds
     while left := remove(group):
-        if time.monotonic() > deadline:
+        if monotonic() > deadline:
             break
         time.sleep(0.01)
     return left

@@ -14,6 +14,7 @@ import msgspec
 
 from shoal.cli.sandbox import cgroups, network
 from shoal.cli.sandbox.plan import HostPlan
+from shoal.common.clock import monotonic
 from shoal.common.linux.mountinfo import mounts
 from shoal.model.errors import Internal
 
@@ -98,10 +99,10 @@ def kill_until_none(find: Callable[[], Iterable[int]], what: str, seconds: float
     fewest, deadline = None, 0.0
     while found := set(find()):
         if fewest is None or len(found) < fewest:
-            fewest, deadline = len(found), time.monotonic() + seconds
+            fewest, deadline = len(found), monotonic() + seconds
         for pid in found:
             send_signal(pid, signal.SIGKILL)
-        if time.monotonic() > deadline:
+        if monotonic() > deadline:
             raise Internal(f"processes of {what} do not exit: {sorted(found)}")
         wait_until_ended(found, 0.2)
 
@@ -116,10 +117,10 @@ def send_signal(pid: int, number: signal.Signals) -> None:
 
 def wait_until_ended(pids: Iterable[int], seconds: float) -> bool:
     """Wait for all processes to exit. Return False on timeout."""
-    deadline = time.monotonic() + seconds
+    deadline = monotonic() + seconds
     left = set(pids)
     while left := {pid for pid in left if is_alive(pid)}:
-        if time.monotonic() > deadline:
+        if monotonic() > deadline:
             return False
         time.sleep(0.005)
     return True

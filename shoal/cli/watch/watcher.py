@@ -16,6 +16,7 @@ from shoal.cli.compose.referenced_files import files_for_manager
 from shoal.cli.watch.containers import Container
 from shoal.cli.watch.rules import REBUILD, RESTART, SYNC, SYNC_RESTART, Rule
 from shoal.cli.watch.snapshots import Snapshot, changes_between, take_snapshot
+from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, Unavailable
 
 _Files = Mapping[Rule, Snapshot]
@@ -101,18 +102,17 @@ class ServiceWatcher:
 
     async def run(self) -> None:
         """Poll files. Apply changes once they settle, or at the periodic replica check."""
-        now = asyncio.get_running_loop().time
-        seen, due, problem = self._handled, now(), ""
+        seen, due, problem = self._handled, monotonic(), ""
         while True:
-            started, pause = now(), _REPLICAS_SECONDS
+            started, pause = monotonic(), _REPLICAS_SECONDS
             try:
                 before, seen = seen, await asyncio.to_thread(self.scan)
-                pause = max(_PAUSE_SECONDS, _PAUSE_PER_SCAN * (now() - started))
+                pause = max(_PAUSE_SECONDS, _PAUSE_PER_SCAN * (monotonic() - started))
                 if before == self._handled != seen:
-                    due = now() + _REPLICAS_SECONDS  # more changes may follow
-                if before == seen != self._handled or now() >= due:
+                    due = monotonic() + _REPLICAS_SECONDS  # more changes may follow
+                if before == seen != self._handled or monotonic() >= due:
                     await self.apply(seen)
-                    due, problem = now() + _REPLICAS_SECONDS, ""
+                    due, problem = monotonic() + _REPLICAS_SECONDS, ""
             except (ClusterError, OSError) as error:
                 if str(error) != problem:
                     self._say(f"{self._name}: {error}; trying again")

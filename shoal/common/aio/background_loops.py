@@ -14,7 +14,7 @@ import structlog
 from msgspec import Struct
 
 from shoal.common.aio.backoff import Backoff
-from shoal.common.clock import Clock
+from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -54,10 +54,7 @@ DEFAULT_RESTART_POLICY = RestartPolicy()
 class LoopSupervisor:
     """Restarts loops that fail or end."""
 
-    def __init__(
-        self, clock: Clock, rng: random.Random, report: ReportFailure | None = None
-    ) -> None:
-        self._clock = clock
+    def __init__(self, rng: random.Random, report: ReportFailure | None = None) -> None:
         self._rng = rng
         self._report = report
 
@@ -75,9 +72,9 @@ class LoopSupervisor:
         delays = policy.backoff.delays(self._rng)
         in_a_row = 0
         while True:
-            started = self._clock.monotonic()
+            started = monotonic()
             error = await outcome_of(lambda: in_own_task(run))
-            if self._clock.monotonic() - started >= policy.healthy_after:
+            if monotonic() - started >= policy.healthy_after:
                 delays = policy.backoff.delays(self._rng)
                 in_a_row = 0
             in_a_row += 1

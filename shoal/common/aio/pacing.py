@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TypeVar
 
+from shoal.common.clock import monotonic
+
 T = TypeVar("T")
 _TURN_SECONDS = 0.005
 LARGE_BYTES = 32 << 10
@@ -14,14 +16,13 @@ class Pace:
     """The turns of one piece of work."""
 
     def __init__(self) -> None:
-        self._time = asyncio.get_running_loop().time
-        self._turn_ends = self._time() + _TURN_SECONDS
+        self._turn_ends = monotonic() + _TURN_SECONDS
 
     async def pause(self) -> None:
         """Let other tasks run if this one has had its turn."""
-        if self._time() > self._turn_ends:
+        if monotonic() > self._turn_ends:
             await asyncio.sleep(0)
-            self._turn_ends = self._time() + _TURN_SECONDS
+            self._turn_ends = monotonic() + _TURN_SECONDS
 
 
 async def paced(items: Iterable[T]) -> AsyncIterator[T]:

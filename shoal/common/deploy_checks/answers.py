@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
+from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import Progress, ServiceStatus
 from shoal.model.api.probes import Probe, ProbeOutcome
@@ -16,23 +17,22 @@ async def await_answer(
     cluster: Cluster, service: ServiceStatus, seconds: float, display: Display
 ) -> str:
     """Wait up to `seconds` for a service to respond; return the failure or ""."""
-    clock = asyncio.get_running_loop().time
-    began = last_failure = clock()
+    began = last_failure = monotonic()
     while True:
         probes = await cluster.probe(service)
         failed = failed_probes(probes)
         doubts = [probe for probe in probes if probe.outcome is not ProbeOutcome.ANSWERED]
         if failed:
-            last_failure = clock()
-        is_late = clock() - began >= seconds
-        if not doubts or is_late or clock() - last_failure >= _DOUBT_SECONDS:
+            last_failure = monotonic()
+        is_late = monotonic() - began >= seconds
+        if not doubts or is_late or monotonic() - last_failure >= _DOUBT_SECONDS:
             break
         display.update(
             Progress(
                 kind="address", name=service.name, state="Waiting", detail=_describe(doubts)
             )
         )
-        await asyncio.sleep(min(0.2 + (clock() - began) / 10, 2))
+        await asyncio.sleep(min(0.2 + (monotonic() - began) / 10, 2))
     if failed:
         display.update(Progress(kind="address", name=service.name, state="Error", failed=True))
         return f"runs, but has not answered within {seconds:g} s: {_describe(failed)}"

@@ -6,6 +6,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.ingress_switch import switch_on
 from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import Progress
@@ -73,14 +74,15 @@ async def await_certificates(
     issues one.
     """
     names = {name for spec in specs for name in certificate_names(spec)}
-    clock = asyncio.get_running_loop().time
-    deadline = clock() + _CERTIFICATE_SECONDS
+    deadline = monotonic() + _CERTIFICATE_SECONDS
     while True:
         known = await cluster.certificates()
         certificates = [certificate for certificate in known if certificate.name in names]
         for each in certificates:
             display.update(_certificate_row(each))
-        if clock() > deadline or all(c.state != CertificateState.PENDING for c in certificates):
+        if monotonic() > deadline or all(
+            c.state != CertificateState.PENDING for c in certificates
+        ):
             break
         await asyncio.sleep(0.5)
     for each in certificates:

@@ -3,6 +3,7 @@
 import asyncio
 import shlex
 
+from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressSpec, IngressStatus
@@ -18,9 +19,8 @@ async def switch_on(cluster: Cluster, spec: IngressSpec) -> IngressStatus:
         FailedPrecondition: it does not; the ingress stays on.
     """
     status = await cluster.turn_on_ingress(spec)
-    now = asyncio.get_running_loop().time
-    deadline = now() + _WAIT_SECONDS
-    while any(host.state == "starting" for host in status.hosts) and now() < deadline:
+    deadline = monotonic() + _WAIT_SECONDS
+    while any(host.state == "starting" for host in status.hosts) and monotonic() < deadline:
         await asyncio.sleep(_POLL_SECONDS)
         status = await cluster.ingress()
     failed = [host for host in status.hosts if host.state in ("failed", "starting")]

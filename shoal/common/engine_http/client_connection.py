@@ -21,7 +21,7 @@ _OPTIONS: dict[str, Any] = {
     "max_line_size": _MAX_LINE_BYTES,
     "max_field_size": _MAX_LINE_BYTES,
 }
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class ClientConnections(web.Server):
@@ -69,7 +69,7 @@ class ClientConnection(RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        log.info("malformed HTTP request", reason=str(exc))
+        _log.info("malformed HTTP request", reason=str(exc))
         if request.writer.output_size > 0:
             raise ConnectionError("the answer has begun, an error cannot follow it")
         first = (message or "").strip().partition("\n")[0].strip().rstrip(":")

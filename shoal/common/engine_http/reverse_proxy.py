@@ -19,7 +19,7 @@ from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.hop import HOP, length_prefixed
 
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 _CHUNK = 1 << 16
 _NOT_FORWARDED = frozenset({"connection", HOP.lower(), CALLER.lower()})
@@ -162,7 +162,7 @@ async def _copy_response(client: Downstream, reader: asyncio.StreamReader) -> No
         while data := await reader.read(_CHUNK):
             await client.write(data)
     except (ConnectionError, OSError):
-        log.debug("forwarded connection broken")
+        _log.debug("forwarded connection broken")
 
 
 async def _copy_input(client: Downstream, upstream: Upstream, *, upgraded: bool) -> None:
@@ -172,4 +172,4 @@ async def _copy_input(client: Downstream, upstream: Upstream, *, upgraded: bool)
         if upgraded:
             upstream.end()
     except (ConnectionError, OSError):
-        log.debug("forwarded connection broken")
+        _log.debug("forwarded connection broken")

@@ -42,7 +42,7 @@ _SHUTDOWN_SECONDS = 2.0
 _STREAM_END_SECONDS = 0.2  # for lists to be sent completely; who follows events asks again
 _ATTACH = re.compile(r"/containers/[^/]+/attach")
 _BACKLOG = 1024  # so that a burst of clients is not refused while a request is processed
-log = structlog.get_logger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class EngineServer:
@@ -169,22 +169,22 @@ class EngineServer:
                 _send_continue(call)
                 return await self._run(route, call)
         except ClusterError as error:
-            log.debug("request refused", path=request.path, reason=str(error))
+            _log.debug("request refused", path=request.path, reason=str(error))
             is_attach = request.method == "POST" and _ATTACH.fullmatch(path)
             respond = text_response_to if is_attach else response_to
             return _error_unless_started(call, respond(error))
         except ConnectionError:
             raise
         except TimeoutError:
-            log.warning("request timed out", path=request.path, exc_info=True)
+            _log.warning("request timed out", path=request.path, exc_info=True)
             message = f"{request.method} {path} timed out; the host may be overloaded"
             return _error_unless_started(call, error_response(503, message))
         except Exception as error:
             full = disk_full_error(error)
             if full is not None:
-                log.warning("request failed, disk full", path=request.path, reason=str(full))
+                _log.warning("request failed, disk full", path=request.path, reason=str(full))
                 return _error_unless_started(call, response_to(full))
-            log.exception("request failed", method=request.method, path=request.path)
+            _log.exception("request failed", method=request.method, path=request.path)
             message = "internal error; the daemon's log has the details"
             return _error_unless_started(call, error_response(500, message))
 

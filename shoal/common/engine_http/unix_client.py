@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from typing_extensions import override
 
+from shoal.common.clock import monotonic
 from shoal.common.engine_http.client import Client, NoResponse, RequestUnread, Response, Streams
 from shoal.common.engine_http.client_request import Header, Request
 from shoal.common.linux.process_memory import limit_read_size
@@ -63,8 +64,7 @@ class UnixClient(Client):
     async def _start(self, head: bytes, request: Request) -> Response:
         can_resend = isinstance(request.body, bytes)  # a stream can be read only once
         is_read_only = may_repeat = request.method in ("GET", "HEAD")
-        now = asyncio.get_running_loop().time
-        began = now()
+        began = monotonic()
         while True:
             idle = self._take_idle() if can_resend else None
             try:
@@ -76,7 +76,7 @@ class UnixClient(Client):
                         f"{self._server} closed the connection before it answered, and the"
                         " change may have happened; check the object before you try again"
                     ) from error
-                is_late = idle is None and now() >= began + self._wait_seconds
+                is_late = idle is None and monotonic() >= began + self._wait_seconds
                 if is_late or not can_resend or (was_read and not may_repeat):
                     raise no_answer(self._server) from error
                 may_repeat &= not was_read
@@ -115,7 +115,7 @@ class _IdleConnection(asyncio.Protocol):
         self._streams = streams
         self._transport = streams[1].transport
         self._protocol = self._transport.get_protocol()
-        self._now = asyncio.get_running_loop().time
+        self._now = monotonic
         self._expires = self._now() + _IDLE_SECONDS
         self._transport.set_protocol(self)
 
@@ -146,12 +146,11 @@ async def connect_with_retries(
     wait_seconds: Callable[[], float] = lambda: _START_SECONDS,
 ) -> T:
     """Connect to a server that may be starting. The time to wait may change meanwhile."""
-    now = asyncio.get_running_loop().time
-    began = now()
+    began = monotonic()
     while True:
         try:
             return await connect()
         except OSError as error:
-            if now() >= began + wait_seconds():
+            if monotonic() >= began + wait_seconds():
                 raise no_answer(server) from error
         await asyncio.sleep(_RETRY_SECONDS)

@@ -4,7 +4,8 @@ import os
 import select
 import socket
 import struct
-import time
+
+from shoal.common.clock import monotonic
 
 _REQUEST, _REPLY = 8, 0
 _HEADER = struct.Struct("!BBHHH")
@@ -31,8 +32,8 @@ def answers(address: str, size: int) -> bool:
 
 
 def _replied(raw_socket: socket.socket, address: str, identifier: int) -> bool:
-    until = time.monotonic() + SECONDS
-    while (left := until - time.monotonic()) > 0:
+    until = monotonic() + SECONDS
+    while (left := until - monotonic()) > 0:
         if not select.select([raw_socket], [], [], left)[0]:
             break
         packet, (source, _) = raw_socket.recvfrom(65535)

@@ -14,8 +14,10 @@ from tests.unit.manager.api.manager_api import Client, running_manager
 
 
 @pytest.fixture
-def clock() -> SteppedClock:
-    return SteppedClock()
+def clock(monkeypatch) -> SteppedClock:
+    made = SteppedClock()
+    monkeypatch.setattr("manager.gateway.login.monotonic", lambda: made.ahead.total_seconds())
+    return made
 
 
 @pytest.fixture

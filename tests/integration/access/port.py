@@ -24,10 +24,6 @@ class SteppedClock(SystemClock):
     def now(self) -> datetime:
         return super().now() + self.ahead
 
-    @override
-    def monotonic(self) -> float:
-        return self.ahead.total_seconds()
-
 
 class Port:
     """`root` is at the socket; `ask` comes from outside."""

@@ -47,9 +47,6 @@ class Holder:
     def now(self) -> datetime:
         return self.time
 
-    def monotonic(self) -> float:
-        return self.time.timestamp()
-
     def access(self) -> ReadAccess:
         return ReadAccess(lambda: self.signers, self)
 

@@ -14,7 +14,6 @@ from manager.membership.etcd_flags import PeerTLS
 from manager.membership.etcd_member import EtcdMember, EtcdMembership
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import Put
-from shoal.common.clock import SystemClock
 from shoal.common.host.supervisor_messages import Pids, Reply
 from shoal.model.errors import AlreadyExists, FailedPrecondition, Unavailable
 from shoal.model.ids import ClusterID, NodeID
@@ -56,7 +55,7 @@ class Node:
         self.running = running
         self.kv = kv
         self.member = member
-        self.group = EtcdMembership(kv, SystemClock())
+        self.group = EtcdMembership(kv)
         self.said: list[str] = []
 
     async def join(self, at: "Node") -> None:

@@ -18,7 +18,7 @@ from shoal.common.pki.certificates import Role, load_chain, peer_of
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.random_values import random_bytes
 from shoal.model.ids import NodeID
-from tests.unit.shoal.common.trusted import FixedClock, Trust
+from tests.unit.shoal.common.trusted import Trust
 
 
 class FakeBackend:
@@ -74,10 +74,9 @@ class FakeBackend:
 class RunningListener:
     """A running listener. `manager` is what a user types, `port` the listener's own port."""
 
-    def __init__(self, backend: FakeBackend, port: int, clock: FixedClock) -> None:
+    def __init__(self, backend: FakeBackend, port: int) -> None:
         self.backend = backend
         self.port = port
-        self.clock = clock
 
     @property
     def manager(self) -> str:
@@ -90,10 +89,9 @@ async def running_listener(
     current: CurrentIdentity | None = None,
     limits: Limits | None = None,
 ) -> AsyncIterator[RunningListener]:
-    clock = FixedClock()
-    listener = JoiningListener(backend, current or backend.trust.current(), clock, limits)
+    listener = JoiningListener(backend, current or backend.trust.current(), limits)
     opened: asyncio.Future[int] = asyncio.get_running_loop().create_future()
     async with stoppable_group() as group:
         group.start(listener.run("127.0.0.1", 0, opened), name="joining")
-        yield RunningListener(backend, await opened, clock)
+        yield RunningListener(backend, await opened)
         group.stop()

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import cast
 
 import pytest
+from msgspec.structs import replace
 from typing_extensions import override
 
 from agent.disk.state_files import StateFiles
@@ -91,8 +92,8 @@ async def engine(tmp_path: Path, host: Host) -> AsyncIterator[Engine]:
 async def test_a_container_removed_while_sizes_are_measured_is_left_out(
     engine: Engine, removed: str
 ) -> None:
-    engine.sizes = Removing(engine, engine.find(removed))
-    rows = await engine.queries.list_containers(Filters({}), include_stopped=True, size=True)
+    queries = replace(engine.queries, sizes=Removing(engine, engine.find(removed)))
+    rows = await queries.list_containers(Filters({}), include_stopped=True, size=True)
     assert {row["Names"][0] for row in rows} == {"/a", "/b", "/c"} - {f"/{removed}"}
 
 

@@ -96,7 +96,7 @@ class Bench:
 
     def __init__(self, path: Path) -> None:
         self.process = Process()
-        self.restarts = RestartCounts(self.process.clock)
+        self.restarts = RestartCounts()
         self.execs = None  # the task has no hooks
         self.registry = Registry(random.Random(1))
         self.lifecycle = Lifecycle(

@@ -22,7 +22,7 @@ INFO = ManagerInfo(addr="10.0.0.2:2377", join_addr="10.0.0.2:2378", member="2")
 def manager_list(store: ManagerStore) -> ManagerList:
     kv, memory, clock = store.kv, store.memory, VirtualClock()
     commit, barrier = Commit(kv, memory, store.ids), ReadBarrier(kv, memory.wait_for)
-    return ManagerList(EtcdMembership(kv, clock), memory, commit, barrier, clock)
+    return ManagerList(EtcdMembership(kv), memory, commit, barrier, clock)
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,6 @@ from shoal.common.aio.background_loops import (
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.broadcast import Broadcast, Reader, Relist
 from shoal.common.aio.rate_limit import Rate, RateLimit
-from shoal.common.clock import SystemClock
 from shoal.model.errors import Conflict, InvalidArgument, Unavailable
 
 FAST = Backoff(first=0.001, cap=0.002)
@@ -88,7 +87,7 @@ async def test_failing_loop_is_restarted_and_reported() -> None:
             await asyncio.Event().wait()
         raise Conflict(f"run {runs}")
 
-    supervisor = LoopSupervisor(SystemClock(), random.Random(1), seen.append)
+    supervisor = LoopSupervisor(random.Random(1), seen.append)
     async with asyncio.timeout(5), stoppable_group() as group:
         group.start(
             supervisor.keep_running("loop", loop, RestartPolicy(backoff=FAST)), name="loop"
@@ -103,7 +102,7 @@ async def test_supervisor_gives_up_when_told_to() -> None:
     async def loop() -> None:
         raise Conflict("always")
 
-    supervisor = LoopSupervisor(SystemClock(), random.Random(1))
+    supervisor = LoopSupervisor(random.Random(1))
     with pytest.raises(
         Unavailable, match="scheduler failed 3 times in a row, last with: always"
     ):
@@ -124,7 +123,7 @@ async def test_a_loop_that_fails_while_it_is_cancelled_is_not_restarted() -> Non
         async with asyncio.TaskGroup() as group:
             group.create_task(fail_at_the_end())
 
-    supervisor = LoopSupervisor(SystemClock(), random.Random(1))
+    supervisor = LoopSupervisor(random.Random(1))
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(1):
             await supervisor.keep_running("loop", loop, RestartPolicy(give_up_after=2))
@@ -143,7 +142,7 @@ async def test_healthy_run_starts_the_count_anew() -> None:
             await asyncio.Event().wait()
         raise Conflict("x")
 
-    supervisor = LoopSupervisor(SystemClock(), random.Random(1), seen.append)
+    supervisor = LoopSupervisor(random.Random(1), seen.append)
     async with asyncio.timeout(5), stoppable_group() as group:
         settings = RestartPolicy(backoff=FAST, healthy_after=0.0)
         group.start(supervisor.keep_running("loop", loop, settings), name="loop")

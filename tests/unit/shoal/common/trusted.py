@@ -12,13 +12,9 @@ class FixedClock:
 
     def __init__(self, now: datetime | None = None) -> None:
         self.time = now if now is not None else datetime.now(UTC)  # noqa: TID251
-        self.seconds = 0.0
 
     def now(self) -> datetime:
         return self.time
-
-    def monotonic(self) -> float:
-        return self.seconds
 
 
 class Trust:

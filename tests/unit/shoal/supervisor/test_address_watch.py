@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.clock import SystemClock
 from shoal.common.cluster.advertise import Advertised, save_choice, with_advertised_addresses
 from shoal.common.host.config import HostConfig
 from shoal.supervisor.address_watch import AddressWatch, replacement_address
@@ -18,7 +17,7 @@ def start(path: Path, setting: str, saved: Advertised | None = None) -> tuple[Ho
     config = HostConfig(state=str(path), address=setting)
     if saved is not None:
         save_choice(config, saved)
-    watch = AddressWatch(config, SystemClock())
+    watch = AddressWatch(config)
     return with_advertised_addresses(config), watch.deadline is not None
 
 

@@ -35,9 +35,6 @@ class LoopClock:
     def now(self) -> datetime:
         return START + timedelta(seconds=asyncio.get_running_loop().time())
 
-    def monotonic(self) -> float:
-        return asyncio.get_running_loop().time()
-
 
 @asynccontextmanager
 async def leading(made: ManagerStore, table: Iterable[Row] = TABLE) -> AsyncIterator[None]:

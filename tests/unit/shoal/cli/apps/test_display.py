@@ -7,7 +7,6 @@ from rich.cells import cell_len
 from rich.console import Console
 
 from shoal.cli.apps.display import TerminalDisplay, open_display
-from shoal.common.clock import SystemClock
 from shoal.model.api.apps import Progress
 
 
@@ -23,7 +22,7 @@ def test_without_a_terminal_each_change_is_a_line(capsys: pytest.CaptureFixture[
 def test_on_a_terminal_each_object_has_one_row() -> None:
     screen = io.StringIO()
     console = Console(file=screen, width=50, height=20, color_system=None)
-    display = TerminalDisplay("Deploying shop", console, SystemClock())
+    display = TerminalDisplay("Deploying shop", console)
     display.update(Progress(kind="service", name="db", state="Starting"))
     detail = "[/red]\n" + "語" * 60
     display.update(

@@ -9,6 +9,7 @@ from functools import wraps
 import pytest
 
 from manager.ca.tokens import new_tokens
+from manager.membership import join_listener
 from manager.membership.join_listener import Limits
 from shoal.common.aio.rate_limit import Rate
 from shoal.common.cluster.join_client import JoiningHost, join, renew_expired
@@ -152,14 +153,15 @@ async def test_refusals_come_as_themselves(door: RunningListener) -> None:
         await join(door.manager, "token", NEWCOMER, new_key_pem())
 
 
-async def test_who_asks_too_often_is_told_when_to_come_back() -> None:
+async def test_who_asks_too_often_is_told_when_to_come_back(monkeypatch) -> None:
+    monkeypatch.setattr(join_listener, "monotonic", lambda: 0.0)
     limits = Limits(rate=Rate(burst=3, per_second=0.1))
     async with running_listener(FakeBackend(Trust()), limits=limits) as made:
         token = str(made.backend.tokens.worker)
         await join(made.manager, token, NEWCOMER, new_key_pem())
         with pytest.raises(ResourceExhausted, match=r"from 127\.0\.0\.1; try again in 10 s"):
             await join(made.manager, token, NEWCOMER, new_key_pem())
-        made.clock.seconds += 20
+        monkeypatch.setattr(join_listener, "monotonic", lambda: 20.0)
         await join(made.manager, token, NEWCOMER, new_key_pem())
 
 
