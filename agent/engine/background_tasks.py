@@ -98,7 +98,7 @@ class BackgroundTasks:
     async def _log_failure(self, work: Any, container: Container) -> None:
         try:
             await work
-        except Exception:
+        except Exception:  # noqa: BLE001 it is logged
             _log.exception("background task of container failed", container=container.id)
 
     async def _watch_for_oom(self, container: Container) -> None:

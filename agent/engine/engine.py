@@ -248,7 +248,7 @@ class Engine:
                     await self.lifecycle.adopt(container)
                     if container.state.running:
                         await self.execs.adopt(container)
-                except Exception:
+                except Exception:  # noqa: BLE001 it is logged
                     _log.exception("container could not be adopted", container=container.id)
 
         async with asyncio.TaskGroup() as group:

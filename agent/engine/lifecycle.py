@@ -234,7 +234,7 @@ class Lifecycle(TaskOwner):
     async def _supervise(self, container: Container) -> None:
         try:
             await self._run_until_stopped(container)
-        except Exception:
+        except Exception:  # noqa: BLE001 it is logged
             _log.exception("supervision of container failed", container=container.id)
 
     async def _run_until_stopped(self, container: Container) -> None:

@@ -90,7 +90,7 @@ class LogForwarding(TaskOwner):
                         await self._plugin_logging.forwarder(container).run(ended)
                 else:
                     await (await self._forwarder(container)).run(ended)
-        except Exception:
+        except Exception:  # noqa: BLE001 it is logged
             _log.exception("log forwarding failed", container=container.id)
 
     async def _forwarder(self, container: Container) -> Forwarder:

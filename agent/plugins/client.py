@@ -155,15 +155,9 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
 async def with_retries(
     attempt: Callable[[], Awaitable[T]], retried: type[ClusterError] = Unavailable
 ) -> T:
-<<<<<<< HEAD
     """Retry after 1, 2, 4 and 8 seconds, for at most 30 s, as Docker does."""
-    now, pause = asyncio.get_running_loop().time, 1.0
-    end = now() + _RETRY_SECONDS
-=======
-    """Try again after 1, 2, 4 and 8 seconds, but not later than 30 s, as Docker does."""
     pause = 1.0
     end = monotonic() + _RETRY_SECONDS
->>>>>>> f6f5f1b3 (Read monotonic time in one way)
     while True:
         try:
             return await attempt()

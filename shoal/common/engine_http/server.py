@@ -179,7 +179,7 @@ class EngineServer:
             _log.warning("request timed out", path=request.path, exc_info=True)
             message = f"{request.method} {path} timed out; the host may be overloaded"
             return _error_unless_started(call, error_response(503, message))
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 it is logged
             full = disk_full_error(error)
             if full is not None:
                 _log.warning("request failed, disk full", path=request.path, reason=str(full))
