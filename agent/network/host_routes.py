@@ -1,7 +1,7 @@
-"""Which subnets this host reaches: its container networks, and routes of others (a VPN's).
+"""The subnets that this host routes to: its container networks, and others such as a VPN's.
 
 The agent reports them to the managers, so that no automatically chosen subnet overlaps them.
-They are read again at each repair and whenever somebody else changes a route.
+They are read again at each repair and whenever another program changes a route.
 """
 
 from collections.abc import Mapping
@@ -22,8 +22,8 @@ class HostRoutes(msgspec.Struct, frozen=True, kw_only=True):
     """The subnets that this host reaches without a default route.
 
     Attributes:
-        own: of its containers: local networks, and its part of the cluster.
-        others: by links that are not ours.
+        own: its container subnets: local networks, and its part of the cluster.
+        others: subnets routed over links that are not ours.
         reported: what the managers should avoid: `others`, and this host's local networks.
     """
 
@@ -37,13 +37,13 @@ def read_host_routes(
 ) -> HostRoutes:
     """Read the current routes from the kernel; `links` are all links of the host.
 
-    The host's name servers count as reachable subnets, even if only a default route leads
-    there.
+    The host's name servers count as reachable subnets, even if only the default route reaches
+    them.
     """
     kinds = {link.index: _kind(names, link) for link in links.values()}
-    servers = (each for each in _read_name_servers() if is_address(each))
+    servers = (server for server in _read_name_servers() if is_address(server))
     found: dict[str, set[IPv4Interface | IPv6Interface]] = {
-        "others": {ip_interface(each.partition("%")[0]) for each in servers}
+        "others": {ip_interface(server.partition("%")[0]) for server in servers}
     }
     for address in map(rt.parse_address, channel.dump(*rt.ADDRESSES)):
         kind = kinds.get(address.index, "others")
@@ -52,7 +52,7 @@ def read_host_routes(
         for index, subnet in map(rt.parse_destination, channel.dump(*query)):
             if subnet:
                 found.setdefault(kinds.get(index, "others"), set()).add(ip_interface(subnet))
-    subnets = {kind: {each.network for each in found[kind]} for kind in found}
+    subnets = {kind: {entry.network for entry in found[kind]} for kind in found}
     others, local = subnets["others"], subnets.get("local", set())
     return HostRoutes(
         own=tuple(sorted(map(str, local | subnets.get("cluster", set())))),

@@ -1,7 +1,7 @@
-"""Count a container's open connections from elsewhere, out of its `/proc/PID/net/tcp`. Pure.
+"""Count a container's open inbound connections from its `/proc/PID/net/tcp`. Pure.
 
-A stopping task gets no new connections. The engine waits for these before it sends the stop
-signal.
+A stopping task gets no new connections. The engine waits for the open ones to close before it
+sends the stop signal.
 """
 
 from collections.abc import Iterable, Iterator
@@ -24,18 +24,18 @@ class _Socket(msgspec.Struct, frozen=True):
 
 
 def count_inbound(tables: Iterable[str]) -> int:
-    """Count the connections from elsewhere to ports that the container listens on.
+    """Count the remote connections to ports that the container listens on.
 
     `tables` are the kernel's tables for IPv4 and IPv6 (proc(5), `/proc/net/tcp`). Addresses in
     them are hexadecimal words in the host's byte order.
     """
-    sockets = [each for table in tables for each in _sockets(table)]
-    listening = {each.port for each in sockets if each.state == _LISTEN}
+    sockets = [sock for table in tables for sock in _sockets(table)]
+    listening = {sock.port for sock in sockets if sock.state == _LISTEN}
     return sum(
-        each.state in (_ESTABLISHED, _SYN_RECEIVED)
-        and each.port in listening
-        and each.is_remote
-        for each in sockets
+        sock.state in (_ESTABLISHED, _SYN_RECEIVED)
+        and sock.port in listening
+        and sock.is_remote
+        for sock in sockets
     )
 
 

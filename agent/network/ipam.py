@@ -1,4 +1,4 @@
-"""Address pool of one subnet: which addresses are in use, and by whom.
+"""The IP address pool of one subnet: which addresses are in use, and by which owner.
 
 The pool continues with the next higher address, so a stopped container's address stays free for
 it as long as possible. Nothing is stored on disk: after a restart `take` restores the pool from
@@ -15,12 +15,12 @@ Network = IPv4Network | IPv6Network
 
 
 def mac_of(address: IPv4Address | str) -> str:
-    """Return a container's MAC address, which follows from its IPv4 address as with Docker."""
+    """Derive a container's MAC address from its IPv4 address, as Docker does."""
     return "02:42:" + ":".join(f"{byte:02x}" for byte in IPv4Address(address).packed)
 
 
 def link_local_of(mac: str) -> str:
-    """Return the IPv6 link-local address that follows from a MAC address (EUI-64)."""
+    """Derive the IPv6 link-local address from a MAC address (EUI-64)."""
     octets = bytes.fromhex(mac.replace(":", "").replace("-", ""))
     identifier = bytes([octets[0] ^ 2, *octets[1:3], 0xFF, 0xFE, *octets[3:]])
     return f"{IPv6Address('fe80::') + int.from_bytes(identifier)}/64"
@@ -52,7 +52,7 @@ class AddressPool:
         self._reserved = {subnet.network_address, self.gateway, *reserved}
         if subnet.version == 4:
             self._reserved.add(subnet.broadcast_address)
-        reserved_count = sum(1 for each in self._reserved if each in within)
+        reserved_count = sum(1 for address in self._reserved if address in within)
         self._size = max(0, self._count - reserved_count)
         self._next = 0
         self._taken: dict[Address, str] = {}
@@ -88,7 +88,7 @@ class AddressPool:
                 return address
 
     def take(self, owner: str, address: Address) -> bool:
-        """Mark an address as used by `owner`; False if it is another's or not in the pool."""
+        """Mark an address as used by `owner`; False if it is taken or not in the pool."""
         if address not in self.subnet or address in self._reserved:
             return False
         if self._taken.setdefault(address, owner) != owner:
@@ -104,7 +104,7 @@ class AddressPool:
         return offset if 0 <= offset < self._count else None
 
     def free(self, address: Address) -> None:
-        """Free an address; one that is not in use is no error."""
+        """Free an address; do nothing if it is not in use."""
         self._taken.pop(address, None)
 
     def __len__(self) -> int:

@@ -1,9 +1,9 @@
-"""Tells whether somebody else changed our links or rules, by netlink events.
+"""Detects external changes to our links and rules, through netlink events.
 
 Our own changes cause events too. `reconciler` therefore reads the link events before and after
-its own changes, and compares the generation number of the rules. Of the sysctls only forwarding
-sends an event; the periodic repair sees the others. If the kernel dropped events, everything
-counts as changed.
+its own changes, and compares the generation number of the rules. Among the sysctls only
+forwarding sends an event; the periodic repair catches the others. If the kernel dropped events,
+everything counts as changed.
 """
 
 import socket
@@ -61,8 +61,8 @@ class KernelEvents:
     def links_changed(self, known: Mapping[str, rt.Link]) -> bool:
         """Whether our links, addresses, routes or entries changed since the last call.
 
-        `known` are the links as we left them. Events that containers and bridges cause in
-        normal work do not count.
+        `known` are the links as we left them. Events from the normal operation of containers
+        and bridges do not count.
         """
         messages = self._route.drain()
         if messages is None:
@@ -75,14 +75,14 @@ class KernelEvents:
         }
         ours = {None, *devices}
         self._routes_changed |= any(
-            routed_link(each) not in ours or self._may_change_mtu(each) for each in messages
+            routed_link(event) not in ours or self._may_change_mtu(event) for event in messages
         )
-        # A link goes down before it is deleted, as each container's does at its end.
-        deleted = {rt.link_index(each) for each in messages if _deletes_link(each)}
+        # A link goes down before it is deleted, as every container's does when it stops.
+        deleted = {rt.link_index(event) for event in messages if _deletes_link(event)}
         return any(
-            self._is_relevant(each, known, devices)
-            for each in messages
-            if each.kind != fmt.NEWLINK or rt.link_index(each) not in deleted
+            self._is_relevant(event, known, devices)
+            for event in messages
+            if event.kind != fmt.NEWLINK or rt.link_index(event) not in deleted
         )
 
     def routes_changed(self) -> bool:
@@ -138,7 +138,7 @@ class KernelEvents:
         if messages is None:
             self._firewalls_changed = True
             return True
-        tables = {_table(each) for each in messages}
+        tables = {_table(message) for message in messages}
         self._firewalls_changed |= not tables.isdisjoint(_FIREWALLS)
         return self._names.table in tables
 
@@ -175,7 +175,7 @@ def routed_link(message: Message) -> int | None:
 
 
 def _deletes_link(message: Message) -> bool:
-    """Whether a link is gone; with the family AF_BRIDGE it has only left its bridge."""
+    """Whether a link was deleted; with the family AF_BRIDGE it only left its bridge."""
     return message.kind == fmt.DELLINK and message.body[0] == socket.AF_UNSPEC
 
 

@@ -3,12 +3,11 @@
 The gateway network (Docker's `docker_gwbridge`) is routed between hosts, not bridged: each
 peer's subnet is one route over the VXLAN device to that peer's gateway address, with one
 permanent neighbour entry and one forwarding entry. So no frame is flooded and no address
-learned. A peer's VXLAN MAC address follows from its subnet, so hosts need not tell it to each
-other.
+learned. A peer's VXLAN MAC address is derived from its subnet, so hosts need not exchange it.
 
 An overlay network is a bridge with a VXLAN device as one port, which answers ARP and NDP
-requests for all remote endpoints out of its entries. `link_reconciler` compares the plan with
-the kernel; `nftables` makes the rules for these links.
+requests for all remote endpoints from its entries. `link_reconciler` compares the plan with the
+kernel; `nftables` generates the rules for these links.
 """
 
 import re
@@ -37,7 +36,7 @@ ETHERNET_MTU = 1500
 MIN_IPV6_MTU = 1280
 """The kernel removes IPv6 from a link with a smaller MTU."""
 LINK_LOCAL = "fe80::1/64"
-"""Without a link-local address, a router never asks for the MAC address of a next hop."""
+"""Without a link-local address, a router never resolves the MAC address of a next hop."""
 _PREFIX = re.compile(r"[a-z][a-z0-9]{0,5}")
 
 
@@ -72,11 +71,11 @@ class KernelNames(msgspec.Struct, frozen=True):
         return f"shoal_{self.prefix}"
 
     def user_bridge(self, network: LocalNetwork) -> str:
-        """Return the bridge of a local network that a user made."""
+        """Return the bridge name of a user-defined local network."""
         return network.bridge or f"{self.prefix}-n{network.number}"
 
     def is_user_bridge(self, link: str) -> bool:
-        """Whether a link is the bridge of a local network that a user made."""
+        """Whether a link is the bridge of a user-defined local network."""
         tail = link.removeprefix(self.prefix)
         return tail != link and re.fullmatch(r"-n[0-9]{1,7}", tail) is not None
 
@@ -140,7 +139,7 @@ def kernel_names(prefix: str) -> KernelNames:
 
 
 class Bridge(msgspec.Struct, frozen=True, kw_only=True):
-    """A bridge. Its addresses are its containers' gateways; it may have none.
+    """A bridge. Its addresses, if any, are the gateways of its containers.
 
     `filtered`: frames between its ports pass the host's rules (bridge netfilter). `alias` marks
     a bridge whose name the user chose as ours.
@@ -155,7 +154,7 @@ class Bridge(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Vxlan(msgspec.Struct, frozen=True, kw_only=True):
-    """A VXLAN device. A change of anything but the MTU creates it again.
+    """A VXLAN device. Changing anything but the MTU recreates it.
 
     `proxy`: it answers ARP and NDP requests itself instead of sending them to other hosts.
     `local` is the source address; "" is that of the route to the peer.
@@ -209,8 +208,8 @@ class BridgePort(msgspec.Struct, frozen=True, kw_only=True):
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     """An overlay network with a container on this host.
 
-    `mtu` 0 means as large as the connection to other hosts allows. `encrypted`: that connection
-    is the WireGuard tunnel.
+    `mtu` 0 means the largest that the path to other hosts allows. `encrypted`: that path is the
+    WireGuard tunnel.
     """
 
     vni: int
@@ -224,10 +223,10 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Properties of the host that the plan depends on.
 
     Attributes:
-        underlay_mtu: how large packets to peers may be.
+        underlay_mtu: the MTU of the path to peers.
         filtered: whether frames between the ports of a bridge pass the host's rules.
         ipv6: whether the kernel has IPv6.
-        bridge_mtu: of local bridge networks that set none.
+        bridge_mtu: the default MTU of local bridge networks.
         physical: indexes of the links that connect this host to other machines.
     """
 
@@ -239,7 +238,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def gateway_mtu(self) -> int:
-        """The gateway network carries traffic both to other hosts and to the outside."""
+        """The gateway network's MTU, for traffic both to other hosts and to the outside."""
         mtu = self.underlay_mtu - VXLAN_OVERHEAD
         return min(mtu, self.bridge_mtu) if self.bridge_mtu < ETHERNET_MTU else mtu
 
@@ -254,7 +253,7 @@ class LinkPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         vlans: parent links of macvlan and ipvlan networks; created if missing.
-        entries: of VXLAN devices, by the device's name.
+        entries: the entries of VXLAN devices, by device name.
         links: host ends of all containers' interfaces, including those on networks that no
             manager has assigned since the agent's start.
     """
@@ -302,7 +301,7 @@ def make_link_plan(
     """Return the plan; the same input gives the same plan, in the same order."""
     facts, overlays = facts or HostFacts(), overlays or {}
     bridges, vxlans = [_local_bridge(names, local_subnet, facts)], []
-    bridges += [_user_bridge(names, each, facts) for each in local if each.has_bridge]
+    bridges += [_user_bridge(names, net, facts) for net in local if net.has_bridge]
     routes: tuple[Route, ...] = ()
     entries: dict[str, VxlanEntries] = {}
     port = gateway_network.udp_port if gateway_network is not None else DEFAULT_VXLAN_PORT
@@ -321,9 +320,9 @@ def make_link_plan(
         # never learn, never flood; NDP requests reach the device as multicast, so that stays on
         flags = PortFlags(learning=False, flood=False)
         ports.append(BridgePort(name=vxlan.name, bridge=bridge.name, flags=flags))
-    vnis = {network: each.vni for network, each in overlays.items()}
+    vnis = {network: spec.vni for network, spec in overlays.items()}
     bridge_of = bridges_by_network(names, vnis, local, facts)
-    interfaces = [each for endpoint in endpoints for each in endpoint.interfaces]
+    interfaces = [interface for endpoint in endpoints for interface in endpoint.interfaces]
     ports += [
         bridge_port(names, each, bridge_of, facts)
         for each in sorted(interfaces, key=lambda each: each.link)
@@ -332,11 +331,11 @@ def make_link_plan(
     return LinkPlan(
         bridges=tuple(bridges),
         vxlans=tuple(vxlans),
-        vlans=tuple(dict.fromkeys(filter(None, (parse_vlan(each.parent) for each in local)))),
+        vlans=tuple(dict.fromkeys(filter(None, (parse_vlan(net.parent) for net in local)))),
         routes=routes,
         entries=entries,
         ports=tuple(ports),
-        links=frozenset(each.link for each in interfaces if each.link),
+        links=frozenset(interface.link for interface in interfaces if interface.link),
     )
 
 
@@ -350,11 +349,11 @@ def bridges_by_network(
     bridges = {
         str(network): (names.overlay_bridge(vni), PortFlags()) for network, vni in vnis.items()
     }
-    for each in local:
-        if each.has_bridge:
-            isolated = each.isolated and not facts.filtered
+    for net in local:
+        if net.has_bridge:
+            isolated = net.isolated and not facts.filtered
             flags = PortFlags(hairpin=True, isolated=isolated)
-            bridges[each.id] = (names.user_bridge(each), flags)
+            bridges[net.id] = (names.user_bridge(net), flags)
     return bridges
 
 
@@ -391,7 +390,10 @@ def _local_bridge(names: KernelNames, subnet: IPv4Network, facts: HostFacts) -> 
 
 
 def _user_bridge(names: KernelNames, network: LocalNetwork, facts: HostFacts) -> Bridge:
-    """Its addresses are the gateways; internal networks have them too, to reach the host."""
+    """Return a local network's bridge.
+
+    Internal networks also get a gateway, to reach the host.
+    """
     addresses = [f"{p.gateway}/{p.network.prefixlen}" for p in network.pools if p.gateway]
     default_mtu = facts.bridge_mtu
     if len(network.pools) > 1:
@@ -435,7 +437,7 @@ def _gateway_devices(
 
 
 def _other_peers(gateway_network: GatewayNetwork) -> list[Peer]:
-    peers = (each for each in gateway_network.peers if each.subnet != gateway_network.subnet)
+    peers = (peer for peer in gateway_network.peers if peer.subnet != gateway_network.subnet)
     return sorted(peers, key=lambda each: each.subnet)
 
 
@@ -448,11 +450,11 @@ def _gateway_routes(gateway_network: GatewayNetwork, facts: HostFacts) -> tuple[
     if gateway_network.prefix6 and facts.gateway_ipv6:
         routes += [
             Route(
-                subnet=ipv6_subnet_of(gateway_network.prefix6, each.subnet),
-                via=ipv6_of(gateway_network.prefix6, each.via),
-                source=ipv6_of(gateway_network.prefix6, each.source),
+                subnet=ipv6_subnet_of(gateway_network.prefix6, route.subnet),
+                via=ipv6_of(gateway_network.prefix6, route.via),
+                source=ipv6_of(gateway_network.prefix6, route.source),
             )
-            for each in routes
+            for route in routes
         ]
     return tuple(routes)
 

@@ -62,7 +62,7 @@ def link_changes(
 
 
 def vni_conflict(names: KernelNames, plan: LinkPlan, links: dict[str, rt.Link]) -> str:
-    """Return a message if another program's device has the VNI of a VXLAN device to be created.
+    """Return an error if another program's VXLAN device uses a VNI that we need.
 
     The kernel allows each VNI once per UDP port. "" if there is no such device.
     """
@@ -72,8 +72,8 @@ def vni_conflict(names: KernelNames, plan: LinkPlan, links: dict[str, rt.Link]) 
             if same and wanted.name not in links and not names.owns(link.name, link.alias):
                 return (
                     f"VXLAN device {link.name} of this host, which is not ours, has number"
-                    f" {link.vni} on UDP port {link.port}: remove it (ip link del {link.name}),"
-                    " or give the network another number by making it anew"
+                    f" {link.vni} on UDP port {link.port}: remove it (ip link del"
+                    f" {link.name}), or recreate the network to give it another number"
                 )
     return ""
 
@@ -127,15 +127,17 @@ def address_changes(
     """Give each bridge exactly its gateway addresses, beside the kernel's link-local one."""
     requests: list[Request] = []
     found: dict[int, set[str]] = {}
-    for each in addresses:
-        found.setdefault(each.index, set()).add(each.address)
+    for entry in addresses:
+        found.setdefault(entry.index, set()).add(entry.address)
     for bridge in plan.bridges:
         index = links[bridge.name].index
         wanted, present = set(bridge.addresses), found.get(index, set())
-        gone = (each for each in sorted(present - wanted) if not each.startswith("fe80:"))
-        requests += [route_requests.delete_address(index, each) for each in gone]
+        gone = (
+            address for address in sorted(present - wanted) if not address.startswith("fe80:")
+        )
+        requests += [route_requests.delete_address(index, address) for address in gone]
         requests += [
-            route_requests.new_address(index, each) for each in sorted(wanted - present)
+            route_requests.new_address(index, address) for address in sorted(wanted - present)
         ]
     return requests
 
@@ -185,16 +187,16 @@ def entry_changes(
     if wanted.in_bridge_fdb:
         planned |= {(mac, "") for mac in wanted.forwarding}
     kept = {(mac, underlay == "") for mac, underlay in planned}
-    gone = [each for each in present - planned if (each[0], each[1] == "") not in kept]
+    gone = [entry for entry in present - planned if (entry[0], entry[1] == "") not in kept]
     added = wanted.neighbours.items() - neighbours.items()
     return [
         *(
             route_requests.delete_neighbour(index, address)
             for address in sorted(neighbours.keys() - wanted.neighbours.keys())
         ),
-        *(route_requests.delete_forwarding(index, *each) for each in sorted(gone)),
-        *(route_requests.new_neighbour(index, *each) for each in sorted(added)),
-        *(route_requests.new_forwarding(index, *each) for each in sorted(planned - present)),
+        *(route_requests.delete_forwarding(index, *entry) for entry in sorted(gone)),
+        *(route_requests.new_neighbour(index, *entry) for entry in sorted(added)),
+        *(route_requests.new_forwarding(index, *entry) for entry in sorted(planned - present)),
     ]
 
 
@@ -220,7 +222,7 @@ class LinkReconciler:
 
     def addresses(self) -> list[rt.Address]:
         """Return the addresses of all links."""
-        return [rt.parse_address(each) for each in self._channel.dump(*rt.ADDRESSES)]
+        return [rt.parse_address(message) for message in self._channel.dump(*rt.ADDRESSES)]
 
     def apply(
         self, plan: LinkPlan, *, keep_gateway_network: bool, keep_overlays: bool = False
@@ -267,7 +269,7 @@ class LinkReconciler:
         return links
 
     def _name_missing_devices(self, plan: LinkPlan, links: dict[str, rt.Link]) -> None:
-        """Create each missing device alone, because a batch reports only its first refusal."""
+        """Create each missing device separately, because a batch reports only one error."""
         devices: list[Bridge | Vxlan] = [*plan.bridges, *plan.vxlans]
         for device in devices:
             if device.name in links:
@@ -333,9 +335,9 @@ class LinkReconciler:
                     neighbours[neighbour.address] = neighbour.mac
         found = map(rt.parse_forwarding, self._channel.dump(*rt.forwarding_of(index)))
         forwarding = [
-            (each.mac, each.underlay)
-            for each in found
-            if each is not None and each.index == index
+            (entry.mac, entry.underlay)
+            for entry in found
+            if entry is not None and entry.index == index
         ]
         return entry_changes(index, wanted, neighbours, forwarding)
 
@@ -356,7 +358,7 @@ class LinkReconciler:
 
     def _send(self, requests: list[Request]) -> None:
         if requests:
-            shown = [each.what for each in requests[:_MAX_LOGGED]]
+            shown = [request.what for request in requests[:_MAX_LOGGED]]
             _log.debug("network changed", count=len(requests), changes=shown)
             self.changes_sent += len(requests)
             self._channel.apply(requests)

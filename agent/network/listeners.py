@@ -1,4 +1,4 @@
-"""The sockets on which a container listens, from its `/proc/PID/net` (proc(5)). Blocking."""
+"""Lists a container's listening sockets from its `/proc/PID/net` (proc(5)). Blocking."""
 
 import struct
 from ipaddress import IPv4Address, IPv6Address, ip_address
@@ -43,7 +43,8 @@ def listens_only_locally(pid: int) -> bool:
 def _rows(pid: int, table: str) -> list[list[str]]:
     try:
         text = Path(f"/proc/{pid}/net/{table}").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):  # it has ended, or there is no IPv6
+    # the process has exited, or there is no IPv6
+    except (FileNotFoundError, ProcessLookupError):
         return []
     return [row for row in map(str.split, text.splitlines()[1:]) if len(row) > 3]
 

@@ -1,9 +1,9 @@
-"""Which backends each virtual IP has, and the changes that lead there. Pure.
+"""Computes the backends of each virtual IP, and the changes that apply them. Pure.
 
-A virtual IP has two ranges of numbered backends and picks one by a random number out of the
-range in use. A change writes the new backends to the other range and then switches to it, so
-packets that are being handled still find the old backends. The next change deletes those.
-`nftables.vip_rules` turns the changes into rules.
+A virtual IP has two ranges of numbered backends, and picks one at random from the active range.
+A change writes the new backends to the other range and then switches to it, so packets in
+flight still find the old backends. The next change deletes those. `nftables.vip_rules` turns
+the changes into rules.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -19,7 +19,7 @@ MAX_BACKENDS = 1 << 15
 
 Backends = tuple[str, ...]
 HOLD: Backends = ("hold",)
-"""In place of backends: there are none, and new TCP connections wait for some."""
+"""A marker for no backends, while new TCP connections wait for one."""
 
 
 class VipState(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,10 +74,10 @@ def virtual_ips_to(
         own = canonical(address)
         wanted = family(own)
         backends = {
-            canonical(each)
+            canonical(ip)
             for endpoint in endpoints
-            for each in endpoint.addresses
-            if family(each) == wanted
+            for ip in endpoint.addresses
+            if family(ip) == wanted
         }
         found[own] = tuple(sorted(backends)[:MAX_BACKENDS])
     return found
@@ -138,14 +138,14 @@ def parse_vip_state(address: str, half: int, count: int, keys: dict[int, str]) -
         keys: the backends in both ranges, by number.
 
     Raises:
-        ValueError: this agent would not have written that.
+        ValueError: the kernel's state is not one that this agent writes.
     """
     start = half * MAX_BACKENDS
     backends = tuple(keys[key] for key in range(start, start + count) if key in keys)
     stale_backends = len(keys) - len(backends)
     other = (1 - half) * MAX_BACKENDS
     if len(backends) != count or any(other + n not in keys for n in range(stale_backends)):
-        raise ValueError(f"{address} is not as we make it")
+        raise ValueError(f"the rules of {address} have an unexpected layout")
     return VipState(
         address=address, half=half, backends=backends, stale_backends=stale_backends
     )

@@ -1,6 +1,6 @@
-"""Networks of one host alone (bridge, macvlan, ipvlan), as the engine keeps them on disk. Pure.
+"""Host-local networks (bridge, macvlan, ipvlan), as the engine stores them. Pure.
 
-Docker's default network `bridge` is not one of them: it always exists, and `reconciler` makes
+Docker's default network `bridge` is not one of them: it always exists, and `reconciler` creates
 it.
 """
 
@@ -13,7 +13,7 @@ import msgspec
 Driver = Literal["bridge", "macvlan", "ipvlan"]
 LAST_VLAN = 4094
 ON_LINK = ("0.0.0.0", "::")  # noqa: S104 - nothing is bound to them
-"""Gateways that stand for a default route directly over the link."""
+"""Gateway values that mean an on-link default route."""
 
 
 class Pool(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,8 +46,8 @@ class LocalNetwork(msgspec.Struct, frozen=True, kw_only=True):
         masquerade: traffic that leaves gets the host's address, or those of `sources`.
         isolated: containers reach each other by published ports only.
         mtu: 0 for a bridge that follows the host's default route.
-        parent: the host's link for macvlan and ipvlan; without one, the network is a bridge
-            that leads nowhere.
+        parent: the host's link for macvlan and ipvlan; without one, the network is an isolated
+            bridge.
         mode, flag: of macvlan and ipvlan, by the kernel's names.
     """
 
@@ -96,7 +96,7 @@ class Vlan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_vlan(parent: str) -> Vlan | None:
-    """Return the VLAN that a parent name such as `eth0.50` stands for; None for other names."""
+    """Parse a parent name such as `eth0.50` as a VLAN; None for other names."""
     lower, _, number = parent.partition(".")
     if lower and number.isascii() and number.isdecimal() and 0 < int(number) <= LAST_VLAN:
         return Vlan(name=parent, lower=lower, number=int(number))

@@ -29,7 +29,8 @@ def child_device(
     parent = links.get(network.parent)
     if parent is None:
         raise FailedPrecondition(
-            f"network {network.name}: this host has no link {network.parent} to stand on"
+            f"network {network.name}: this host has no link {network.parent} to use as its"
+            " parent"
         )
     mtu = min(network.mtu, parent.mtu)
     return link_requests.ChildDevice(
@@ -96,12 +97,12 @@ def _probe(
             ) from error
         if error.errno == errno.EBUSY:
             raise Conflict(
-                f"parent {network.parent} cannot bear {network.driver}: it bears devices of"
+                f"parent {network.parent} cannot carry {network.driver}: it has devices of"
                 " another kind, or is a port of a bridge"
             ) from error
         if error.errno == errno.EINVAL:
             raise InvalidArgument(
-                f"parent {network.parent} cannot bear {network.driver} in mode {network.mode}",
+                f"parent {network.parent} cannot carry {network.driver} in mode {network.mode}",
                 field="Options.parent",
             ) from error
         raise

@@ -1,9 +1,9 @@
 """Raw netlink sockets: encode attributes, send requests, dump objects, receive events.
 
-The contents of the messages are built and read elsewhere: `rtnetlink` and its neighbours for
-links and routes, `nftables.messages` for rules. A `Channel` stays in the network namespace that
-its thread was in when it was created. A whole batch goes out in one send, which makes a change
-about 100 times cheaper than a call for each.
+The message contents are built and parsed elsewhere: `rtnetlink` and related modules for links
+and routes, `nftables.messages` for rules. A `Channel` stays in the network namespace in which
+it was created. A whole batch goes out in one send, which makes a change about 100 times cheaper
+than one call per request.
 """
 
 import contextlib
@@ -110,7 +110,7 @@ class Channel:
 
     def _apply_some(self, requests: Sequence[Request]) -> None:
         first = self._sequence + 1
-        packet = b"".join(self._encode(each, each.flags | ACK) for each in requests)
+        packet = b"".join(self._encode(request, request.flags | ACK) for request in requests)
         self._socket.send(packet)
         refusal: OSError | None = None
         answered = 0
@@ -136,7 +136,7 @@ class Channel:
         packet = b"".join(
             (
                 self._encode(begin, 0),
-                *(self._encode(each, each.flags) for each in requests[:-1]),
+                *(self._encode(request, request.flags) for request in requests[:-1]),
                 self._encode(requests[-1], requests[-1].flags | ACK),
                 self._encode(end, 0),
             )
@@ -167,7 +167,7 @@ class Channel:
                 self._socket.recv(_BUFFER, socket.MSG_DONTWAIT)
 
     def dump(self, kind: int, body: bytes) -> list[Message]:
-        """Return all objects of a type; repeat while the kernel reports changes meanwhile."""
+        """Return all objects of a type; retry if they changed during the dump."""
         messages, complete = self._dump_once(kind, body)
         for _ in range(9):
             if complete:
@@ -204,7 +204,7 @@ class Channel:
                 return Message(answer, payload)
 
     def port(self) -> int:
-        """Return the socket's netlink port, by which events name the sender of a change."""
+        """Return the socket's netlink port ID, which events carry as their sender."""
         port: int = self._socket.getsockname()[0]
         return port
 
@@ -241,7 +241,7 @@ class Events:
             self._socket.setsockopt(_SOL_NETLINK, _DROP_MEMBERSHIP, group)
 
     def ignore(self, port: int) -> None:
-        """Receive no events of changes that were made through the channel with this port.
+        """Ignore events caused by the channel with this port ID.
 
         A filter in the kernel compares the port in each message's header, so this process does
         not wake up for them.
@@ -252,7 +252,7 @@ class Events:
             (_RETURN, 0, 0, 0),
             (_RETURN, 0, 0, 0xFFFFFFFF),
         )
-        code = b"".join(_INSTRUCTION.pack(*each) for each in instructions)
+        code = b"".join(_INSTRUCTION.pack(*instruction) for instruction in instructions)
         there = ctypes.create_string_buffer(code, len(code))
         program = struct.pack("@HP", len(instructions), ctypes.addressof(there))
         self.set_option(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
