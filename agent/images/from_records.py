@@ -17,7 +17,7 @@ class LoadResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def make_image(record: ImageRecord, document: ImageDocument, sizes: Sequence[int]) -> Image:
-    """Return the image of a record, still without its names: see `with_names`."""
+    """Return the image of a record, without its names (see `with_names`)."""
     return Image(
         id=record.id,
         manifest_digest=record.manifest,
@@ -39,7 +39,7 @@ def make_image(record: ImageRecord, document: ImageDocument, sizes: Sequence[int
 def images_of(
     catalog: Catalog, known: Mapping[str, Image], read: Callable[[ImageRecord], Image]
 ) -> dict[str, Image]:
-    """Return the images of all records. For known ones, only the names change."""
+    """Return the images of all records. Known images only get their names updated."""
     images: dict[str, Image] = {}
     for record in sorted(catalog.records.values(), key=lambda each: each.built_at):
         image = known.get(record.id)
@@ -52,9 +52,9 @@ def images_of(
 
 
 def _sharing_memory(image: Image, parent: Image) -> Image:
-    """Return the image with its parent's objects for the history and settings that both have.
+    """Return the image, reusing its parent's objects for equal history and settings.
 
-    Otherwise the steps of a build would take memory by the square of their number.
+    Otherwise a build's memory use would be quadratic in its number of steps.
     """
     count = len(parent.history)
     history = image.history
@@ -74,7 +74,9 @@ def with_names(image: Image, record: ImageRecord) -> Image:
         is_origin_guessed=not set(record.guessed_tags).isdisjoint(record.tags),
         repo_digests=tuple(sorted(familiar(digest) for digest in record.digests)),
         unpublished_manifests=tuple(
-            each for each in record.manifests if record.origins.get(each) is not Origin.REGISTRY
+            digest
+            for digest in record.manifests
+            if record.origins.get(digest) is not Origin.REGISTRY
         ),
         origins=record.origins,
         tagged_at=record.tagged_at,
@@ -107,16 +109,16 @@ def history_rows(images: Sequence[Image]) -> tuple[HistoryRow, ...]:
     ]
     rows.reverse()
     known = [
-        msgspec.structs.replace(row, id=one.id, tags=one.repo_tags)
-        for row, one in zip(rows, images, strict=False)
+        msgspec.structs.replace(row, id=ancestor.id, tags=ancestor.repo_tags)
+        for row, ancestor in zip(rows, images, strict=False)
     ]
     return (*known, *rows[len(known) :])
 
 
 def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) -> ImageRecord:
-    """Return the record of an image that is added, perhaps again.
+    """Return the record for an added image, merged with any existing record.
 
-    Names are added to the former ones; its tags mean the new manifest.
+    New names are added to the existing ones; its tags point to the new manifest.
     """
     base = former or ImageRecord(id=incoming.manifest.config.digest, manifest="")
     merged = ImageRecord(
@@ -152,14 +154,14 @@ def with_registry_names(
 
 
 def is_next_step(image: Image, parent: Image) -> bool:
-    """Whether the image can be made from the parent: it has exactly one step more."""
+    """Whether the image's history is the parent's plus exactly one step."""
     return image.history[:-1] == parent.history and bool(image.history)
 
 
 def load_results(
     image: Image, former_owners: Mapping[str, ImageRecord | None]
 ) -> list[LoadResult]:
-    """Return what `docker load` prints for an image. `former_owners` had its names before."""
+    """Return the `docker load` output for an image. `former_owners` held its names before."""
     renamed = [
         f"The image {familiar(tag)} already exists, renaming the old one with ID"
         f" {former.id} to empty string"

@@ -1,8 +1,8 @@
-"""The values that describe images. Pure.
+"""Data types that describe images. Pure.
 
 They follow Docker's image configuration and the OCI specifications. Fields that Shoal does not
-use are ignored on reading; the stored blob keeps them. `agent.images.store` makes these values;
-the engine, the API and the runtime read them.
+use are ignored on reading; the stored blob keeps them. `agent.images.store` creates these
+values; the engine, the API and the runtime read them.
 """
 
 from collections.abc import Mapping
@@ -95,7 +95,7 @@ class Origin(StrEnum):
     REGISTRY = "registry"
     """Pulled from a registry, also through other hosts, or pushed to one."""
     PEER = "peer"
-    """Made on another host of the cluster."""
+    """Created on another host of the cluster."""
 
 
 class Image(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,15 +106,15 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         repo_tags: familiar names with a tag, sorted.
         is_origin_guessed: it has a tag from a version that recorded no origins.
         repo_digests: familiar names with the digest that was pulled, sorted.
-        unpublished_manifests: those of its manifests that are not left to a registry.
+        unpublished_manifests: its manifests whose origin is not a registry.
         origins: as in `catalog.ImageRecord`.
         layers: diff ids, lowest first.
         size: bytes of all layers, unpacked.
         tagged_at: when it last got a name, RFC 3339.
-        built_at: when a step of a build last made it here, RFC 3339.
-        parent: id of the image that it was made from, if it was made here.
-        stages: ids of the images of other build stages that it was made with.
-        is_cache: it was made for a build, and never had a name.
+        built_at: when a build step last produced it on this host, RFC 3339.
+        parent: id of the image that it was built from, if built on this host.
+        stages: ids of the images of other build stages that it used.
+        is_cache: it was created for a build and never had a name.
         by_deployer: as in `catalog.ImageRecord`.
         is_plugin: it is the content of a managed plugin.
     """
@@ -147,7 +147,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def short_id(self) -> str:
-        """Return the twelve digits that users see."""
+        """Return the 12-digit short id."""
         return self.id.removeprefix("sha256:")[:12]
 
     @property
@@ -158,7 +158,9 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_in_registry(self) -> bool:
         """Whether a registry has it, under each of its tags."""
-        of_tags = {one for key, one in self.origins.items() if not key.startswith("sha256:")}
+        of_tags = {
+            origin for key, origin in self.origins.items() if not key.startswith("sha256:")
+        }
         if of_tags:
             return of_tags == {Origin.REGISTRY}
         return Origin.REGISTRY in self.origins.values()
@@ -176,7 +178,7 @@ class HistoryRow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RemoteDescriptor(msgspec.Struct, frozen=True, kw_only=True):
-    """What a registry has under a name."""
+    """The descriptor of an image name in a registry."""
 
     media_type: str
     digest: str

@@ -1,4 +1,4 @@
-"""Tracks what must not be removed from the image store at the moment. Pure.
+"""Tracks the images, blobs and layers that are in use and must not be removed. Pure.
 
 `ImagesInUse` knows which image each container uses. It is not stored: containers register again
 when the agent starts. `Leases` protect blobs and layers that no image of the catalog uses yet.
@@ -19,12 +19,12 @@ class ImagesInUse:
         self._being_removed: set[str] = set()
 
     def acquire(self, image_id: str, owner: str, running: Callable[[], bool]) -> None:
-        """Register a container or build. `running` tells later whether the container runs."""
+        """Register a container or build. `running` reports whether it is running."""
         self._images[owner] = (image_id, running)
 
     @contextmanager
     def removing(self, image_id: str) -> Iterator[None]:
-        """Mark the image as being removed until the block ends. Nobody may start to use it."""
+        """Mark the image as being removed until the block ends, to block new users."""
         self._being_removed.add(image_id)
         try:
             yield

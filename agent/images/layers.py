@@ -106,7 +106,7 @@ class LayerStore:
     ) -> None:
         """Unpack a layer if necessary. Concurrent calls for the same layer share the work.
 
-        `on_read` gets the number of bytes that are read, while the blob has more.
+        `on_read` receives the number of bytes read so far, until the blob is fully read.
         """
         if self.has(diff_id):
             return
@@ -117,7 +117,7 @@ class LayerStore:
                 await self._unpack(diff_id, blob, on_read)
 
     async def adopt(self, written: Mapping[str, WrittenFiles]) -> None:
-        """Take files as the layers with these diff ids, where that can replace unpacking."""
+        """Use already written files as the layers with these diff ids, where possible."""
         for diff_id, files in written.items():
             lock = self._locks.setdefault(diff_id, asyncio.Lock())
             async with lock, temporary_directory(self._tmp) as work:
@@ -182,7 +182,7 @@ class LayerStore:
 
 @contextmanager
 def _reporting_offset(descriptor: int, on_read: Callable[[int], None]) -> Iterator[None]:
-    """Report how far the child process has read: it shares the file's offset."""
+    """Report the child process's read progress, using the shared file offset."""
     loop, size = asyncio.get_running_loop(), os.fstat(descriptor).st_size
     timer: asyncio.TimerHandle
 
@@ -204,7 +204,7 @@ def _parse_outcome(name: str, code: int | None, stdout: bytes, stderr: bytes) ->
     if code != 0:
         last_line = stderr.decode(errors="replace").strip().rpartition("\n")[2]
         raise Internal(
-            f"{layer} could not be unpacked: the unpacker ended with {code}: {last_line}"
+            f"{layer} could not be unpacked: the unpacker exited with code {code}: {last_line}"
         )
     outcome = msgspec.json.decode(stdout, type=_Outcome)
     if outcome.full:

@@ -1,7 +1,7 @@
 """Parses manifests, indexes and image configurations, and chooses the manifest for a platform.
 
-Pure. The documents come from outside and only their digest is known to be right, so everything
-that is malformed is refused with an explanation.
+Pure. The documents are untrusted and only their digest is verified, so malformed ones are
+rejected with an explanation.
 """
 
 import hashlib
@@ -47,7 +47,7 @@ class Descriptor(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit
 
     @property
     def short(self) -> str:
-        """Return the twelve digits that a pull shows."""
+        """Return the 12-digit short digest that a pull shows."""
         return self.digest.partition(":")[2][:12]
 
 
@@ -90,8 +90,8 @@ def parse_manifest(content: bytes) -> Manifest | Index:
         kind = _decode(content, _ManifestOrIndex)
         if kind.schema_version == 1:
             raise Unimplemented(
-                "images of Docker image manifest version 2, schema 1 are not supported: "
-                "push the image again with a tool that is younger than 2017"
+                "images of Docker image manifest version 2, schema 1 are not supported:"
+                " push the image again with a tool released after 2017"
             )
         if kind.manifests is not None:
             index = _decode(content, Index)
@@ -104,13 +104,13 @@ def parse_manifest(content: bytes) -> Manifest | Index:
     for layer in manifest.layers:
         if "tar" not in layer.media_type:
             raise InvalidArgument(
-                f"this is no container image: a layer is of type {layer.media_type!r}"
+                f"this is not a container image: a layer is of type {layer.media_type!r}"
             )
     return manifest
 
 
 def media_type_of(content: bytes) -> str:
-    """Return the media type that the document gives, or else the one that fits its fields."""
+    """Return the document's media type, inferred from its fields if missing."""
     parsed = parse_manifest(content)
     if parsed.media_type:
         return parsed.media_type
@@ -130,7 +130,7 @@ def parse_config(content: bytes) -> ImageDocument:
 
 
 def _commands_as_lists(document: Any) -> Any:
-    """Replace commands that are a string by a list of that string."""
+    """Convert string commands to one-element lists."""
     config = document.get("config") if isinstance(document, dict) else None
     if not isinstance(config, dict):
         return document
@@ -139,14 +139,14 @@ def _commands_as_lists(document: Any) -> Any:
 
 
 def check_image(manifest: Manifest, config: bytes) -> None:
-    """Refuse artifacts that are not container images, before their layers are downloaded."""
+    """Reject artifacts that are not container images, before layers are downloaded."""
     kind = manifest.config.media_type
     try:
         check_layers(parse_config(config), len(manifest.layers))
     except InvalidArgument as error:
         if kind in {DOCKER_CONFIG, OCI_CONFIG}:
             raise
-        raise InvalidArgument(f"it is no container image, but {kind}") from error
+        raise InvalidArgument(f"it is not a container image, but {kind}") from error
 
 
 def check_layers(document: ImageDocument, count: int) -> tuple[str, ...]:
@@ -160,7 +160,7 @@ def check_layers(document: ImageDocument, count: int) -> tuple[str, ...]:
 
 
 def compose_manifest(config: Descriptor, layers: Sequence[Descriptor]) -> bytes:
-    """Return a manifest for an image without one: a new one, or of an old `docker save`."""
+    """Build a manifest for a new image or one from an old `docker save` archive."""
     manifest = Manifest(
         schema_version=2, media_type=DOCKER_MANIFEST, config=config, layers=tuple(layers)
     )
@@ -174,7 +174,7 @@ def compose_index(manifests: Sequence[Descriptor]) -> bytes:
 
 
 def choose_manifest(index: Index, wanted: Platform) -> Descriptor:
-    """Return the manifest that fits best; one without a platform is the last choice."""
+    """Return the best matching manifest; one without a platform is the last choice."""
     candidates = [(_distance(entry.platform, wanted), entry) for entry in index.manifests]
     fitting = [(far, entry) for far, entry in candidates if far is not None]
     if not fitting:
@@ -198,7 +198,7 @@ def _check_descriptors(descriptors: Sequence[Descriptor]) -> None:
 
 
 def check_sha256(digest: str) -> None:
-    """Refuse a digest that is not a well-formed sha256 one. Digests become file names."""
+    """Reject anything but a well-formed sha256 digest. Digests become file names."""
     check_digest(digest)
     if not digest.startswith("sha256:"):
         raise Unimplemented(f"{digest[:70]}: only sha256 digests are supported in images")

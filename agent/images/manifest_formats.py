@@ -24,7 +24,7 @@ _TO_DOCKER = {oci: docker for docker, oci in _TO_OCI.items()}
 
 
 class ManifestFormat(msgspec.Struct, frozen=True, kw_only=True):
-    """The wanted form of a manifest.
+    """The requested format of a manifest.
 
     Attributes:
         is_oci: use OCI's media types, or Docker's; None: leave them as they are.
@@ -38,11 +38,11 @@ class ManifestFormat(msgspec.Struct, frozen=True, kw_only=True):
 def with_one_format(manifest: bytes) -> bytes:
     """Return the manifest with OCI's media types only, if it mixes them with Docker's.
 
-    skopeo and Podman refuse a mixed one. OCI's types can name every layer, also one in zstd.
+    skopeo and Podman reject mixed manifests. OCI's types cover every layer, including zstd.
     """
     document: dict[str, Any] = msgspec.json.decode(manifest)
     parts = (document, document["config"], *document["layers"])
-    types = {each.get("mediaType") for each in parts}
+    types = {part.get("mediaType") for part in parts}
     is_mixed = not (types.isdisjoint(_TO_OCI) or types.isdisjoint(_TO_DOCKER))
     return reformat(manifest, ManifestFormat(is_oci=True)) if is_mixed else manifest
 
@@ -50,7 +50,7 @@ def with_one_format(manifest: bytes) -> bytes:
 def reformat(
     manifest: bytes, wanted: ManifestFormat, layers: Sequence[Descriptor] | None = None
 ) -> bytes:
-    """Return the manifest in the wanted form, with other layers if some are given."""
+    """Return the manifest in the requested format, with `layers` replaced if given."""
     document: dict[str, Any] = msgspec.json.decode(manifest)
     if layers is not None:
         document["layers"] = msgspec.to_builtins(layers)
@@ -58,8 +58,8 @@ def reformat(
         types = _TO_OCI if wanted.is_oci else _TO_DOCKER
         kind = documents.OCI_MANIFEST if wanted.is_oci else documents.DOCKER_MANIFEST
         document["mediaType"] = kind
-        for each in (document["config"], *document["layers"]):
-            each["mediaType"] = types.get(each["mediaType"], each["mediaType"])
+        for blob in (document["config"], *document["layers"]):
+            blob["mediaType"] = types.get(blob["mediaType"], blob["mediaType"])
     if wanted.annotations:
         known = document.get("annotations") or {}
         document["annotations"] = {**known, **wanted.annotations}

@@ -1,7 +1,7 @@
-"""Keeps deployers from deciding what runs with privileges, by whichever route.
+"""Prevents deployers from controlling which image runs with privileges.
 
-The manager is asked before an image name changes for a deployer, and before an admin's
-privileged container or build relies on one.
+The manager must approve before a deployer changes an image name, and before an admin's
+privileged container or build uses one.
 """
 
 from collections.abc import Awaitable, Callable
@@ -15,7 +15,10 @@ from shoal.model.access.image_names import NameChanges
 
 
 class NameGuard:
-    """`admit` and `admit_use` ask the manager, and raise `PermissionDenied`."""
+    """Checks image names.
+
+    `admit` and `admit_use` query the manager and raise `PermissionDenied`.
+    """
 
     def __init__(self, catalog: Callable[[], Catalog]) -> None:
         self._catalog = catalog
@@ -23,7 +26,7 @@ class NameGuard:
         self.admit_use: Callable[[str, str], Awaitable[None]] | None = None
 
     async def checked(self, after: Catalog) -> Catalog:
-        """Return the catalog to write, in which what a deployer adds is marked."""
+        """Return the catalog to write, with a deployer's additions marked."""
         if not caller_is_limited():
             return after
         before = self._catalog()
@@ -36,16 +39,18 @@ class NameGuard:
             ]
             await self.admit(NameChanges(given=(*given,), pulled=(*pulled,), made=(*made,)))
         records = after.records.items()
-        return Catalog({key: _marked(before.records.get(key), one) for key, one in records})
+        return Catalog(
+            {key: _marked(before.records.get(key), record) for key, record in records}
+        )
 
     async def check_push(self, name: str, digest: str = "") -> None:
-        """A push may use the host's login, and other hosts pull what it has sent."""
+        """Check a deployer's push: it may use the host's login, and other hosts pull it."""
         if self.admit is not None and caller_is_limited():
             made = (f"{name}@{digest}",) if digest else ()
             await self.admit(NameChanges(given=(name,), made=made))
 
     async def check_use(self, text: str, use: str) -> None:
-        """Refuse an admin the image of this host that a deployer has given this name."""
+        """Reject an admin's use of a local image that a deployer gave this name."""
         if self.admit_use is None or caller_is_limited():
             return
         record, name = self._catalog().find(text)
@@ -55,9 +60,9 @@ class NameGuard:
 
 def _meanings(catalog: Catalog) -> set[tuple[str, str, Origin | None]]:
     return {
-        (tag, one.manifest, one.origins.get(tag))
-        for one in catalog.visible()
-        for tag in one.tags
+        (tag, record.manifest, record.origins.get(tag))
+        for record in catalog.visible()
+        for tag in record.tags
     }
 
 

@@ -1,4 +1,4 @@
-"""Makes images on this host from a layer's archive and a configuration.
+"""Creates images on this host from a layer archive and a configuration.
 
 `docker commit` and builds put the layer on top of an image; `docker import` has no base. The
 result is added to the store like any other image.
@@ -33,7 +33,7 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         tag: its full name; may be empty.
-        base: id of the image below; empty: none.
+        base: id of the base image; empty: none.
         platform: used only if there is no base.
         step: for builds: the configuration with the step's command.
         cache_key: for builds: as in `HistoryEntry`.
@@ -55,7 +55,7 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ImageMaker:
-    """Makes images in a store."""
+    """Creates images in a store."""
 
     def __init__(self, store: ImageStore, clock: Clock) -> None:
         self._store = store
@@ -78,7 +78,7 @@ class ImageMaker:
         layer: AsyncIterable[bytes] | None,
         written: WrittenFiles | None = None,
     ) -> Image:
-        """Make an image and add it to the store. Without `layer`, it has no new layer.
+        """Create an image and add it to the store. Without `layer`, it has no new layer.
 
         `written` are the files that the layer is packed from; they may be moved away.
         """

@@ -1,8 +1,8 @@
-"""What this host's images mean to the rest of its cluster.
+"""Queries the rest of the cluster about this host's images.
 
-Before an image is removed, managers are asked whether it is the last copy of one that a service
-needs. Meanwhile this host does not count as having it. So if the last two hosts want to remove
-it at the same time, both are told that theirs is the last, and nothing is lost.
+Before an image is removed, the managers check whether it is the last copy of an image that a
+service needs. During the check this host does not count as having it. So if the last two hosts
+remove it at the same time, both see theirs as the last copy, and nothing is lost.
 """
 
 from collections import Counter
@@ -21,26 +21,26 @@ LastCopies = Mapping[str, Sequence[str]]
 
 
 class ClusterImages(Protocol):
-    """The images of the cluster that this host is in."""
+    """Image queries to this host's cluster."""
 
     async def last_copies(self, digests: Collection[str]) -> LastCopies:
-        """Return which of this host's images services need and no other host has.
+        """Return the images that services need and only this host has.
 
         Raises:
-            Unavailable: no manager answers.
+            Unavailable: no manager responds.
         """
         ...
 
     async def needed_digests(self, digests: Collection[str]) -> set[str]:
-        """Return the digests and image ids that a service or a kept version of an app names.
+        """Return the digests and image ids used by a service or a retained app version.
 
         Raises:
-            ClusterError: no manager answers, or it has an earlier version.
+            ClusterError: no manager responds, or it runs an earlier version.
         """
         ...
 
     async def named_uploads(self, digests: Collection[str]) -> Mapping[str, bool]:
-        """As `needed_digests`, for uploaded files, each with whether it is still needed."""
+        """Like `needed_digests` for uploaded files; maps each to whether it is still needed."""
         ...
 
     async def is_elsewhere(self, digest: str) -> bool:
@@ -52,11 +52,11 @@ class ClusterImages(Protocol):
         ...
 
     async def are_shared(self) -> bool:
-        """Whether every host gets images from other hosts; earlier versions do not."""
+        """Whether all hosts can fetch images from peers; earlier versions cannot."""
         ...
 
     async def built_steps(self) -> Sequence[BuiltStep]:
-        """Return the build caches of the other managers that answer; none to a worker."""
+        """Return the build caches of the other reachable managers; empty on a worker."""
         ...
 
     def endpoint(self, address: str) -> Endpoint:
@@ -64,7 +64,7 @@ class ClusterImages(Protocol):
         ...
 
     def signers(self) -> Signers:
-        """Return whose tickets this host accepts."""
+        """Return the signers whose tickets this host accepts."""
         ...
 
     async def pull(self, name: str) -> Image:
@@ -73,19 +73,19 @@ class ClusterImages(Protocol):
 
 
 class OtherHosts:
-    """Asks the cluster; `find_cluster` returns None while this host is in none."""
+    """Queries the cluster; `find_cluster` returns None while this host is not in one."""
 
     def __init__(self) -> None:
         self.find_cluster: Callable[[], ClusterImages | None] = lambda: None
         self._leaving = Counter[str]()
 
     def is_leaving(self, digest: str) -> bool:
-        """Whether an image may be removed at any moment, so that nobody may rely on it."""
+        """Whether an image is about to be removed and must not be relied on."""
         return self._leaving[digest] > 0
 
     @asynccontextmanager
     async def removing(self, digests: Collection[str]) -> AsyncIterator[LastCopies]:
-        """Yield which of these images would be lost; meanwhile they count as gone."""
+        """Yield the images that are last copies. During the block they count as removed."""
         cluster = self.find_cluster()
         if cluster is None or not digests:
             yield {}
@@ -117,7 +117,7 @@ class OtherHosts:
         return await cluster.built_steps() if cluster is not None else ()
 
     async def copy(self, name: str) -> Image:
-        """Get an image, because managers want a copy here."""
+        """Fetch an image that the managers want replicated to this host."""
         return await self._required_cluster().pull(name)
 
     def endpoint(self, address: str) -> Endpoint:
@@ -125,11 +125,11 @@ class OtherHosts:
         return self._required_cluster().endpoint(address)
 
     def signers(self) -> Signers:
-        """Return whose tickets this host accepts."""
+        """Return the signers whose tickets this host accepts."""
         return self._required_cluster().signers()
 
     def _required_cluster(self) -> ClusterImages:
         cluster = self.find_cluster()
         if cluster is None:
-            raise FailedPrecondition("this host is in no cluster")
+            raise FailedPrecondition("this host is not in a cluster")
         return cluster

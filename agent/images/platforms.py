@@ -1,4 +1,4 @@
-"""Parses platforms of images, and tells which of them a machine can run. Pure.
+"""Parses image platforms and checks which ones a machine can run. Pure.
 
 The rules are containerd's, like in Docker: a machine prefers its own platform, then older
 variants of it, then 32-bit platforms that it can run.
@@ -96,7 +96,7 @@ def distance(found: Platform, wanted: Platform) -> int | None:
 
 
 def processor_of(platform: Platform) -> tuple[str, str]:
-    """Return architecture and variant in the form in which all spellings are the same."""
+    """Return the canonical architecture and variant."""
     architecture, variant = _normalized(platform.architecture.lower(), platform.variant.lower())
     return architecture, variant or _DEFAULT_VARIANTS.get(architecture, "")
 

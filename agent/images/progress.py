@@ -40,7 +40,7 @@ async def run_with_progress(
 
 
 class PullProgress:
-    """Sums up how much of an image was pulled, for a task's message. A retry adds nothing."""
+    """Totals an image pull's progress for a task's message. Retries are not counted twice."""
 
     def __init__(self) -> None:
         self._layers: dict[str, int] = {}
@@ -57,14 +57,14 @@ class PullProgress:
     def __str__(self) -> str:
         size = sum(self._layers.values()) / 1e6
         extracted = sum(self._extracted.values()) / 1e6
-        text = f"{size:.1f} MB of its image have come, {self._unpacked} layers are unpacked"
+        text = f"{size:.1f} MB of its image downloaded, {self._unpacked} layers unpacked"
         return f"{text}, {extracted:.1f} MB extracted" if extracted else text
 
 
 def wait_reporter(
     registry: str, on_progress: Callable[[Progress], None]
 ) -> Callable[[float], None]:
-    """Return a function that reports for how long a registry's rate limit delays a request."""
+    """Return a callback that reports delays caused by a registry's rate limit."""
 
     def on_wait(seconds: float) -> None:
         limits = f"{registry} limits requests"
@@ -86,7 +86,7 @@ async def wait_for_retry(
 
 
 async def run_concurrently(coroutines: Iterable[Coroutine[None, None, None]]) -> None:
-    """Run all of them concurrently. The first failure cancels the others and is raised."""
+    """Run the coroutines concurrently. The first failure cancels the others and is raised."""
     first: Exception | None = None
     try:
         async with asyncio.TaskGroup() as group:

@@ -56,7 +56,7 @@ async def store_files(maker: ImageMaker, name: str, archive: AsyncIterable[bytes
 
 
 def holds_project_files(image: Image) -> bool:
-    """Whether `store_files` made the image, on this host or another."""
+    """Whether `store_files` created the image, on any host."""
     return len(image.history) == 1 and is_upload_name(image.history[0].comment or "")
 
 
@@ -89,7 +89,7 @@ def _has_content_root(layer: Path) -> bool:
 
 
 async def _with_header(archive: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
-    """Yield the archive behind the header that makes the unpacker treat it as plain files."""
+    """Yield the archive, prefixed with the header that marks it as plain files."""
     header = tarfile.TarInfo.create_pax_global_header({PROJECT_FILES_HEADER: "1"})
     chunks, start = aiter(archive), b""
     while len(start) < len(_GZIP) and (chunk := await anext(chunks, None)) is not None:

@@ -1,8 +1,8 @@
 """Finds an image at its registry and downloads it for one platform.
 
-First it asks for the digest of the tag, then for the manifest with that digest, unless the
-store has it. So a tag that changes meanwhile cannot mix two images, and a check for a newer
-image does not count towards pull limits. `ImageStore.pull` adds the result to the store.
+It fetches the tag's digest first, then the manifest with that digest, unless the store has it.
+So a tag that changes meanwhile cannot mix two images, and a check for a newer image does not
+count towards pull limits. `ImageStore.pull` adds the result to the store.
 """
 
 import asyncio
@@ -57,7 +57,7 @@ class PullTarget(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         named_digest: of the document that the name points to: an index or the manifest.
         contents: manifest and index by digest.
-        evidence: what the trust policy has accepted the image for.
+        evidence: the evidence on which the trust policy accepted the image.
     """
 
     named_digest: str
@@ -105,7 +105,7 @@ class Puller:
     ) -> AsyncIterator["Pull"]:
         """Connect to the registry. Its errors are raised with Docker's messages.
 
-        `peers` are asked first. A name that may change must have a digest then.
+        `peers` are tried first; a mutable name must then include a digest.
         """
         on_wait = wait_reporter(reference.domain, on_progress)
         helpers = self._settings.credential_helpers if auth is None else {}
@@ -139,7 +139,7 @@ class Puller:
                 raise errors.pull_error(reference, error, helper) from error
 
     async def remove_unfinished(self) -> None:
-        """Remove downloads that failed pulls have left."""
+        """Remove partial downloads left by failed pulls."""
         await asyncio.to_thread(self._downloads.remove_older, timedelta())
 
     async def tags(self, name: str, auth: RegistryAuth | None) -> list[str]:
@@ -160,11 +160,11 @@ class Puller:
 
 
 class Pull:
-    """One image name at its registry.
+    """A pull of one image name from its registry.
 
     Attributes:
         is_made_here: no registry has it, so it gets no name with a digest.
-        open_with: connects to these hosts of the cluster, with the registry behind them.
+        open_with: connects to these cluster hosts, with the registry as fallback.
     """
 
     def __init__(
@@ -191,7 +191,7 @@ class Pull:
         """Find the manifest for a platform, and check that the trust policy accepts it.
 
         Raises:
-            PermissionDenied: it does not.
+            PermissionDenied: the trust policy rejects it.
         """
         await self._check.begin()
         target = await self._find_manifest(wanted)
@@ -228,7 +228,7 @@ class Pull:
         content = await self._manifest_or_index()
         parsed = documents.parse_manifest(content)
         if isinstance(parsed, documents.Index):
-            platforms = tuple(one.platform for one in parsed.manifests if one.platform)
+            platforms = tuple(entry.platform for entry in parsed.manifests if entry.platform)
         else:
             config = await self._read_document(parsed.config.digest, self.repository.config)
             platforms = (documents.parse_config(config).platform,)
@@ -240,7 +240,7 @@ class Pull:
         )
 
     async def fetch(self, target: PullTarget, work: Path) -> IncomingImage:
-        """Download what the store lacks into the directory `work`."""
+        """Download the blobs missing from the store into the directory `work`."""
         config = await self._read_document(
             target.manifest.config.digest, self.repository.config
         )
@@ -253,7 +253,7 @@ class Pull:
         )
         layers = {layer.digest: layer for layer in target.manifest.layers}
         files = {digest: work / digest[7:] for digest in layers}
-        # Links keep the layers that are here, even if their image is removed meanwhile.
+        # Hard links keep existing layers, even if their image is removed meanwhile.
         missing = [
             layer
             for layer in layers.values()
@@ -286,7 +286,7 @@ class Pull:
         self._on_progress(step)
 
     async def finish(self, target: PullTarget) -> None:
-        """Keep the signatures of an image that is in the store now; remove its downloads."""
+        """Save the signatures of a newly stored image and remove its downloads."""
         await self._check.keep(target.manifest.config.digest, target.evidence)
         self._downloads.remove(layer.digest for layer in target.manifest.layers)
 
@@ -334,13 +334,13 @@ class Pull:
 
 
 def check_platform(image: Image, name: str, wanted: Platform) -> None:
-    """Refuse an image that is not for the requested platform."""
+    """Reject an image that is not for the requested platform."""
     if mismatch := platform_mismatch(image, name, wanted):
         raise NotFound(mismatch)
 
 
 def platform_mismatch(image: Image, name: str, wanted: Platform) -> str:
-    """Say that an image is not for the requested platform; "" if it is."""
+    """Return the platform mismatch message for an image; "" if it matches."""
     own = platform_of(image)
     if fits(own, wanted):
         return ""

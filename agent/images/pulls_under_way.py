@@ -1,8 +1,8 @@
-"""What this host is pulling, for other hosts that need the same before it is complete.
+"""Shares this host's in-progress pulls with other hosts that need the same image.
 
-Documents are there as soon as they have been read. A layer is read from the file that its
-download writes, while it grows. Whoever reads checks all digests, because a download is checked
-only at its end.
+Documents are available as soon as they are fetched. A layer is read from its download file
+while it grows. Readers must verify all digests, because a download is verified only when it
+completes.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ import msgspec
 from shoal.model.errors import NotFound, Unavailable
 
 BEGIN_SECONDS = 10.0
-"""So long others wait for a pull that they were told of to begin, and for its documents."""
+"""How long other hosts wait for an announced pull to start and fetch its documents."""
 _CHUNK = 1 << 20
 
 
@@ -30,7 +30,7 @@ class PartialImage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GrowingFile:
-    """The file of a download. `changed` is set, and replaced, when it has grown or is over."""
+    """A download's file. `changed` is set and replaced when it grows or the download ends."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -42,10 +42,10 @@ class GrowingFile:
         self._changed = asyncio.Event()
 
     async def chunks(self, offset: int, size: int) -> AsyncIterator[bytes]:
-        """Yield the content from an offset on, up to the size that it will have.
+        """Yield the content from `offset` up to the final `size`.
 
         Raises:
-            Unavailable: the download has ended before.
+            Unavailable: the download ended early.
         """
         file = await self._open()
         try:
@@ -74,14 +74,14 @@ class GrowingFile:
 
 
 def complete_file(path: Path) -> GrowingFile:
-    """Return a file that does not grow any more."""
+    """Return a `GrowingFile` for a complete file."""
     file = GrowingFile(path)
     file.is_over = True
     return file
 
 
 class PullsUnderWay:
-    """The images that are being pulled, by the digest that they are pulled by."""
+    """The in-progress pulls, by requested digest."""
 
     def __init__(self) -> None:
         self._pulls = Counter[str]()
@@ -91,8 +91,8 @@ class PullsUnderWay:
 
     @contextmanager
     def pulling(self, digest: str | None) -> Iterator[None]:
-        """Tell that an image is being pulled until the block ends."""
-        if digest is None:  # nobody can ask for it
+        """Mark an image as being pulled until the block ends."""
+        if digest is None:  # other hosts cannot request it
             yield
             return
         self._pulls[digest] += 1
@@ -104,11 +104,11 @@ class PullsUnderWay:
                 del self._pulls[digest]
                 self._images.pop(digest, None)
                 kept = {layer for image in self._images.values() for layer in image.layers}
-                self._files = {each: f for each, f in self._files.items() if each in kept}
+                self._files = {layer: f for layer, f in self._files.items() if layer in kept}
             self._wake()
 
     def found(self, digest: str | None, image: PartialImage) -> None:
-        """Tell what an image consists of."""
+        """Record an image's documents and layers."""
         if digest is not None and digest in self._pulls:
             self._images[digest] = image
             self._wake()
@@ -126,21 +126,21 @@ class PullsUnderWay:
 
     def contains(self, images: Iterable[str], digest: str) -> bool:
         """Whether a document or layer belongs to one of these images."""
-        parts = (self._images.get(each) for each in images)
+        parts = (self._images.get(image) for image in images)
         return any(
             p is not None and (digest in p.documents or digest in p.layers) for p in parts
         )
 
     def since(self, layer: str) -> float | None:
-        """Return when the first pull with this layer began, if there is one."""
-        times = (each.since for each in self._images.values() if layer in each.layers)
+        """Return when the first pull with this layer started, or None."""
+        times = (image.since for image in self._images.values() if layer in image.layers)
         return min(times, default=None)
 
     async def wait_for(self, image: str) -> None:
         """Return when the documents of an image are known or its pull has ended.
 
         Raises:
-            NotFound: nobody pulls it here, or it takes too long.
+            NotFound: this host is not pulling it, or the wait timed out.
         """
         try:
             async with asyncio.timeout(BEGIN_SECONDS):
@@ -149,21 +149,23 @@ class PullsUnderWay:
                     has_begun = has_begun or image in self._pulls
                     await self._changed.wait()
         except TimeoutError as error:
-            raise NotFound(f"{image} is not here within {BEGIN_SECONDS:.0f} s") from error
+            raise NotFound(
+                f"{image} did not arrive on this host within {BEGIN_SECONDS:.0f} s"
+            ) from error
 
     def document(self, digest: str) -> bytes | None:
         """Return a manifest, an index or a configuration, if it has been read."""
-        found = (each.documents.get(digest) for each in self._images.values())
+        found = (image.documents.get(digest) for image in self._images.values())
         return next((content for content in found if content is not None), None)
 
     async def layer(self, digest: str) -> tuple[GrowingFile, int] | None:
-        """Return the file of a layer and its full size, as soon as its download begins.
+        """Return a layer's file and full size, as soon as its download starts.
 
-        None if no image that is being pulled has it, or no longer.
+        None if no in-progress pull includes it.
         """
         while True:
-            sizes = (each.layers.get(digest) for each in self._images.values())
-            size = next((each for each in sizes if each is not None), None)
+            sizes = (image.layers.get(digest) for image in self._images.values())
+            size = next((known for known in sizes if known is not None), None)
             if size is None:
                 return None
             if (file := self._files.get(digest)) is not None:

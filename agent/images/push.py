@@ -90,7 +90,7 @@ class Pusher:
         auth: RegistryAuth | None,
         progress: OnProgress,
     ) -> Pushed:
-        """Push images under one tag, which need not be theirs; several get an index."""
+        """Push images under any one tag; several images get an index."""
         await self._store.names.check_push(reference.tagged().full)
         for image in images:
             for diff_id in image.layers:
@@ -124,7 +124,7 @@ class Pusher:
     async def _push(
         self, repository: Repository, work: Path, image: Image, upload: "_Upload"
     ) -> bytes:
-        """Push all that an image's manifest names, and return the manifest for the registry."""
+        """Push an image's blobs and return the manifest for the registry."""
         manifest, _ = self._store.manifest_and_config(image.id)
         await asyncio.to_thread(link_blobs, self._store, image.manifest_digest, manifest, work)
         content = await asyncio.to_thread((work / image.manifest_digest[7:]).read_bytes)
@@ -143,7 +143,7 @@ def mount_sources(
 ) -> dict[str, list[str]]:
     """Return other repositories of the registry that had the image's layers, by short diff id.
 
-    They are those that images of this host were pulled from or pushed to, the latest first.
+    These are the repositories that local images were pulled from or pushed to, newest first.
     """
     found: dict[str, list[str]] = {diff_id: [] for diff_id in image.layers}
     for other in sorted(local, key=lambda each: each.tagged_at, reverse=True):
@@ -201,7 +201,7 @@ class _Upload:
     async def layers(
         self, layers: Sequence[Descriptor], layer_names: Sequence[str]
     ) -> tuple[Descriptor, ...]:
-        """Upload the layers that the repository lacks. Return all layers as they are there."""
+        """Upload the missing layers. Return the descriptors of all layers in the repository."""
         slots, uploaded = asyncio.Semaphore(_PARALLEL_UPLOADS), dict[str, Descriptor]()
 
         async def upload(layer: Descriptor, name: str) -> None:
@@ -240,7 +240,7 @@ class _Upload:
         return layer
 
     async def blob(self, blob: Descriptor, name: str = "") -> None:
-        """Upload a blob. After a failure of the connection or the registry, start it again."""
+        """Upload a blob, retrying after connection or registry failures."""
         for attempt in range(1, _ATTEMPTS + 1):
             try:
                 # Close the file here: aiohttp does not if the connection breaks.
@@ -271,8 +271,8 @@ class _Upload:
 def link_blobs(
     store: ImageStore, digest: str, manifest: documents.Manifest, work: Path
 ) -> None:
-    """Hard-link the manifest with this digest, and all that it names, into a directory."""
-    layers = (each.digest for each in manifest.layers)
+    """Hard-link the manifest with this digest and all its blobs into a directory."""
+    layers = (layer.digest for layer in manifest.layers)
     for blob in {digest, manifest.config.digest, *layers}:
         os.link(store.blob_path(blob), work / blob[7:])
 

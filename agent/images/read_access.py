@@ -1,7 +1,7 @@
-"""Decides which manifests another node may read from this host, and for whom this one relays.
+"""Authorizes other nodes to read manifests from this host or relay through it.
 
-A node shows a ticket (`shoal.common.pki.image_tickets`). Version 0.2.0 has none: if it is among
-the hosts of a transfer, the manager has this host remember a grant instead, in memory.
+A node presents a ticket (`shoal.common.pki.image_tickets`). Version 0.2.0 has no tickets: if a
+transfer involves such a node, the manager stores a grant in this host's memory instead.
 """
 
 from collections.abc import Callable
@@ -23,7 +23,7 @@ class Reader(msgspec.Struct, frozen=True):
 
 
 class Grants:
-    """What nodes without a ticket may use, for as long as a ticket would last."""
+    """Permissions for nodes without a ticket; they last as long as a ticket."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -43,7 +43,7 @@ class Grants:
 
 
 class ReadAccess:
-    """Checks each request anew, so that a demotion or a new CA counts at once."""
+    """Checks every request, so a demotion or a new CA takes effect immediately."""
 
     def __init__(self, signers: Callable[[], Signers], clock: Clock) -> None:
         self._signers = signers
@@ -52,7 +52,7 @@ class ReadAccess:
         self.granted_relays = Grants(clock)
 
     def reader(self, peer: Peer, relayed_for: str, token: str) -> Reader | None:
-        """Return who reads; None for a manager without a ticket, which could sign any."""
+        """Return the reader; None for a manager without a ticket, as it could sign any."""
         if not self._signers().include(peer):
             return Reader(peer.node_id, token)
         return Reader(relayed_for or peer.node_id, token) if relayed_for or token else None
@@ -71,7 +71,7 @@ class ReadAccess:
         return [ticket.manifest]
 
     def check_relay(self, reader: Reader, holder: str) -> None:
-        """Refuse an address that no manager has named. The holder checks all else."""
+        """Reject a relay address that no manager authorized. The holder checks the rest."""
         if reader.token:
             named = [self._signers().verify(reader.token, reader.node).address]
         else:

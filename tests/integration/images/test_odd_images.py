@@ -123,7 +123,7 @@ async def test_what_is_no_image_is_refused_before_it_comes(
     docker_image(registry, "1", LAYER, DOCKER_LAYER, b'{"name":"chart"}')
     kind, content = registry.manifests["1"]
     registry.put("1", content.replace(DOCKER_CONFIG.encode(), b"application/x.chart"), kind)
-    with pytest.raises(InvalidArgument, match="is no container image, but application"):
+    with pytest.raises(InvalidArgument, match="is not a container image, but application"):
         await store.pull(f"{host}/x:1")
     assert registry.asked["GET blob"] == 1
 

@@ -268,7 +268,7 @@ async def test_a_killed_unpacker_leaves_only_tmp(store: ImageStore, tmp_path: Pa
         task = group.create_task(failing(store, big))
         pid = await unpacker(os.getpid())
         os.kill(pid, signal.SIGKILL)
-    assert "ended with -9" in task.result()
+    assert "exited with code -9" in task.result()
     assert files(tmp_path / "images") == set()
 
 

@@ -94,7 +94,7 @@ async def test_children_prepare_binds_and_local_volumes(tmp_path: Path) -> None:
         await children.make_directory(data)
         await children.prepare("v", Fill("v", root, "/v", data, f"{data}.filling"))
         assert await children.exists(f"{data}/seed")
-        with pytest.raises(InvalidArgument, match=r"volume v .* leads out"):
+        with pytest.raises(InvalidArgument, match=r"volume v .* points outside"):
             await children.prepare("v", Subpath(data, "../root", part))
 
 
