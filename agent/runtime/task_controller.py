@@ -3,7 +3,7 @@
 A controller is created for one task and exists as long as its task manager. Controllers know
 nothing of desired states; the task state machine (`agent.task.machine`) knows nothing of
 containers. Implemented by `agent.engine.controller` (containers of this host) and
-`agent.runtime.fake_controller` (simulation). The contract follows swarmkit's
+`tests.doubles.fake_controller` (simulation). The contract follows swarmkit's
 `agent/exec/controller.go`.
 """
 

@@ -2,7 +2,7 @@
 
 It uses etcd's terms and knows nothing of objects (`codec`, `keys`), nor of when to read and
 write (`feed`, `commit`, `read_barrier`, `election`). There are two implementations,
-`etcd.EtcdKV` for a real etcd and `simulated.SimulatedKV` in memory; both pass
+`etcd.EtcdKV` for a real etcd and `tests.doubles.simulated_store` in memory; both pass
 `tests/contract/test_kv.py`.
 """
 

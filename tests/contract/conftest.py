@@ -16,8 +16,8 @@ import pytest
 
 from manager.store.etcd import connect
 from manager.store.kv import KV
-from manager.store.simulated import SimulatedEtcd
 from shoal.common.host.etcd_metrics import SOCKET_NAME
+from tests.doubles.simulated_store import SimulatedEtcd
 from tests.loopback import free_port
 
 ETCD_FLAGS = (

@@ -7,7 +7,6 @@ container. The checks do not know how deciders decide; they only know what must 
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
-from agent.runtime.fake_controller import ContainerEvent
 from manager.control.spec_defaults import canonical_service
 from manager.orchestration.orchestrator.slots import SlotKey, slot_key_of
 from shoal.model.backup import LastBackup
@@ -20,6 +19,7 @@ from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder, UpdateState
+from tests.doubles.fake_controller import ContainerEvent
 from tests.simulation.hosts import Host
 from tests.simulation.truth import Revision, Truth
 

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping
 
 from msgspec import Struct
 
-from agent.runtime.fake_controller import ContainerEvent
 from agent.task.manager import DRAIN_SECONDS
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.states import TaskState
+from tests.doubles.fake_controller import ContainerEvent
 from tests.simulation.hosts import Host
 from tests.simulation.truth import Revision, Truth
 

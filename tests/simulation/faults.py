@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
 from manager.store.keys import LEADER_KEY
-from manager.store.simulated import Faults
 from shoal.model.ids import NodeID
+from tests.doubles.simulated_store import Faults
 from tests.simulation.hosts import Host
 from tests.simulation.managers import Manager
 from tests.simulation.network import LinkFaults, Network

@@ -14,7 +14,6 @@ from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.journal import Entry, Journal
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
-from agent.runtime.fake_controller import Behaviour, ContainerEvent, FakeHost
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.assignment import (
@@ -30,6 +29,7 @@ from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
 from shoal.model.objects import EPOCH, NodeDescription, NodeReport
 from shoal.model.spec.task import Platform, Resources
+from tests.doubles.fake_controller import Behaviour, ContainerEvent, FakeHost
 from tests.simulation.network import Network
 from tests.simulation.subnets import routes_of
 from tests.simulation.virtual_time import VirtualClock

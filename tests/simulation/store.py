@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing_extensions import override
 
 from manager.store import kv
-from manager.store.simulated import Faults, SimulatedEtcd, SimulatedKV
+from tests.doubles.simulated_store import Faults, SimulatedEtcd, SimulatedKV
 
 Witness = Callable[[str, int, tuple[kv.Event, ...]], None]
 """Gets each revision: the writer ("" if a lease ended), its number and its events."""

@@ -7,7 +7,6 @@ from typing import TypeVar
 
 import msgspec
 
-from agent.runtime.fake_controller import Behaviour
 from manager.control.lookup import visible_payloads
 from manager.control.services import ServiceUpdate
 from manager.view import View
@@ -46,6 +45,7 @@ from shoal.model.spec.task import (
     TaskSpec,
 )
 from shoal.model.states import Availability, NodeRole, NodeState
+from tests.doubles.fake_controller import Behaviour
 from tests.simulation.checks import AcknowledgedWrites
 from tests.simulation.managers import Manager
 from tests.simulation.truth import Truth

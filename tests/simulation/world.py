@@ -12,14 +12,12 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from agent.runtime.fake_controller import ContainerEvent
 from manager.control.networks import ingress_network
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
 from manager.store.kv import Member
 from manager.store.memory import Memory
-from manager.store.simulated import Faults
 from shoal.common.random_values import SeededIds
 from shoal.model.assignment import Assignments, ManagerAddress, Stamp
 from shoal.model.changes import Create, Group
@@ -27,6 +25,8 @@ from shoal.model.errors import Unavailable
 from shoal.model.ids import NetworkID, NodeID, TaskID
 from shoal.model.objects import Cluster, ManagerInfo, Network, Node
 from shoal.model.states import NodeRole
+from tests.doubles.fake_controller import ContainerEvent
+from tests.doubles.simulated_store import Faults
 from tests.simulation.administrator import administer
 from tests.simulation.at_rest import reasons_not_at_rest
 from tests.simulation.checks import (

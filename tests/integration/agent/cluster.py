@@ -24,7 +24,6 @@ from manager.store.commit import Commit
 from manager.store.feed import Feed
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.store.simulated import SimulatedEtcd, SimulatedKV
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import SystemClock
@@ -40,6 +39,7 @@ from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
 from shoal.model.states import NodeRole, TaskState
+from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 
 CLOCK = SystemClock()
 DEADLINE = 30.0

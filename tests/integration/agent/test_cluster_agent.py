@@ -15,7 +15,6 @@ from agent.cluster.journal import Journal
 from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
-from agent.runtime.fake_controller import Behaviour, FakeController, FakeHost
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
@@ -35,6 +34,7 @@ from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import NodeDescription, NodeReport
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState
+from tests.doubles.fake_controller import Behaviour, FakeController, FakeHost
 from tests.integration.agent.cluster import CLOCK, Lab, until
 
 

@@ -15,7 +15,6 @@ from agent.cluster.network_attachment import AttachmentClient, AttachRequest
 from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
-from agent.runtime.fake_controller import FakeHost
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
@@ -30,6 +29,7 @@ from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import NetworkID, NodeID, TaskID
 from shoal.model.objects import Network, NodeReport
 from shoal.model.spec.network import NetworkSpec
+from tests.doubles.fake_controller import FakeHost
 from tests.integration.agent.cluster import CLOCK, Lab, until
 from tests.integration.agent.test_cluster_agent import Network as Wires
 from tests.integration.agent.test_cluster_agent import Payloads

@@ -8,8 +8,8 @@ from typing_extensions import override
 
 from manager.leader import PROBE_LIMIT, PROBE_SECONDS, Leadership
 from manager.store.election import Candidate
-from manager.store.simulated import SimulatedEtcd
 from shoal.common.aio.background_loops import stoppable_group
+from tests.doubles.simulated_store import SimulatedEtcd
 
 
 class Hosts:

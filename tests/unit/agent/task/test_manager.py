@@ -8,7 +8,6 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from agent.runtime.fake_controller import Behaviour, FakeHost
 from agent.task import machine
 from agent.task.manager import DRAIN_SECONDS, TaskManager
 from shoal.common.clock import SystemClock
@@ -16,6 +15,7 @@ from shoal.model.assignment import AssignedTask
 from shoal.model.ids import ServiceID, TaskID
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
+from tests.doubles.fake_controller import Behaviour, FakeHost
 
 pytestmark = pytest.mark.looptime
 

@@ -27,7 +27,6 @@ from manager.store.feed import Feed
 from manager.store.kv import Put
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.store.simulated import SimulatedEtcd, SimulatedKV
 from shoal.common.clock import Clock, SystemClock
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router
@@ -49,6 +48,7 @@ from shoal.model.objects import (
 from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.task import Platform, Resources
 from shoal.model.states import NodeRole, NodeState
+from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 
 ME = NodeID("m1" + "0" * 23)
 MANAGER2 = NodeID("m2" + "0" * 23)

@@ -9,8 +9,8 @@ from typing_extensions import override
 
 from manager.backup.snapshot import Record, take_snapshot, write_records
 from manager.store.kv import Put, RangeResult, Selector
-from manager.store.simulated import SimulatedEtcd, SimulatedKV
 from tests.builders import at
+from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 
 
 class CompactedOnce(SimulatedKV):

@@ -6,7 +6,6 @@ from typing_extensions import override
 from manager.control.store_writer import StoreWriter
 from manager.store import kv
 from manager.store.read_barrier import ReadBarrier
-from manager.store.simulated import SimulatedKV
 from shoal.common.random_values import SystemIds
 from shoal.model.changes import Create, Group, Update
 from shoal.model.errors import AlreadyExists, Unavailable
@@ -14,6 +13,7 @@ from shoal.model.ids import ServiceID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
 from tests.builders import make_service
+from tests.doubles.simulated_store import SimulatedKV
 from tests.unit.manager.api.manager_api import Manager, running_manager
 
 pytestmark = pytest.mark.looptime

@@ -26,7 +26,6 @@ from manager.store.keys import ROOT, status_key
 from manager.store.kv import Prefix, Put
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.store.simulated import SimulatedEtcd
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
@@ -48,6 +47,7 @@ from shoal.model.objects import (
 )
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState
+from tests.doubles.simulated_store import SimulatedEtcd
 from tests.unit.manager.orchestration.allocator.objects import network, service, task
 
 Ports = tuple[PortConfig, ...]

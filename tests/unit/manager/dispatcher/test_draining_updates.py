@@ -5,11 +5,11 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.store.simulated import Faults
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Endpoint
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState
+from tests.doubles.simulated_store import Faults
 from tests.unit.manager.dispatcher.simulated_managers import BACK, Agent, World, until, world
 
 pytestmark = pytest.mark.looptime(noop_cycles=0)  # not 42 idle turns before each timer

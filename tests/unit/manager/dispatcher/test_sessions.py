@@ -13,7 +13,6 @@ from manager.store.commit import Commit
 from manager.store.feed import Feed
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.store.simulated import Faults, SimulatedEtcd
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.random_values import SeededIds
 from shoal.model.assignment import Stamp
@@ -21,6 +20,7 @@ from shoal.model.changes import Create, Group
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import Cluster, Node, NodeReport
+from tests.doubles.simulated_store import Faults, SimulatedEtcd
 from tests.unit.manager.dispatcher.simulated_managers import Agent, until, world
 from tests.unit.shoal.common.trusted import FixedClock
 

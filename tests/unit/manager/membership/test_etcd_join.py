@@ -17,12 +17,12 @@ from manager.membership.etcd_join import (
 )
 from manager.membership.etcd_member import AddedLearner, EtcdMember
 from manager.membership.secret_files import ManagerFiles
-from manager.store.simulated import SimulatedEtcd
 from shoal.common.host.config import HostConfig
 from shoal.common.host.supervisor_messages import Pids, Reply
 from shoal.common.pki.identity import Identity
 from shoal.model.errors import ClusterError, PermissionDenied, Unavailable
 from shoal.model.ids import ClusterID, NodeID
+from tests.doubles.simulated_store import SimulatedEtcd
 
 pytestmark = pytest.mark.looptime
 

@@ -16,13 +16,13 @@ from manager.store.feed import Feed
 from manager.store.keys import LEADER_KEY, session_key
 from manager.store.kv import DeleteRange, Put
 from manager.store.memory import Memory
-from manager.store.simulated import Faults, SimulatedEtcd
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.random_values import SeededIds
 from shoal.model.changes import Create, Group, Update
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node, NodeSession
 from shoal.model.states import NodeState
+from tests.doubles.simulated_store import Faults, SimulatedEtcd
 from tests.unit.manager.store.simulated_store import elect
 from tests.unit.shoal.common.trusted import FixedClock
 

@@ -16,7 +16,6 @@ from manager.store.feed import Feed
 from manager.store.keys import LEADER_KEY, describe_key, session_key
 from manager.store.kv import DeleteRange, Put
 from manager.store.memory import Memory
-from manager.store.simulated import SimulatedEtcd
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.random_values import SeededIds
 from shoal.model.changes import Create, Group
@@ -24,6 +23,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Node, NodeReport, NodeSession
 from shoal.model.states import NodeState
 from tests.controllers import run_controller
+from tests.doubles.simulated_store import SimulatedEtcd
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.store.simulated_store import elect
 

@@ -13,10 +13,10 @@ from manager.store.feed import Feed
 from manager.store.keys import LEADER_KEY
 from manager.store.kv import KV, Prefix, Put
 from manager.store.memory import Memory
-from manager.store.simulated import Faults, SimulatedEtcd
 from shoal.common.random_values import SeededIds
 from shoal.model.changes import Change, Create, Group
 from shoal.model.objects import StoredObject
+from tests.doubles.simulated_store import Faults, SimulatedEtcd
 
 
 class ManagerStore:

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from manager.store.codec import encode
 from manager.store.commit import BATCH_OPS, Commit, Outcome, Prepared, fold, merge, write
 from manager.store.kv import Compare, ModRevisionIs, Op, OutcomeUnknown, Put, TxnResult
-from manager.store.simulated import Faults
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import Unavailable
 from shoal.model.ids import ConfigID, NodeID, SecretID, ServiceID, TaskID
@@ -26,6 +25,7 @@ from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ConfigReference, NetworkAttachmentConfig, SecretReference
 from shoal.model.states import TaskState as S
 from tests.builders import make_network, make_node, make_service, make_spec, make_task
+from tests.doubles.simulated_store import Faults
 from tests.unit.manager.store.simulated_store import ManagerStore, elect, simulated_store
 
 pytestmark = pytest.mark.looptime

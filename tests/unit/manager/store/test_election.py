@@ -12,8 +12,8 @@ from typing_extensions import override
 from manager.store import kv
 from manager.store.election import Candidate, Election
 from manager.store.keys import LEADER_KEY
-from manager.store.simulated import SimulatedEtcd, SimulatedKV
 from shoal.model import errors
+from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 
 pytestmark = pytest.mark.looptime
 

@@ -8,12 +8,12 @@ from typing_extensions import override
 from manager.store import kv
 from manager.store.commit import Commit
 from manager.store.group_commit import GroupCommit
-from manager.store.simulated import SimulatedKV
 from shoal.common.random_values import SystemIds
 from shoal.model.changes import Create, Delete, Group
 from shoal.model.errors import Unavailable
 from shoal.model.spec.service import ServiceSpec
 from tests.builders import make_service
+from tests.doubles.simulated_store import SimulatedKV
 from tests.unit.manager.api.manager_api import Manager, running_manager
 
 pytestmark = pytest.mark.looptime

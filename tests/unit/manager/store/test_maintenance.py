@@ -12,10 +12,10 @@ from manager.store.codec import decode
 from manager.store.keys import usage_key
 from manager.store.maintenance import CHECK_SECONDS, Maintenance
 from manager.store.raft_log import KEPT_ENTRIES, MIN_HEAP_BYTES, SNAPSHOT_ENTRIES, RaftLog
-from manager.store.simulated import SimulatedEtcd, SimulatedKV
 from shoal.model.ids import NodeID
 from shoal.model.store_usage import MIB, StoreUsage
 from tests.controllers import run_controller
+from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 from tests.unit.manager.store.simulated_store import ManagerStore, simulated_store
 
 pytestmark = pytest.mark.looptime

@@ -7,8 +7,8 @@ import pytest
 
 from manager.store import kv
 from manager.store.read_barrier import NO_LEADER, ReadBarrier
-from manager.store.simulated import Faults, SimulatedEtcd
 from shoal.model import errors
+from tests.doubles.simulated_store import Faults, SimulatedEtcd
 
 pytestmark = pytest.mark.looptime
 

@@ -6,7 +6,6 @@ import pytest
 
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.store.simulated import SimulatedKV
 from manager.store.sole_writer import SoleWriter
 from shoal.common.clock import SystemClock
 from shoal.model.errors import Unavailable
@@ -14,6 +13,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import NodeRole
+from tests.doubles.simulated_store import SimulatedKV
 
 ME, OTHER = NodeID("m1"), NodeID("n2")
 

@@ -9,10 +9,10 @@ from manager.membership.upgrade.restart_turn import RestartTurn
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Member, Put
-from manager.store.simulated import Faults, SimulatedEtcd, SimulatedKV
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node
+from tests.doubles.simulated_store import Faults, SimulatedEtcd, SimulatedKV
 
 pytestmark = pytest.mark.looptime
 

@@ -6,8 +6,8 @@ import random
 import pytest
 
 from manager.store import kv
-from manager.store.simulated import Faults, SimulatedEtcd
 from shoal.model import errors
+from tests.doubles.simulated_store import Faults, SimulatedEtcd
 
 pytestmark = pytest.mark.looptime
 

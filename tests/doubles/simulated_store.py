@@ -16,11 +16,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.store import kv
-from manager.store.mvcc import Mvcc, put_bytes
-from manager.store.simulated_quota import QuotaFiles
 from shoal.common.clock import monotonic
 from shoal.model import errors
 from shoal.model.store_usage import StoreUsage
+from tests.doubles.mvcc import Mvcc, put_bytes
+from tests.doubles.simulated_quota import QuotaFiles
 
 T = TypeVar("T")
 
