@@ -1,1 +1,1 @@
-"""The image store of this host, and what fills it: registries, archives and builds."""
+"""The host's image store and its sources: registries, archives and builds."""

@@ -1,8 +1,8 @@
-"""Reads the archives of `docker load`: those of `docker save`, old and new, and OCI layouts.
+"""Reads `docker load` archives: old and new `docker save` formats, and OCI layouts.
 
-An archive is split into documents and blob files in a staging directory. Its images count only
-after the store has checked every digest and unpacked every layer. File names in the archive are
-never used as paths on the host. Everything here blocks: the store calls it in a thread.
+An archive is split into documents and blob files in a staging directory. Its images are added
+only after the store has verified every digest and unpacked every layer. File names in the
+archive are never used as host paths. Blocking: the store calls it in a thread.
 """
 
 import asyncio
@@ -43,13 +43,13 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         documents: manifest, configuration and indexes, by digest.
-        staged: blob files by their digest, which has been checked. Layers of a base image
-            are missing here, because the store has them.
-        written: the files that a layer was just packed from, by its diff id.
+        staged: blob files by verified digest. Layers of a base image are omitted, because the
+            store has them.
+        written: the source files of each newly packed layer, by diff id.
         tags: full references with a tag.
         digests: full references with a digest.
-        parent: id of the image that it was made from, if known.
-        is_step: a step of a build has made it.
+        parent: id of the parent image, if known.
+        is_step: it was created by a build step.
         is_cache: as in `catalog.ImageRecord`.
     """
 
@@ -82,7 +82,7 @@ class _ManifestEntry(msgspec.Struct, frozen=True, kw_only=True, rename="pascal")
 
 
 class DecompressingWriter:
-    """Writes an archive to a file while it arrives: decompressed, and up to a size limit."""
+    """Streams an archive to a file, decompressing it and enforcing a size limit."""
 
     def __init__(self, target: IO[bytes], limit: int) -> None:
         self._target = target
@@ -91,7 +91,7 @@ class DecompressingWriter:
         self._head = b""
         self._decoder: Any = None
         self._is_detected = False
-        self.is_zstd = False  # then it is written as it is, and decompressed at the end
+        self.is_zstd = False  # zstd is written unchanged and decompressed at the end
 
     @classmethod
     async def write_archive(cls, file: Path, archive: AsyncIterable[bytes], limit: int) -> None:
@@ -101,7 +101,7 @@ class DecompressingWriter:
             writer, buffered = cls(target, limit), list[bytes]()
             async for chunk in archive:
                 buffered.append(chunk)
-                # Collect chunks: the switch to a thread costs more than the writing.
+                # Batch chunks: switching to a thread costs more than the write.
                 if len(buffered) >= _MAX_BUFFERED:
                     await asyncio.to_thread(writer.write, b"".join(buffered))
                     buffered.clear()
@@ -208,8 +208,8 @@ def read_archive(
 ) -> Iterator[IncomingImage]:
     """Yield the images of an archive, in its order.
 
-    If an index offers one image for several platforms, the one for `platform` is taken. With
-    `only`, images for other platforms are skipped.
+    If an index has an image for several platforms, the one for `platform` is used. With `only`,
+    images for other platforms are skipped.
     """
     try:
         with tarfile.open(file, "r:", errors="surrogateescape") as archive:
@@ -218,7 +218,7 @@ def read_archive(
                 if only is None or fits(document.platform, only):
                     yield incoming
     except tarfile.TarError as error:
-        raise InvalidArgument(f"the archive is not a sound tar file: {error}") from error
+        raise InvalidArgument(f"the archive is not a valid tar file: {error}") from error
 
 
 class _ArchiveReader:
@@ -248,7 +248,7 @@ class _ArchiveReader:
             )
 
     def _docker_images(self, oci_images: list[IncomingImage]) -> Iterator[IncomingImage]:
-        """Yield the images of `manifest.json`; those of the OCI layout keep their manifests."""
+        """Yield the images of `manifest.json`, reusing OCI manifests where present."""
         by_config = {incoming.manifest.config.digest: incoming for incoming in oci_images}
         try:
             entries = msgspec.json.decode(
@@ -265,7 +265,7 @@ class _ArchiveReader:
             yield msgspec.structs.replace(incoming, tags=tags, parent=entry.parent)
 
     def _compose_image(self, config: bytes, layers: tuple[str, ...]) -> IncomingImage:
-        """Return an image whose archive has no manifest for it."""
+        """Build a manifest for an image that has none in the archive."""
         diff_ids = documents.check_layers(documents.parse_config(config), len(layers))
         digest = documents.digest_of(config)
         pointers = [
@@ -278,7 +278,10 @@ class _ArchiveReader:
         return self._incoming_image(content, config, {})
 
     def _layer(self, path: str, diff_id: str) -> Descriptor:
-        """Return a layer's descriptor. Uncompressed layers of the store are not copied."""
+        """Return a layer's descriptor.
+
+        Uncompressed layers already in the store are not copied.
+        """
         member = self._resolve(path)
         head = self._open(member).read(6)
         kind = documents.DOCKER_LAYER + (".gzip" if head.startswith(b"\x1f\x8b") else "")
@@ -302,16 +305,18 @@ class _ArchiveReader:
         found: list[IncomingImage],
         depth: int,
     ) -> None:
-        """Add an index's images to `found`; of a nested index, only one for this platform."""
+        """Add an index's images to `found`; if nested, only this platform's image."""
         index = documents.parse_manifest(content)
         if not isinstance(index, Index) or depth > _MAX_NESTING:
-            raise InvalidArgument("the archive's index.json is no index, or nested too deeply")
+            raise InvalidArgument(
+                "the archive's index.json is not an index, or is nested too deeply"
+            )
         entries = index.manifests
         if depth:
             try:
                 entries = (documents.choose_manifest(index, self._platform),)
             except NotFound:
-                if "manifest.json" in self._members:  # it lists the images, too
+                if "manifest.json" in self._members:  # it also lists the images
                     return
                 raise
         for entry in entries:
@@ -350,7 +355,7 @@ class _ArchiveReader:
     ) -> IncomingImage:
         parsed = documents.parse_manifest(body)
         if isinstance(parsed, Index):
-            raise InvalidArgument("the archive names an index where a manifest must be")
+            raise InvalidArgument("the archive has an index where a manifest is expected")
         own = {layer.digest: self._staging_path(layer.digest) for layer in parsed.layers}
         files = {digest: file for digest, file in own.items() if file.exists()}
         return IncomingImage(
@@ -377,13 +382,13 @@ class _ArchiveReader:
         member = self._resolve(path)
         if member.size > documents.DOCUMENT_LIMIT:
             raise InvalidArgument(
-                f"{path} in the archive has {member.size} bytes, "
-                f"more than the {documents.DOCUMENT_LIMIT} that a document may have"
+                f"{path} in the archive has {member.size} bytes, more than the"
+                f" {documents.DOCUMENT_LIMIT} allowed for a document"
             )
         return self._open(member).read()
 
     def _resolve(self, path: str) -> tarfile.TarInfo:
-        """Return a regular file. Old archives store a layer once, and refer to it by links."""
+        """Resolve a path to a regular file. Old archives use links for repeated layers."""
         for _ in range(_MAX_LINKS):
             member = self._members.get(posixpath.normpath(path))
             if member is None:
@@ -426,7 +431,7 @@ def _blob_path(digest: str) -> str:
 
 
 def _names_in_layout(entry: Descriptor) -> tuple[str, ...]:
-    """Return the name that a layout gives an image. A tag without a repository is ignored."""
+    """Return an image's name in an OCI layout. A tag without a repository is ignored."""
     annotations = entry.annotations or {}
     name = annotations.get(_FULL_NAME) or annotations.get(_SHORT_NAME, "")
     if not (":" in name or "/" in name):

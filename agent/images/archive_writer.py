@@ -1,4 +1,4 @@
-"""Writes the archives of `docker save`: an OCI layout that is also in Docker's own format.
+"""Writes `docker save` archives, which are valid in both OCI and Docker format.
 
 The store provides the content and keeps it until the archive is complete. Names and times in
 the archive depend on the content only, so the same images always give the same archive.
@@ -26,14 +26,14 @@ _SHORT_NAME = "org.opencontainers.image.ref.name"
 
 
 class SelectedImage(msgspec.Struct, frozen=True):
-    """An image to save, and the full names that the archive gives it."""
+    """An image to save, and its full names in the archive."""
 
     record: ImageRecord
     tags: tuple[str, ...]
 
 
 class ImageContent(msgspec.Struct, frozen=True):
-    """An image to save, with its manifest, the manifest's size and type, and its own age."""
+    """An image to save, with its manifest, the manifest's size and type, and creation time."""
 
     selected: SelectedImage
     manifest: Manifest
@@ -74,7 +74,7 @@ def select_images(catalog: Catalog, names: Sequence[str]) -> list[SelectedImage]
 
 
 def _tags_of_repository(catalog: Catalog, name: str) -> list[tuple[ImageRecord, str]]:
-    """Return all tags of a repository, or nothing if the name is not that of a repository."""
+    """Return all tags of a repository; empty if the name is not a repository."""
     if name.startswith("sha256:"):
         return []
     reference = parse_reference(name)
@@ -104,7 +104,7 @@ class ImageArchive:
         for image in images:
             created = unix_seconds(image.created)
             blobs = (image.manifest.config, *image.manifest.layers)
-            for digest in (image.selected.record.manifest, *(each.digest for each in blobs)):
+            for digest in (image.selected.record.manifest, *(blob.digest for blob in blobs)):
                 times[digest] = min(created, times.get(digest, created))
         for digest in sorted(times):
             async for data in _file_member(
@@ -115,7 +115,7 @@ class ImageArchive:
             ("index.json", msgspec.json.encode(_index(images))),
             (
                 "manifest.json",
-                msgspec.json.encode([_manifest_entry(one, images) for one in images]),
+                msgspec.json.encode([_manifest_entry(image, images) for image in images]),
             ),
             ("oci-layout", b'{"imageLayoutVersion":"1.0.0"}'),
         ):
@@ -145,7 +145,9 @@ def _index(images: Iterable[ImageContent]) -> _Index:
 def _manifest_entry(image: ImageContent, all_images: Sequence[ImageContent]) -> _ManifestEntry:
     parent = image.selected.record.parent
     return _ManifestEntry(
-        parent=parent if any(one.selected.record.id == parent for one in all_images) else "",
+        parent=parent
+        if any(other.selected.record.id == parent for other in all_images)
+        else "",
         config=_blob_path(image.manifest.config.digest),
         repo_tags=tuple(familiar(tag) for tag in image.selected.tags) or None,
         layers=tuple(_blob_path(layer.digest) for layer in image.manifest.layers),
@@ -168,7 +170,7 @@ def _header(name: str, size: int, kind: bytes = tarfile.REGTYPE, modified_at: in
     member = tarfile.TarInfo(name)
     member.size, member.type, member.mtime = size, kind, max(0, modified_at)
     member.mode = 0o755 if kind == tarfile.DIRTYPE else 0o644
-    return member.tobuf(tarfile.GNU_FORMAT)  # sizes of 8 GiB and more, too
+    return member.tobuf(tarfile.GNU_FORMAT)  # supports sizes of 8 GiB and more
 
 
 def _padding(size: int) -> bytes:

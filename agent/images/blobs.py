@@ -1,7 +1,7 @@
 """Stores blobs on disk by their digest: `blobs/sha256/<hex>`, with signatures beside them.
 
-A blob gets its name by a rename, after its digest was checked and its content synced, so every
-file there is complete and correct. Everything here blocks: the store calls it in threads.
+A blob is renamed into place after its digest is verified and its content synced, so every file
+there is complete and correct. Blocking: the store calls it in threads.
 """
 
 import hashlib
@@ -23,7 +23,7 @@ class BlobStore:
         self._root = root / "sha256"
 
     def prepare(self) -> None:
-        """Create the directory, and remove signatures that a crash has left without a blob."""
+        """Create the directory, and remove signatures orphaned by a crash."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         for file in self._root.glob("*.*"):
             if file.suffix != _SIGNATURES or not file.with_suffix("").exists():
@@ -41,11 +41,11 @@ class BlobStore:
         return self.path(digest).exists()
 
     def find(self, digest: str) -> Path | None:
-        """Return the path of a blob, or None if it is not there."""
+        """Return the path of a blob, or None if it does not exist."""
         return self.path(digest) if self.has(digest) else None
 
     def link(self, digest: str, target: Path) -> bool:
-        """Hard-link a blob to `target`, which stays even if the store removes the blob.
+        """Hard-link a blob to `target`, which survives the blob's removal.
 
         Returns False if there is no such blob.
         """
@@ -68,7 +68,7 @@ class BlobStore:
             raise NotFound(f"blob {digest} is not in the image store") from error
 
     def add_file(self, file: Path, digest: str) -> None:
-        """Move a file into the store. The caller has checked its digest when it wrote it."""
+        """Move a file into the store. The caller must have verified its digest."""
         if self.has(digest):
             return
         with file.open("rb") as content:

@@ -22,20 +22,20 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     Attributes:
         id: digest of the configuration.
         manifest: digest of the manifest.
-        earlier_manifests: those that it came with before, in another compression or format.
-            They stay with their layers, because a service may name one.
+        earlier_manifests: previous manifests, in another compression or format. They are kept
+            with their layers, because a service may reference one.
         indexes: digests of the indexes that it was pulled through.
         tags: full references with a tag.
         digests: full references with a digest.
-        origins: of each of its tags and manifests.
-        guessed_tags: those whose origin an earlier version had not recorded.
-        parent: id of the image that it was made from, if it was made here.
-        stages: ids of the images of other build stages that it was made with.
-        built_at: when a step of a build last made it here, RFC 3339.
-        is_cache: it was made for a build, and is not what the client wanted to have.
-        by_deployer: a deployer has brought it, so it is no cache for the builds of admins.
-        doomed: it was removed by force while a container used it. It is hidden, and will be
-            deleted when no container uses it any more.
+        origins: the origin of each tag and manifest.
+        guessed_tags: tags whose origin was not recorded by an earlier version.
+        parent: id of the parent image, if it was built locally.
+        stages: ids of the images of other build stages that it used.
+        built_at: when a local build step last produced it, RFC 3339.
+        is_cache: it is an intermediate build image, not the requested result.
+        by_deployer: a deployer supplied it, so admins' builds do not use it as cache.
+        doomed: it was force-removed while a container used it. It is hidden, and deleted once
+            no container uses it.
     """
 
     id: str
@@ -87,19 +87,19 @@ class Catalog:
         return (record for record in self.records.values() if not record.doomed)
 
     def has_children(self, image_id: str) -> bool:
-        """Whether another image was made from this one, or with it as a stage."""
+        """Whether another image has this one as its parent or as a build stage."""
         return any(
             record.parent == image_id or image_id in record.stages
             for record in self.records.values()
         )
 
     def with_stages(self, image_id: str, stages: Iterable[str]) -> "Catalog":
-        """Return the catalog with the images of the stages that an image was made with."""
+        """Return the catalog with an image's build stages recorded."""
         record = self.records.get(image_id)
         if record is None:
             return self
-        known = [each for each in stages if each in self.records]
-        found = {each for each in known if not self._needs(each, image_id)}
+        known = [stage for stage in stages if stage in self.records]
+        found = {stage for stage in known if not self._needs(stage, image_id)}
         if found <= set(record.stages):
             return self
         changed = msgspec.structs.replace(
@@ -108,7 +108,7 @@ class Catalog:
         return self.with_record(changed)
 
     def _needs(self, image_id: str, other: str) -> bool:
-        """Whether an image was made from another one or with it, maybe with others between."""
+        """Whether an image depends on another as parent or stage, even indirectly."""
         waiting, seen = [image_id], set[str]()
         while waiting:
             record = self.records.get(waiting.pop())
@@ -121,12 +121,12 @@ class Catalog:
         return False
 
     def unneeded_origins(self, record: ImageRecord) -> list[ImageRecord]:
-        """Return what a removed image was made from, if it has no name and nothing needs it."""
-        found = [self.records.get(each) for each in (record.parent, *record.stages)]
+        """Return a removed image's parent and stages that are unnamed and unused."""
+        found = [self.records.get(image_id) for image_id in (record.parent, *record.stages)]
         return [
-            each
-            for each in found
-            if each and not (each.tags or each.digests or self.has_children(each.id))
+            origin
+            for origin in found
+            if origin and not (origin.tags or origin.digests or self.has_children(origin.id))
         ]
 
     def find_by_name(self, full: str) -> ImageRecord | None:
@@ -137,9 +137,9 @@ class Catalog:
         return None
 
     def find(self, text: str) -> tuple[ImageRecord, Reference | None]:
-        """Return the image with this name, id or start of an id; and the name if it was one.
+        """Find an image by name, id or id prefix; also return the name, if used.
 
-        The digest of its manifest counts as an id: clients write that into files, too.
+        A manifest digest is accepted as an id, because clients also write those to files.
         """
         bare = text.removeprefix("sha256:")
         if len(bare) == 64 and f"sha256:{bare}" in self.records:
@@ -156,21 +156,29 @@ class Catalog:
         if named is not None:
             return named, reference
         if _is_hex(bare) and len(bare) >= _MIN_PREFIX_LENGTH:
-            found = [one for one in self.visible() if one.id.startswith(f"sha256:{bare}")]
+            found = [
+                candidate
+                for candidate in self.visible()
+                if candidate.id.startswith(f"sha256:{bare}")
+            ]
             if len(found) == 1:
                 return found[0], None
             if found:
-                raise NotFound(f"No such image: {text} (several ids begin so)")
+                raise NotFound(f"No such image: {text} (ambiguous id prefix)")
         raise NotFound(f"No such image: {reference.familiar if reference else text}")
 
     def _find_by_reference(self, reference: Reference) -> ImageRecord | None:
-        if reference.digest is not None:  # with both a tag and a digest, the digest decides
+        # if both a tag and a digest are given, the digest wins
+        if reference.digest is not None:
             named = self.find_by_name(f"{reference.name}@{reference.digest}")
             return named or self._find_by_digest(reference.digest)
         return self.find_by_name(reference.full)
 
     def _find_by_digest(self, digest: str) -> ImageRecord | None:
-        """Return the image with this manifest or index: one made here has no name with it."""
+        """Find an image by manifest or index digest.
+
+        Locally built images have no digest reference.
+        """
         for record in self.visible():
             if digest in record.manifests or digest in record.indexes:
                 return record
@@ -192,16 +200,16 @@ def without_names(record: ImageRecord, taken: set[str]) -> ImageRecord:
 def with_origin(
     record: ImageRecord, origin: Origin, tags: Collection[str], manifests: Iterable[str]
 ) -> ImageRecord:
-    """Return the record with these tags, and with their origin and that of these manifests.
+    """Return the record with these tags, setting their and the manifests' origin.
 
-    A manifest is not left to a registry while the image has a tag that no registry knows: a
-    service with that name could not get it from there.
+    A manifest stays local while the image has a tag that is in no registry: a service using
+    that tag could not pull it.
     """
     origins = record.origins | dict.fromkeys(tags, origin)
     every_tag = tuple(sorted({*record.tags, *tags}))
     has_own_tag = any(origins.get(tag) is not Origin.REGISTRY for tag in every_tag)
     of_manifests = Origin.LOCAL if origin is Origin.REGISTRY and has_own_tag else origin
-    origins |= {each: of_manifests for each in manifests if each in record.manifests}
+    origins |= {digest: of_manifests for digest in manifests if digest in record.manifests}
     guessed = tuple(tag for tag in record.guessed_tags if tag not in tags)
     return msgspec.structs.replace(
         record, tags=every_tag, origins=origins, guessed_tags=guessed
@@ -209,7 +217,7 @@ def with_origin(
 
 
 def with_inferred_origins(record: ImageRecord) -> ImageRecord:
-    """Give origins to a record of an earlier version, by its names with a digest."""
+    """Infer origins for an older version's record from its digest references."""
     if record.origins:
         return record
     repositories = {name.partition("@")[0] for name in record.digests}
@@ -218,8 +226,8 @@ def with_inferred_origins(record: ImageRecord) -> ImageRecord:
         published.add(record.manifest)
     published.update(tag for tag in record.tags if tag.rpartition(":")[0] in repositories)
     origins = {
-        each: Origin.REGISTRY if each in published else Origin.LOCAL
-        for each in (*record.tags, *record.manifests)
+        name: Origin.REGISTRY if name in published else Origin.LOCAL
+        for name in (*record.tags, *record.manifests)
     }
     if any(tag not in published for tag in record.tags):
         origins[record.manifest] = Origin.LOCAL
@@ -227,14 +235,14 @@ def with_inferred_origins(record: ImageRecord) -> ImageRecord:
 
 
 def _has_manifest(record: ImageRecord, digest: str) -> bool:
-    """Whether an image has this manifest, here or in a registry."""
+    """Whether an image has this manifest, locally or in a registry."""
     return digest in record.manifests or any(
         name.endswith(f"@{digest}") for name in record.digests
     )
 
 
 def encode_catalog(catalog: Catalog) -> bytes:
-    """Return the catalog's file content, indented for people."""
+    """Return the catalog's file content, indented for readability."""
     images = tuple(sorted(catalog.records.values(), key=lambda record: record.id))
     content = msgspec.json.encode(_File(format=FORMAT, images=images))
     return msgspec.json.format(content, indent=1) + b"\n"
@@ -251,7 +259,9 @@ def decode_catalog(content: bytes) -> Catalog:
     except msgspec.MsgspecError as error:
         raise Internal(f"the image store's names are damaged: {error}") from error
     if file.format != FORMAT:
-        raise Internal(f"the image store has format {file.format}, this agent knows {FORMAT}")
+        raise Internal(
+            f"the image store has format {file.format}, this agent supports {FORMAT}"
+        )
     return Catalog({record.id: record for record in file.images})
 
 
@@ -259,7 +269,7 @@ def new_tag(text: str) -> Reference:
     """Parse a name for an image.
 
     Raises:
-        InvalidArgument: the name is invalid, has a digest, or could be taken for one.
+        InvalidArgument: the name is invalid, has a digest, or looks like one.
     """
     reference = parse_reference(text)
     if reference.digest is not None:

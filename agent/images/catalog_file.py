@@ -1,4 +1,4 @@
-"""Reads and writes the catalog's file. Blocks: the store calls it in threads, one at a time."""
+"""Reads and writes the catalog file. Blocking: called in threads, one at a time."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -20,9 +20,9 @@ class CatalogFile:
         self._files = files
 
     def read(self, has: Callable[[str], bool]) -> Catalog:
-        """Return the stored catalog without images whose manifest or configuration is missing.
+        """Load the catalog, dropping images without a manifest or configuration.
 
-        Such an image was removed while the disk was full, and a power cut followed.
+        This happens if an image is removed while the disk is full, and a power cut follows.
         """
         try:
             catalog = decode_catalog(self._files.read(self._path))
@@ -33,7 +33,7 @@ class CatalogFile:
                 _log.warning("image without manifest or configuration dropped", image=record.id)
                 catalog = catalog.without(record.id)
         return Catalog(
-            {key: with_inferred_origins(one) for key, one in catalog.records.items()}
+            {key: with_inferred_origins(record) for key, record in catalog.records.items()}
         )
 
     def write(self, catalog: Catalog, *, frees: bool) -> None:

@@ -1,8 +1,8 @@
 """Downloads layers from a registry, and resumes them after a broken connection.
 
-Each layer is tried five times. It continues where it stopped if the registry supports ranges.
-What a failed pull has downloaded is kept for a day, for the next pull. If two pulls need the
-same layer, it is downloaded once.
+Each layer is tried five times, and resumed if the registry supports range requests. Partial
+downloads of a failed pull are kept for a day, for the next pull. A layer needed by two pulls is
+downloaded once.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ class Downloads:
     """The directory of unfinished downloads, with one file per layer.
 
     Args:
-        retry_seconds: the pause after the first attempt; each later one is longer by as much.
+        retry_seconds: the delay after the first attempt; it grows by this much each time.
     """
 
     def __init__(
@@ -91,16 +91,16 @@ class Downloads:
                     )
                 else:
                     return
-        raise Unavailable(f"layer {layer.short} is removed again and again while it is pulled")
+        raise Unavailable(f"layer {layer.short} was repeatedly removed during the pull")
 
     def remove(self, digests: Iterable[str]) -> None:
-        """Remove downloads that are in the image store now, unless another pull uses them."""
+        """Remove downloads that are now in the store, unless another pull uses them."""
         for digest in digests:
             if not self._is_busy(digest):
                 self._file(digest).unlink(missing_ok=True)
 
     def remove_older(self, age: timedelta = RETENTION) -> None:
-        """Remove downloads that failed pulls have left. Blocks."""
+        """Remove downloads left by failed pulls. Blocking."""
         self._directory.mkdir(mode=0o700, exist_ok=True)
         oldest = (self.clock.now() - age).timestamp()
         for entry in os.scandir(self._directory):
@@ -125,7 +125,7 @@ class _SharedDownload:
 
     @asynccontextmanager
     async def reporting_to(self, on_progress: OnProgress) -> AsyncIterator[None]:
-        """Send the progress to this pull, too, until the block ends."""
+        """Also report progress to this pull for the duration of the block."""
         self._listeners.append(on_progress)
         try:
             yield
@@ -180,7 +180,7 @@ class _Download:
         if digest != self._layer.digest:
             self._file.unlink(missing_ok=True)
             sentence = f"filesystem layer verification failed for digest {self._layer.digest}"
-            has_others = self._repository.drop_peers()  # one of them may have sent it
+            has_others = self._repository.drop_peers()  # a peer may have sent the bad data
             raise Unavailable(sentence) if offset or has_others else InvalidArgument(sentence)
 
     def _present_size(self) -> int:
@@ -205,7 +205,7 @@ class _Download:
                 async for chunk in response.content.iter_any():
                     chunks.append(chunk)
                     size += len(chunk)
-                    if size >= _WRITE_SIZE:  # the switch to a thread costs more than writing
+                    if size >= _WRITE_SIZE:  # switching to a thread costs more than the write
                         full, chunks, size = chunks, [], 0
                         await uninterrupted(asyncio.to_thread(file.write, full))
                         self._report(file.size)
@@ -222,8 +222,8 @@ class _Download:
         total, now = self._layer.size, monotonic()
         if size > total:
             raise InvalidArgument(
-                f"filesystem layer verification failed for digest {self._layer.digest}:"
-                f" it is longer than the {total} bytes that its manifest says"
+                f"filesystem layer verification failed for digest {self._layer.digest}: it"
+                f" is longer than the {total} bytes declared in its manifest"
             )
         if now - self._reported_at >= _PROGRESS_SECONDS:
             self._reported_at = now
@@ -235,7 +235,7 @@ class _Download:
 
 
 class _HashingFile:
-    """A file to append to, which computes the digest of its whole content. Blocks."""
+    """An append-only file that computes the digest of its whole content. Blocking."""
 
     def __init__(self, file: Path, offset: int) -> None:
         self._hash = hashlib.sha256()

@@ -1,9 +1,9 @@
 """Assembles log lines from the records that conmon writes. Pure.
 
-A record is `TIME STREAM F|P TEXT`. conmon writes one for each line in what it reads from the
-container (`F`, full), and one for a rest without a newline (`P`, partial). So one line may have
-several records, mixed with those of the other stream. Its time is that of its last record, as
-under Docker, so times never decrease. A last line without a newline counts as a line too.
+A record is `TIME STREAM F|P TEXT`. conmon writes one for each line it reads from the container
+(`F`, full), and one for trailing text without a newline (`P`, partial). So a line may span
+several records, interleaved with the other stream. Its time is that of its last record, as in
+Docker, so times never decrease. A last line without a newline counts as a line too.
 """
 
 import re
@@ -18,7 +18,7 @@ STDERR = "stderr"
 MAX_LINE_BYTES = 1 << 20
 """A longer line is returned in parts of this many bytes."""
 
-TIME_BYTES = 35  # bytes of a record's time
+TIME_BYTES = 35  # length of a record's timestamp
 HEADER_BYTES = 45  # bytes before a record's text
 _FULL = {b" stdout F ": STDOUT, b" stderr F ": STDERR}
 _PARTIAL = {b" stdout P ": STDOUT, b" stderr P ": STDERR}
@@ -33,9 +33,9 @@ class LogLine(msgspec.Struct, frozen=True, gc=False):
     """One line, or a part of a very long one.
 
     Attributes:
-        timestamp: of its last record, as conmon writes it.
+        timestamp: the time of its last record, as conmon writes it.
         data: its bytes, with the newline if it has one.
-        first_timestamp: of its first record, if that was earlier.
+        first_timestamp: the time of its first record, if that was earlier.
         offset: how many bytes of the line were in earlier parts.
     """
 
@@ -57,7 +57,7 @@ class LogLine(msgspec.Struct, frozen=True, gc=False):
 
 
 class _PartialLine(msgspec.Struct):
-    """A line without its newline so far."""
+    """A line whose newline has not arrived yet."""
 
     first_time: bytes
     last_time: bytes = b""
@@ -97,13 +97,13 @@ class LineAssembler:
 
     @property
     def unfinished_lines(self) -> list[LogLine]:
-        """The lines without a newline so far, oldest first."""
+        """The lines that still lack a newline, oldest first."""
         lines = [_line(stream, partial, b"") for stream, partial in self._partial_lines.items()]
         return sorted(lines, key=lambda line: line.time)
 
     @property
     def unfinished_streams(self) -> set[str]:
-        """The streams that have a line without a newline so far."""
+        """The streams whose current line still lacks a newline."""
         return set(self._partial_lines)
 
     def skip_lines(self, streams: Iterable[str]) -> None:
@@ -134,7 +134,7 @@ class LineAssembler:
         return self._take_part(stream, partial) if partial.size >= MAX_LINE_BYTES else []
 
     def _take_part(self, stream: str, partial: _PartialLine) -> list[LogLine]:
-        """Return the first part of a line that has become too long to keep in memory."""
+        """Return the first part of a line that is too long to buffer."""
         data = b"".join(partial.parts)
         line = LogLine(
             partial.last_time,
@@ -148,7 +148,7 @@ class LineAssembler:
         return [line]
 
     def _recover(self, record: bytes) -> list[LogLine]:
-        """Find the record after the incomplete one that a power cut left, if there is one."""
+        """Skip a record truncated by a power cut, and process the next one, if any."""
         found = _HEADER_PATTERN.search(record, 1)
         return self._add_record(record[found.start() :]) if found is not None else []
 

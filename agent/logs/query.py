@@ -39,17 +39,17 @@ class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def streams(self) -> tuple[str, ...]:
-        """The wanted streams."""
+        """The selected streams."""
         return (STDOUT,) * self.stdout + (STDERR,) * self.stderr
 
     @property
     def first_time(self) -> str:
-        """`since` in the format of `LogLine.time`; "" without one."""
+        """`since` in the format of `LogLine.time`; "" if unset."""
         return f"{self.since:%Y-%m-%dT%H:%M:%S.%f}000Z" if self.since else ""
 
     @property
     def last_time(self) -> str:
-        """`until` in the format of `LogLine.time`; "" without one."""
+        """`until` in the format of `LogLine.time`; "" if unset."""
         return f"{self.until:%Y-%m-%dT%H:%M:%S.%f}999Z" if self.until else ""
 
 
@@ -62,7 +62,7 @@ class Span(msgspec.Struct, frozen=True):
 
 
 def find_span(log: OpenLog, query: LogQuery, *, has_ended: bool) -> Iterator[Span | None]:
-    """Find the part to read; yield None after each step that takes time, then the result.
+    """Find the span to read. Yields None after each slow step, then the result.
 
     `has_ended`: nothing more will be written, so a last line without a newline is complete.
     """
@@ -86,7 +86,7 @@ def find_span(log: OpenLog, query: LogQuery, *, has_ended: bool) -> Iterator[Spa
 
 
 def find_record(log: OpenLog, end: int, reached: Callable[[str], bool]) -> int:
-    """Return the start of the first record whose time is `reached`; `end` without one."""
+    """Return the offset of the first record that satisfies `reached`, or `end`."""
     low, high = 0, end
     while low < high:
         middle = (low + high) // 2
@@ -99,13 +99,13 @@ def find_record(log: OpenLog, end: int, reached: Callable[[str], bool]) -> int:
 
 
 def next_record(log: OpenLog, offset: int, end: int) -> tuple[int, str]:
-    """Return start and time of the first record at or after an offset; the end without one."""
+    """Return offset and time of the first record from `offset` on, or `end`."""
     while offset < end:
         before = b"\n" if offset == log.file_start(offset) else log.read(offset - 1, 1)
         data = log.read(offset, _PROBE)
         if (found := RECORD.search(before + data)) is not None:
             return min(end, offset + found.start()), utc(found.group("time"))
-        # No record continues in the next file.
+        # Records never span files.
         offset += len(data) if len(data) < _PROBE else _PROBE - HEADER_BYTES
     return end, ""
 
@@ -134,7 +134,7 @@ def _count_back(
 
 
 def assembler_at(log: OpenLog, offset: int, streams: Collection[str]) -> LineAssembler:
-    """Return an assembler that knows the lines started before an offset."""
+    """Return an assembler primed with the lines that started before an offset."""
     length = _CHUNK
     while True:
         assembler = LineAssembler(streams)

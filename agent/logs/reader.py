@@ -1,8 +1,8 @@
 """Reads and follows logs for many readers, without blocking the agent's event loop.
 
-One thread reads for all, one block at a time. Because of Python's global interpreter lock, more
-threads would only delay the event loop more. Following uses inotify. Created by the engine;
-used by the API and `agent.logs.forwarding`.
+A single thread serves all readers, one block at a time: because of the GIL, more threads would
+only delay the event loop further. Following uses inotify. Created by the engine; used by the
+API and `agent.logs.forwarding`.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ _WATCHED = inotify.MODIFY | inotify.CREATE | inotify.MOVED_FROM | inotify.MOVED_
 
 T = TypeVar("T")
 Convert = Callable[[list[LogLine]], T]
-"""Converts some lines for the reader; called in the thread."""
+"""Converts a batch of lines for the reader; runs in the thread."""
 
 
 class LogReader:
@@ -59,8 +59,8 @@ class LogReader:
     ) -> AsyncGenerator[T, None]:
         """Yield the lines in order, oldest first, in blocks converted by `convert`.
 
-        Close the generator after use. `ended` is set when the container has ended: a follower
-        then reads what is left and stops.
+        Close the generator after use. `ended` is set when the container has exited: a follower
+        then reads the rest and stops.
         """
         loop = asyncio.get_running_loop()
         cursor = _LogCursor(directory, query, convert)
@@ -114,7 +114,7 @@ class _LogCursor(Generic[T]):
             yield True
 
     def read_block(self) -> tuple[bool, T | None]:
-        """Read a block; return whether there was one, and the lines that it completes."""
+        """Read a block; return whether there was one, and the completed lines."""
         data = self._next_block()
         if not data or self.is_past_end:
             return False, None
@@ -150,7 +150,7 @@ class _LogCursor(Generic[T]):
 
 
 async def _change_or_end(changed: asyncio.Event, ended: asyncio.Event) -> None:
-    """Wait until the directory changes or the container ends."""
+    """Wait until the directory changes or the container exits."""
     async with asyncio.TaskGroup() as group:
         tasks = (group.create_task(changed.wait()), group.create_task(ended.wait()))
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -2,8 +2,8 @@
 
 conmon's own size limit would lose lines. So the files are renamed here, and a command on the
 `ctl` fifo makes conmon open a new one. This may split a line between two files. When the first
-of them is deleted, the file `cut` records that the next one starts within a line, which is then
-skipped. Run by the engine beside each container whose log has a size limit.
+is deleted, the file `cut` records that the next one starts mid-line, and that line is skipped.
+The engine runs this for each container whose log has a size limit.
 """
 
 import asyncio
@@ -24,9 +24,9 @@ from shoal.common.linux import inotify
 from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import Internal
 
-_TAIL_BYTES = 64 * 1024  # of a file; they contain the last record of each unfinished line
+_TAIL_BYTES = 64 * 1024  # the end of a file, which has the last record of each unfinished line
 _REOPEN_SECONDS = 5.0  # how long to wait for conmon to open its new file
-_RETRY_SECONDS = 5.0  # seconds until a failed rotation is tried again
+_RETRY_SECONDS = 5.0  # delay before a failed rotation is retried
 _FREE_BYTES = 1 << 16  # bytes that must be free for a new file
 
 _log = structlog.get_logger(__name__)
@@ -67,7 +67,7 @@ class Rotator:
                 await changed.wait()
 
     async def rotate(self) -> None:
-        """Rotate once; return when conmon writes to the new file, or has ended.
+        """Rotate once; return when conmon writes to the new file or has exited.
 
         If conmon takes too long, `run` notices the new file later.
         """
@@ -89,7 +89,7 @@ class Rotator:
             return False
 
     def clean_up(self) -> None:
-        """Delete surplus files and compress the others; the newest one always stays."""
+        """Delete excess files and compress the rest; always keep the newest."""
         listed, current = rotated_files(self._directory), self._directory / LOG
         paths = [path for _, path in listed] + [current] * current.exists()
         surplus = sum(number >= max(1, self._policy.max_files) for number, _ in listed)
@@ -101,7 +101,7 @@ class Rotator:
 
 
 def _check_free_space(directory: Path) -> None:
-    """Raise OSError on a full disk: without a new file conmon ends, and then the container."""
+    """Raise OSError on a full disk. Without a new file, conmon and the container would exit."""
     probe = directory / f"{LOG}.room"
     try:
         probe.write_bytes(bytes(_FREE_BYTES))
@@ -118,7 +118,7 @@ def _rename_files(directory: Path) -> None:
 
 
 def _delete_oldest(path: Path, following: Path) -> None:
-    """Delete the oldest file; record which streams' lines continue in the next one."""
+    """Delete the oldest file; record which streams continue a line in the next."""
     with closing(open_file(path)) as oldest, closing(open_file(following)) as next_one:
         streams = set[str]() if is_same(oldest, next_one) else _unfinished_streams(oldest)
         note = f"{next_one.inode} {' '.join(sorted(streams))}"
@@ -129,7 +129,7 @@ def _delete_oldest(path: Path, following: Path) -> None:
 
 
 def _compress(path: Path) -> None:
-    """Replace a file by a compressed copy; one of them always exists in full."""
+    """Replace a file with a compressed copy; one is always complete."""
     compressed = path.with_name(path.name + COMPRESSED)
     if path.suffix == COMPRESSED or compressed.exists():
         return
@@ -154,7 +154,7 @@ def _unfinished_streams(file: File) -> set[str]:
 
 
 def _reopen_log(directory: Path) -> bool:
-    """Let conmon open a new log file; return False if conmon has ended."""
+    """Make conmon open a new log file; return False if conmon has exited."""
     try:
         fd = os.open(directory / "ctl", os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError as error:
@@ -164,7 +164,7 @@ def _reopen_log(directory: Path) -> bool:
     try:
         os.write(fd, b"2 0 0\n")
     except BrokenPipeError:
-        return False  # it has just ended
+        return False  # conmon has just exited
     finally:
         os.close(fd)
     return True

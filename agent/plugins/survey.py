@@ -1,8 +1,8 @@
-"""Asks all volume plugins, for requests that name none: a list, or whose a name is.
+"""Queries all volume plugins, to list volumes or to find the plugin that has a name.
 
-Such a request may have nothing to do with plugins. So it waits for each only about as long as
-that plugin usually takes, and then goes by the plugin's last list. The lists outlive the
-agent, so that no empty local volume ever takes the name of a plugin's.
+Such a request may have nothing to do with plugins. So it waits for each plugin only about as
+long as that plugin usually takes, and then falls back to its last list. The lists persist
+across agent restarts, so that an empty local volume never takes the name of a plugin's volume.
 """
 
 import asyncio
@@ -29,7 +29,9 @@ _log = structlog.get_logger(__name__)
 
 MAX_WAIT_SECONDS = 3.0
 _NEEDED_MARGINS, _OPTIONAL_MARGINS = (0.5, 0.05), (0.1, 0.0)
-"""Seconds for an answer: beyond the plugin's usual time, and in all while it owes one."""
+"""Timeouts in seconds: the margin over the plugin's usual time, and the total while a call is
+overdue.
+"""
 _REFRESH_SECONDS = 60.0
 _TICK = 0.001  # timers are no finer
 _Volumes = dict[str, RemoteVolume]
@@ -37,14 +39,17 @@ _Question = Callable[[VolumeDriver], Awaitable[_Volumes]]
 
 
 class Reply(NamedTuple):
-    """A plugin's volumes by name; after a failure, those that it was last known to have."""
+    """A plugin's volumes by name; after a failure, its last known ones."""
 
     volumes: _Volumes
     failure: str = ""
 
 
 class _History:
-    """What is known of one plugin. Times are kept by call: a slow List leaves Get alone."""
+    """One plugin's known volumes and latencies.
+
+    These are per call, so a slow List does not affect Get.
+    """
 
     def __init__(self) -> None:
         self.volumes: _Volumes = {}
@@ -64,7 +69,8 @@ class _History:
         margin, least = _NEEDED_MARGINS if is_needed else _OPTIONAL_MARGINS
         if self.is_overdue(call):
             return began + least
-        if not self.seconds and self.greeted_at is not None:  # alive, at an unknown pace
+        # alive, but its latency is unknown
+        if not self.seconds and self.greeted_at is not None:
             return max(began + margin, self.greeted_at + MAX_WAIT_SECONDS)
         usual = self.seconds.get(call, max(self.seconds.values(), default=0.0))
         since = began if self.silent_since is None else min(began, self.silent_since)
@@ -72,10 +78,10 @@ class _History:
 
 
 class VolumeSurvey(TaskOwner):
-    """Which plugin has which volumes, as an `async with` object.
+    """Tracks which plugin has which volumes. Use it with `async with`.
 
     Attributes:
-        scopes: what the plugins said last, by their names.
+        scopes: the last scope that each plugin reported, by plugin name.
     """
 
     def __init__(
@@ -97,11 +103,11 @@ class VolumeSurvey(TaskOwner):
         except FileNotFoundError:
             return {}
         except (OSError, msgspec.MsgspecError) as error:
-            _log.warning("lists of plugins' volumes are damaged", reason=str(error))
+            _log.warning("stored plugin volume lists are damaged", reason=str(error))
             return {}
 
     def _save(self) -> None:
-        names = {plugin: set(each.volumes) for plugin, each in self._histories.items()}
+        names = {plugin: set(history.volumes) for plugin, history in self._histories.items()}
         if names != self._saved:
             self._files.keep(self._file, msgspec.json.encode(names), state_files.replace)
             self._saved = names
@@ -116,7 +122,7 @@ class VolumeSurvey(TaskOwner):
         return VolumeDriver(plugin, self._mounting[plugin.name])
 
     async def greet(self, driver: VolumeDriver) -> None:
-        """Ask a plugin for its scope; after its first answer, also for its list."""
+        """Query a plugin's scope; after its first response, also refresh its list."""
         name = driver.plugin.name
         self.scopes[name] = await driver.scope()
         history = self._histories[name]
@@ -138,7 +144,7 @@ class VolumeSurvey(TaskOwner):
             await self._ask_briefly(plugin, "List", self._list)
             if late := self._histories[plugin].overdue.get("List"):
                 await asyncio.wait([late])
-            if self.scopes.get(plugin) != "global":  # only then do other hosts add to it
+            if self.scopes.get(plugin) != "global":  # only then can other hosts add volumes
                 return
             await asyncio.sleep(_REFRESH_SECONDS)
 
@@ -153,8 +159,10 @@ class VolumeSurvey(TaskOwner):
         self._save()
 
     def known_owners(self, name: str) -> list[str]:
-        """Return the plugins whose last list has a name, also those that are away."""
-        return [plugin for plugin, each in self._histories.items() if name in each.volumes]
+        """Return the plugins whose last list has a name, including unreachable ones."""
+        return [
+            plugin for plugin, history in self._histories.items() if name in history.volumes
+        ]
 
     async def owner_of(self, name: str) -> tuple[str, RemoteVolume] | None:
         """Return the first plugin that has a volume, and the volume."""
@@ -163,31 +171,31 @@ class VolumeSurvey(TaskOwner):
         for plugin, reply in replies.items():
             if name in reply.volumes:
                 return plugin, reply.volumes[name]
-        for reason in (each.failure for each in replies.values() if each.failure):
-            _log.warning("volume is taken for no plugin's", volume=name, reason=reason)
+        for reason in (reply.failure for reply in replies.values() if reply.failure):
+            _log.warning("assuming that no plugin has the volume", volume=name, reason=reason)
         return None
 
     async def lists(self, is_wanted: Callable[[str], bool]) -> dict[str, Reply]:
         plugins = filter(is_wanted, self._registry.names(VOLUME_DRIVER))
         replies = await self._ask_all(plugins, "List", self._list)
-        # One may have turned out to be of another kind.
+        # A plugin may have turned out to be of another kind.
         left = self._registry.names(VOLUME_DRIVER) if replies else ()
         return {plugin: reply for plugin, reply in replies.items() if plugin in left}
 
     async def _get(self, name: str, driver: VolumeDriver) -> _Volumes:
         history = self._histories[driver.plugin.name]
         if (volume := await driver.get(name)) is None:
-            # A plugin whose server is down answers the same, but cannot list.
+            # A plugin whose server is down responds the same way, but fails to list.
             return await self._list(driver) if name in history.volumes else {}
         if name not in history.volumes:
             history.volumes[name] = volume
-            if await driver.get(new_hex_id()) is not None:  # it claims whatever it is asked for
+            if await driver.get(new_hex_id()) is not None:  # it claims to have any name
                 history.volumes.pop(name, None)
                 return await self._list(driver)
         return {name: volume}
 
     async def _list(self, driver: VolumeDriver) -> _Volumes:
-        volumes = {each.name: each for each in await driver.volumes()}
+        volumes = {volume.name: volume for volume in await driver.volumes()}
         history = self._histories[driver.plugin.name]
         history.volumes, history.is_listed = dict(volumes), True
         return volumes
@@ -205,7 +213,7 @@ class VolumeSurvey(TaskOwner):
         volumes = await question(driver)
         self._save()
         history.overdue.pop(call, None)
-        # A hang is not its usual pace, unless it has never been faster.
+        # Do not record a hang as its usual latency, unless it has never been faster.
         if monotonic() - began < MAX_WAIT_SECONDS or call not in history.seconds:
             history.seconds[call] = monotonic() - began
         return volumes
@@ -239,7 +247,7 @@ class VolumeSurvey(TaskOwner):
             await asyncio.wait([task], timeout=left)
             if replies:
                 return replies[0]
-        if history.is_overdue(call):  # connections to a plugin that hangs must not pile up
+        if history.is_overdue(call):  # connections to a hung plugin must not pile up
             asyncio.get_running_loop().call_later(MAX_WAIT_SECONDS, task.cancel)
         else:
             history.overdue[call] = task

@@ -1,8 +1,8 @@
 """A task controller without containers, for the simulation.
 
-A `Behaviour` says what each task's container does. All waiting is on the event loop's clock, so
-virtual time works. A `FakeHost` stands for the host: its containers outlive the controllers, as
-real containers outlive the agent.
+A `Behaviour` defines what each task's container does. All waiting uses the event loop's clock,
+so virtual time works. A `FakeHost` simulates the host: its containers outlive the controllers,
+as real containers outlive the agent.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ class Behaviour(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         prepare_error, start_error: why the step fails; empty: it succeeds.
-        retryable: whether these failures may succeed when tried again.
+        retryable: whether a retry of these failures may succeed.
         runs: how long it runs before it exits by itself; None: for ever.
         exit_code: the exit code when it exits by itself.
         unhealthy: it exits because its health check failed.
@@ -112,7 +112,7 @@ class FakeHost:
         self._last_address = 0
 
     def make(self, task: AssignedTask) -> "FakeController":
-        """Return a controller for a task; it finds the container that the task already has."""
+        """Return a controller for a task; it reuses the task's existing container."""
         return FakeController(self, task, self._behaviour(task), self._clock)
 
     def owned(self) -> Iterable[TaskID]:
@@ -153,7 +153,7 @@ class FakeHost:
         return None
 
     def lose_power(self) -> None:
-        """End all containers at once."""
+        """Kill all containers at once."""
         for container in self.containers.values():
             container.end(KILLED, ContainerEvent.POWER_LOST)
 

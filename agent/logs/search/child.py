@@ -1,4 +1,4 @@
-"""The agent's end of the search program."""
+"""Starts the log search process and communicates with it."""
 
 import asyncio
 import os
@@ -25,7 +25,7 @@ _READ_BYTES = 1 << 16
 
 
 class RunningSearch:
-    """One run of the program."""
+    """A running search process."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self._process = process
@@ -35,10 +35,10 @@ class RunningSearch:
         self._process.stdin.write(msgspec.json.encode(message) + b"\n")
 
     async def read(self) -> bytes:
-        """Return the next bytes of its pages; b"" after the last.
+        """Return the next bytes of the result pages; b"" at the end.
 
         Raises:
-            InvalidArgument: the pattern is wrong, or too costly.
+            InvalidArgument: the pattern is invalid or too slow.
         """
         assert self._process.stdout is not None  # noqa: S101 - it was asked for
         if data := await self._process.stdout.read(_READ_BYTES):
@@ -48,24 +48,24 @@ class RunningSearch:
         reason = stderr.decode(errors="replace").strip().rpartition("\n")[2]
         if status == BAD_PATTERN_STATUS:
             raise InvalidArgument(
-                f"search: this is no regular expression: {reason}; a backslash before a"
-                " character such as ( or [ finds that character",
+                f"search: invalid regular expression: {reason}; put a backslash before a"
+                " character such as ( or [ to match it literally",
                 field="search",
             )
         if status == TOO_SLOW_STATUS:
             raise InvalidArgument(
-                f"search: the pattern was stopped after {STEP_SECONDS} seconds on one part of a"
-                " log; avoid a leading .* and repetitions of repetitions, such as (a+)+",
+                f"search: the pattern was stopped after {STEP_SECONDS} seconds on one part"
+                " of a log; avoid a leading .* and nested repetitions such as (a+)+",
                 field="search",
             )
         if status:
-            raise Internal(f"the log search ended with status {status}: {reason}")
+            raise Internal(f"the log search exited with status {status}: {reason}")
         return b""
 
 
 @asynccontextmanager
 async def start_search(request: SearchRequest) -> AsyncIterator[RunningSearch]:
-    """Run the program as long as the block lasts."""
+    """Run the search process for the duration of the block."""
     pipe = asyncio.subprocess.PIPE
     async with child_process(
         *(sys.executable, "-P", "-S", "-X", "utf8", "-W", "ignore", "-m", _PROGRAM),

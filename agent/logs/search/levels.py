@@ -26,7 +26,7 @@ _GLOG: dict[str, Level] = {"I": "info", "W": "warn", "E": "error", "F": "fatal"}
 _LOGFMT_START = re.compile(r"\s*[\w.]+=")
 _LOGFMT_LEVEL = re.compile(r'(?:^|\s)(?:level|lvl)="?([A-Za-z]+)')
 _HEAD_CHARACTERS = 120
-"""A level comes before the message: after a time, a process and a logger's name at most."""
+"""The level precedes the message, after at most a time, a process and a logger name."""
 _LINE_START = re.compile(
     r"(?P<glog>[IWEF])\d{4} \d\d:"
     r"|(?P<exception>Traceback \(most recent|Exception in thread |Unhandled exception"
@@ -40,10 +40,10 @@ _TAG = re.compile(
 
 
 def level_of(text: str) -> Level:
-    """Return the level that a line states; "" if it states none.
+    """Return the log level of a line; "" if it has none.
 
-    The first one counts, so `INFO retry after ERROR` is no error. Neither is a sentence that
-    only has the word "error" in it.
+    The first match wins, so `INFO retry after ERROR` is not an error. Neither is a sentence
+    that merely contains the word "error".
     """
     if text.lstrip().startswith("{"):
         return _json_level(text)

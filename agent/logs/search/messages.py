@@ -1,4 +1,4 @@
-"""What the agent writes to the search program, as lines of JSON, and how that program ends."""
+"""The search process's JSON input messages and exit statuses."""
 
 import signal
 
@@ -7,13 +7,13 @@ import msgspec
 from shoal.model.logs.search import LogSearch
 
 STEP_SECONDS = 2
-"""The processor time for one block of a log, which takes milliseconds with sane patterns."""
+"""CPU time limit per log block; normal patterns take milliseconds."""
 TOO_SLOW_STATUS = -signal.SIGPROF
 BAD_PATTERN_STATUS = 3
 
 
 class ContainerLog(msgspec.Struct, frozen=True):
-    """The log of a task's container; sent again to a follower when that starts or ends."""
+    """A task container's log; resent to a follower when the container starts or exits."""
 
     task: str
     directory: str
@@ -21,7 +21,7 @@ class ContainerLog(msgspec.Struct, frozen=True):
 
 
 class SearchRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """The first line."""
+    """The first message sent to the search process."""
 
     search: LogSearch
     host: str

@@ -1,7 +1,7 @@
 """Merges the logs of a host's tasks into pages. Blocking.
 
-Each log is read only as far as the page needs it, and an archived one is not even opened before
-the search reaches its time.
+Each log is read only as far as the page requires. An archived log is not opened until the
+search reaches its time range.
 """
 
 import heapq
@@ -26,7 +26,7 @@ from shoal.model.logs.search import (
     PageWriter,
 )
 
-_FOLLOWED_BLOCKS = 64  # of one log in one round
+_FOLLOWED_BLOCKS = 64  # per log and round
 
 Select = Callable[[str, Iterable[LogLine]], list[LogEntry]]
 _Step = tuple[str, LogEntry | None]
@@ -42,10 +42,10 @@ class HostLogs:
         self._archive = Path(request.archive)
         self._select = select
         self._tails: dict[str, Tail] = {}
-        self._read_until: dict[str, str] = {}  # the time of the last line of ended containers
+        self._read_until: dict[str, str] = {}  # time of each exited container's last line
 
     def pages(self, seconds: float) -> Iterator[LogPage]:
-        """Yield the pages of what was written so far; each ends early after `seconds`."""
+        """Yield pages of the existing output; each is cut short after `seconds`."""
         steps = self._merged(*self._all_steps())
         writer, reached, deadline = PageWriter(self._search), "", monotonic() + seconds
         for at, entry in steps:
@@ -60,10 +60,10 @@ class HostLogs:
         yield writer.page()
 
     def update(self, container: ContainerLog) -> None:
-        """Note for `new_pages` that a container has started or ended."""
+        """Record for `new_pages` that a container has started or exited."""
         task = container.task
         if task not in self._tails and (log := self._open(container)) is not None:
-            # By time, because rotations change the offsets of a log that is opened again.
+            # Seek by time, because rotation changes the offsets of a reopened log.
             reached = self._read_until.get(task, "")
             offset = find_record(log, log.end, lambda at: at > reached)
             self._tails[task] = Tail(log, offset, LineAssembler())
@@ -71,11 +71,11 @@ class HostLogs:
             self._tails[task].ended = not container.running
 
     def new_pages(self) -> Iterator[LogPage]:
-        """Yield what running containers have written since the last call."""
+        """Yield the output of running containers since the last call."""
         entries: list[LogEntry] = []
         for task, tail in list(self._tails.items()):
             if skipped := tail.catch_up():
-                warning = f"{task} writes too fast to follow: {skipped >> 20} MiB are left out"
+                warning = f"{task} writes too fast to follow: {skipped >> 20} MiB were skipped"
                 yield LogPage(warnings=(warning,))
             entries += self._new_entries(task, tail)
         entries.sort(key=lambda entry: entry.time)
@@ -133,7 +133,7 @@ class HostLogs:
             lines = self._steps(task, blocks(log, size, self._search))
             begun = begun_lines(log, size).unfinished_lines
             unfinished = [self._steps(task, [[line]]) for line in begun]
-            in_order = (lines, *unfinished)  # which decides among lines of the same time
+            in_order = (lines, *unfinished)  # breaks ties between lines with the same time
             yield from self._merged(*(in_order if self._search.after else in_order[::-1]))
 
     def _steps(self, task: str, read: Iterable[list[LogLine]]) -> Iterator[_Step]:
@@ -144,7 +144,7 @@ class HostLogs:
             yield reached, None
 
     def _open(self, container: ContainerLog) -> OpenLog | None:
-        """Open a container's log, from the archive if the container was removed just now."""
+        """Open a container's log, from the archive if it was just removed."""
         directory = Path(container.directory)
         if not (directory / LOG).exists():
             for log in archived_logs(self._archive):
@@ -165,7 +165,7 @@ def _time(seconds: int) -> str:
 
 
 def _pages_of(entries: list[LogEntry]) -> Iterator[LogPage]:
-    """Cut new lines into pages that a manager reads without a noticeable pause."""
+    """Split new lines into pages small enough not to stall a manager."""
     start = characters = 0
     for end, entry in enumerate(entries, 1):
         characters += len(entry.text)

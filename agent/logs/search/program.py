@@ -1,6 +1,6 @@
 """The search program: reads `messages` from stdin, and writes pages to stdout as JSON lines.
 
-A follower runs until its stdin closes, so none outlives its agent.
+A follower runs until its stdin closes, so it never outlives the agent.
 """
 
 import os
@@ -27,13 +27,13 @@ from agent.logs.search.pages import HostLogs
 from shoal.model.logs.search import LogEntry, LogPage
 
 _PAGE_SECONDS = 2.0
-_FOLLOW_SECONDS = 0.25  # new lines are sent together, so that a busy log costs managers little
+_FOLLOW_SECONDS = 0.25  # new lines are batched, so a busy log puts little load on managers
 _MAX_MEMORY_BYTES = 512 << 20
 _NICENESS = 5
 
 
 def main() -> None:
-    """Answer one request."""
+    """Handle one request."""
     _limit_resources()
     messages = _messages()
     request = msgspec.json.decode(next(filter(None, messages)), type=SearchRequest)
@@ -62,7 +62,7 @@ def _limit_resources() -> None:
 
 @contextmanager
 def _deadline() -> Iterator[None]:
-    """Let the kernel end this process if the block takes too much processor time."""
+    """Have the kernel kill this process if the block uses too much CPU time."""
     signal.setitimer(signal.ITIMER_PROF, STEP_SECONDS)
     yield
     signal.setitimer(signal.ITIMER_PROF, 0)
@@ -78,7 +78,7 @@ def _compile(request: SearchRequest) -> LineFilter:
 
 
 def _messages() -> Iterator[bytes | None]:
-    """Yield the lines of stdin, and None whenever it is time to look at the logs."""
+    """Yield the lines of stdin, and None whenever the logs should be polled."""
     rest = b""
     while True:
         if select.select([sys.stdin], [], [], _FOLLOW_SECONDS)[0]:

@@ -14,7 +14,7 @@ MAX_LAG_BYTES = 16 << 20
 
 
 def blocks(log: OpenLog, size: int, search: LogSearch) -> Iterator[list[LogLine]]:
-    """Yield the lines that end in the first `size` bytes, in the direction of the search."""
+    """Yield the lines that end in the first `size` bytes, in search order."""
     end = find_record(log, size, lambda time: time >= search.before) if search.before else size
     length = _FIRST_BLOCK
     if search.after:
@@ -33,7 +33,7 @@ def blocks(log: OpenLog, size: int, search: LogSearch) -> Iterator[list[LogLine]
 
 
 def begun_lines(log: OpenLog, offset: int) -> LineAssembler:
-    """Return an assembler with the lines that have no line break before an offset."""
+    """Return an assembler primed with the lines unfinished at an offset."""
     return assembler_at(log, offset, (STDOUT, STDERR))
 
 
@@ -53,7 +53,7 @@ def _read(log: OpenLog, assembler: LineAssembler, start: int, end: int) -> list[
 
 
 class Tail:
-    """A follower's position in the log of a container, which may have `ended` meanwhile."""
+    """A follower's position in a container's log; `ended` is set once it has exited."""
 
     def __init__(self, log: OpenLog, offset: int, begun: LineAssembler) -> None:
         self.log = log
@@ -62,14 +62,14 @@ class Tail:
         self._assembler = begun
 
     def read(self) -> list[LogLine] | None:
-        """Return the lines that the next block completes; None if nothing more was written."""
+        """Return the lines completed by the next block; None if there is no new data."""
         self.log.close_before(self.offset - 1)  # the last record stays, for `time_before`
         data = self.log.read(self.offset, _FOLLOWED_BLOCK)
         self.offset += len(data)
         return self._assembler.feed(data) if data else None
 
     def catch_up(self) -> int:
-        """Open the files of rotations, and skip to the end if that is far; return how far."""
+        """Open rotated files and skip to the end if far behind; return bytes skipped."""
         try:
             while self.log.open_next():
                 continue

@@ -76,7 +76,7 @@ def test_logs_follow_search_and_jump_to_a_time(
     dashboard.press("Regular expression")
     page.keyboard.press("/")
     page.keyboard.type("LINE (7|250")
-    expect(dashboard.main).to_contain_text("this is no regular expression")
+    expect(dashboard.main).to_contain_text("invalid regular expression")
     page.keyboard.type(r")\b")
     expect(lines).to_have_text(["line 7", "line 250"])
     page.locator(".log-line time").last.click()

@@ -144,7 +144,7 @@ async def test_the_same_image_twice_at_once(store: ImageStore) -> None:
 @pytest.mark.parametrize(
     ("archive", "sentence"),
     [
-        (b"rubbish" * 200, "not a sound tar"),
+        (b"rubbish" * 200, "not a valid tar"),
         (tar(entry("x")), "holds no images"),
         (docker_archive(BASE)[:3000], ""),
         (gzip.compress(docker_archive(BASE))[:-20], "ends early"),

@@ -112,7 +112,7 @@ def test_a_follower_far_behind_skips_and_says_so(tmp_path: Path) -> None:
     with host.open(LogSearch(follow=True)) as logs:
         assert next(logs.pages(999)) == LogPage()
         host.log("web.1.a", [out(1, "x" * 8192)] * (MAX_LAG_BYTES // 8192))
-        assert ["16 MiB are left out" in page.warnings[0] for page in logs.new_pages()] == [
+        assert ["16 MiB were skipped" in page.warnings[0] for page in logs.new_pages()] == [
             True
         ]
         host.log("web.1.a", [out(2, "calm")])
