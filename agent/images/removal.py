@@ -1,7 +1,7 @@
-"""Decides what `docker rmi` removes: names, and the image itself, or why it may not. Pure.
+"""Decides which names `docker rmi` removes, and whether it deletes the image. Pure.
 
 Rules and messages are the Docker Engine's, because scripts depend on both. Removing a name
-untags the image; with the last name the image goes, too. The image of a stopped container is
+untags the image; removing the last name also deletes it. The image of a stopped container is
 removed only by force, that of a running one never. The store calls this under its lock.
 """
 
@@ -38,7 +38,7 @@ def decide_removal(
 ) -> Removal:
     """Decide what a removal by name (`named`) or by id removes.
 
-    An image that others were made from loses its name, and stays as long as they do.
+    A parent image loses its name, but is kept as long as its children are.
 
     Raises:
         Conflict: it must not be removed, or only with `force`.
@@ -72,8 +72,8 @@ def _by_name(
     untagged = [full]
     tags = [tag for tag in record.tags if tag != full]
     if named.digest is None and named.name not in {parse_reference(tag).name for tag in tags}:
-        untagged += [one for one in record.digests if one.partition("@")[0] == named.name]
-    remaining = [*tags, *(one for one in record.digests if one not in untagged)]
+        untagged += [entry for entry in record.digests if entry.partition("@")[0] == named.name]
+    remaining = [*tags, *(entry for entry in record.digests if entry not in untagged)]
     running = any(user.running for user in users)
     in_use = bool(users) and (running or not force)
     return Removal(untagged=tuple(untagged), deleted=not remaining and not in_use)

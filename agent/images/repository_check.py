@@ -1,4 +1,4 @@
-"""Looks up an image by a name that a user gave. Pure.
+"""Looks up an image by a user-supplied name, checking its repository. Pure.
 
 The store finds `NAME@DIGEST` by the digest alone. Services need that: the copy of a built image
 on another node has no name, or only one that another service gave it.

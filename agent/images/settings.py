@@ -19,7 +19,7 @@ class ImageSettings(msgspec.Struct, frozen=True, kw_only=True):
         policy: the file of the trust policy; empty: `DEFAULT_POLICY` if it exists.
         retry_seconds: pause before a failed layer is requested again.
         archive_bytes: the largest size of an archive for `docker load`, decompressed.
-        parallel_layers: how many layers are unpacked at the same time.
+        parallel_layers: how many layers are unpacked concurrently.
     """
 
     platform: str = ""

@@ -1,4 +1,4 @@
-"""What this host's images are to other nodes: which it offers, and what each consists of.
+"""Determines which images this node offers to other nodes, and their blobs.
 
 `read_access` decides who may read them.
 """
@@ -18,7 +18,7 @@ def offered_digest(images: ImageStore, name: str) -> str:
     """Return the digest by which other nodes can read an image from this host.
 
     Raises:
-        NotFound: this host does not have it, or a registry decides what the name means.
+        NotFound: this host does not have it, or the name must be resolved by a registry.
     """
     reference = parse_reference(name).tagged()
     image = images.find(name)
@@ -37,7 +37,7 @@ async def is_part_of(images: ImageStore, manifests: Collection[str], digest: str
     if digest in manifests or images.puller.under_way.contains(manifests, digest):
         return True
     for manifest in manifests:
-        with contextlib.suppress(NotFound, FileNotFoundError):  # not here yet, or removed
+        with contextlib.suppress(NotFound, FileNotFoundError):  # not pulled yet, or removed
             image = images.find(f"image@{manifest}")
             if digest in await asyncio.to_thread(_blobs_of, images, manifest, image):
                 return True
@@ -49,8 +49,8 @@ def _blobs_of(images: ImageStore, digest: str, image: Image) -> set[str]:
     parsed = documents.parse_manifest(images.blob_path(digest).read_bytes())
     if not isinstance(parsed, documents.Index):
         return {digest, parsed.config.digest, *(layer.digest for layer in parsed.layers)}
-    own = [each.digest for each in parsed.manifests if each.digest in image.origins]
-    return {digest}.union(*(_blobs_of(images, each, image) for each in own))
+    own = [entry.digest for entry in parsed.manifests if entry.digest in image.origins]
+    return {digest}.union(*(_blobs_of(images, child, image) for child in own))
 
 
 def required_digest(name: str) -> str:
@@ -71,9 +71,9 @@ def origin_of(image: Image, reference: Reference) -> Origin:
 
 
 async def describe_in_cluster(images: ImageStore, name: str) -> RemoteDescriptor | None:
-    """Describe an image as a registry would; None if its registry decides what the name means.
+    """Describe an image as a registry would; None if a registry must resolve it.
 
-    A name that was given here counts first, then the newest on other managers' hosts.
+    A local tag takes precedence, then the newest on other manager nodes.
     """
     reference = parse_reference(name).tagged()
     own, origin = None, None

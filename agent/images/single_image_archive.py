@@ -1,6 +1,6 @@
-"""Takes one image out of the store in a wanted form: as files, or as an archive.
+"""Exports one image from the store in a given format, as files or as an archive.
 
-The archive may give it names that the store does not know.
+The archive may contain tags that the store does not have.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ async def packed_image(
     content = reformat(
         await asyncio.to_thread((work / image.manifest_digest[7:]).read_bytes),
         wanted,
-        [layers.get(each.digest, each) for each in manifest.layers],
+        [layers.get(entry.digest, entry) for entry in manifest.layers],
     )
     digest = documents.digest_of(content)
     if digest != image.manifest_digest:  # that file is a link to the store's own

@@ -104,11 +104,11 @@ class ImageStore:
     # -- queries -----------------------------------------------------------------------------
 
     def find(self, text: str) -> Image:
-        """Return the image with this name, id or beginning of an id. Raises `NotFound`."""
+        """Return the image with this name, id or id prefix. Raises `NotFound`."""
         return self._images[self._catalog.find(text)[0].id]
 
     def list(self, *, plugins: bool = False) -> tuple[Image, ...]:
-        """Return all images, or else all contents of plugins, newest first."""
+        """Return all images, or with `plugins` all plugin images, newest first."""
         images = [self._images[record.id] for record in self._catalog.visible()]
         images = [image for image in images if image.is_plugin == plugins]
         return tuple(sorted(images, key=lambda image: image.created or "", reverse=True))
@@ -145,23 +145,23 @@ class ImageStore:
     async def saved_archive(
         self, names: Sequence[str]
     ) -> AsyncIterator[archive_writer.ImageArchive]:
-        """Yield the archive of `docker save`. Its content stays until the block ends."""
+        """Yield the `docker save` archive. Its blobs are kept until the block ends."""
         with ExitStack() as kept:
-            async with self._lock:  # waits for a removal that has begun
+            async with self._lock:  # waits for a removal in progress
                 selected = archive_writer.select_images(self._catalog, names)
                 needed = [
-                    digest for each in selected for digest in self._digests_of(each.record)
+                    digest for image in selected for digest in self._digests_of(image.record)
                 ]
                 kept.enter_context(self._content.leases.lease(needed))
             contents = [
                 archive_writer.ImageContent(
-                    each,
-                    self._content.manifest(each.record.manifest),
-                    self._blobs.size(each.record.manifest),
-                    documents.media_type_of(self._blobs.read(each.record.manifest)),
-                    self._images[each.record.id].created,
+                    image,
+                    self._content.manifest(image.record.manifest),
+                    self._blobs.size(image.record.manifest),
+                    documents.media_type_of(self._blobs.read(image.record.manifest)),
+                    self._images[image.record.id].created,
                 )
-                for each in selected
+                for image in selected
             ]
             yield archive_writer.ImageArchive(self._blobs.path, contents)
 
@@ -177,7 +177,7 @@ class ImageStore:
             await self._write_catalog(self._catalog.with_record(record))
 
     async def keep_stages(self, image_id: str, stages: Iterable[str]) -> None:
-        """Keep the images of build stages as long as the image that was made with them."""
+        """Keep the images of build stages as long as the image built from them."""
         async with self._lock:
             catalog = self._catalog.with_stages(image_id, stages)
             if catalog is not self._catalog:
@@ -188,9 +188,9 @@ class ImageStore:
     ) -> tuple[tuple[str, str], ...]:
         """Remove a name, and with the last name the image.
 
-        Returns pairs: `Untagged` or `Deleted`, and what. If force removes the image of a
-        stopped container, it is only hidden until the container is gone. `prune_parents` also
-        removes unnamed images that it was made from, if nothing else needs them.
+        Returns pairs of `Untagged` or `Deleted` and the name or digest. If force removes the
+        image of a stopped container, it is only hidden until the container is removed.
+        `prune_parents` also removes its untagged parents, if nothing else needs them.
         """
         async with self._lock:
             record, named = self._catalog.find(text)
@@ -213,11 +213,11 @@ class ImageStore:
         return (*removed, ("Deleted", record.id)) if removal.deleted else tuple(removed)
 
     def is_used(self, image: Image) -> bool:
-        """Whether a container uses the image, or another image was made from it."""
+        """Whether a container uses the image, or it has child images."""
         return bool(self._in_use.users_of(image.id)) or self.has_children(image)
 
     def has_children(self, image: Image) -> bool:
-        """Whether another image was made from it on this host."""
+        """Whether the image has child images on this host."""
         return self._catalog.has_children(image.id)
 
     # -- use by containers -------------------------------------------------------------------
@@ -225,7 +225,7 @@ class ImageStore:
     def acquire(
         self, image_id: str, owner: str, running: Callable[[], bool] = lambda: True
     ) -> None:
-        """Keep an image for a container. Not stored: the engine calls it again at start.
+        """Pin an image for a container. Not persisted: the engine repeats it at startup.
 
         `running` is called before a removal: force removes images of stopped containers only.
         """
@@ -261,7 +261,7 @@ class ImageStore:
         await self._content.unpack(manifest, diff_ids)
         # Overlay refuses the same directory twice. The upper one hides the lower one anyway.
         return tuple(
-            self._content.layers.path(one) for one in dict.fromkeys(reversed(diff_ids))
+            self._content.layers.path(diff_id) for diff_id in dict.fromkeys(reversed(diff_ids))
         )
 
     # -- load and pull -----------------------------------------------------------------------
@@ -271,7 +271,7 @@ class ImageStore:
     ) -> tuple[LoadResult, ...]:
         """Add the images of an archive; with `only`, those for this platform.
 
-        If one of them is broken, those before it stay.
+        If one of them is invalid, those before it are kept.
         """
         results: builtins.list[LoadResult] = []
         parents: dict[str, str] = {}
@@ -292,7 +292,7 @@ class ImageStore:
         return tuple(results)
 
     async def _set_parents(self, parents: Mapping[str, str]) -> None:
-        """Set the parents that an archive gives, where they are here and plausible."""
+        """Set the parents from an archive, if they exist here and are plausible."""
         async with self._lock:
             catalog = with_parents(self._catalog, self._images, parents)
             if catalog is not self._catalog:
@@ -324,7 +324,7 @@ class ImageStore:
                 incoming = await registry_pull.fetch(target, work)
                 image = await self.add(incoming, registry_pull.report_unpacked)
             await registry_pull.finish(target)
-        is_same = [one.id for one in previous if one is not None] == [image.id]
+        is_same = [record.id for record in previous if record is not None] == [image.id]
         status = "Image is up to date for" if is_same else "Downloaded newer image for"
         if platform and (mismatch := platform_mismatch(image, name, wanted)):
             progress(Progress(status=f"WARNING: {mismatch}"))
@@ -342,7 +342,7 @@ class ImageStore:
         touched = {*incoming.documents, *blobs, *diff_ids}
         try:
             with ExitStack() as kept:
-                async with self._lock:  # waits for a removal that has begun
+                async with self._lock:  # waits for a removal in progress
                     kept.enter_context(self._content.leases.lease(touched))
                 await self._content.add(incoming, diff_ids, on_unpacked)
                 async with self._lock:
@@ -351,7 +351,7 @@ class ImageStore:
                     await self._write_catalog(self._catalog.with_record(record))
                     return self._images[record.id]
         finally:
-            async with self._lock:  # delete what a failure has left
+            async with self._lock:  # clean up after a failure
                 await asyncio.to_thread(self._sweep, touched)
 
     async def write_decompressed(self, archive: AsyncIterable[bytes], file: Path) -> None:
@@ -367,7 +367,7 @@ class ImageStore:
             await asyncio.to_thread(self._file.write, catalog, frees=frees)
             self._catalog, self._images = catalog, images
 
-        await uninterrupted(write())  # or blobs that only the file names would be swept
+        await uninterrupted(write())  # or blobs that only the file references would be swept
 
     def _make_images(self, catalog: Catalog) -> dict[str, Image]:
         return images_of(catalog, self._images, self._content.read_image)
@@ -375,7 +375,7 @@ class ImageStore:
     async def _delete(
         self, record: ImageRecord, *, prune_parents: bool = True
     ) -> builtins.list[tuple[str, str]]:
-        """Delete an image and what only it needed. Returns the same pairs as `remove`."""
+        """Delete an image and its unshared blobs. Returns the same pairs as `remove`."""
         deleted = []
         waiting = [record]
         while waiting:
@@ -386,7 +386,7 @@ class ImageStore:
             freed = await asyncio.to_thread(self._sweep, needed)
             deleted += [("Deleted", digest) for digest in (current.id, *sorted(freed))]
             origins = self._catalog.unneeded_origins(current) if prune_parents else ()
-            waiting += [each for each in origins if not self._in_use.users_of(each.id)]
+            waiting += [origin for origin in origins if not self._in_use.users_of(origin.id)]
         return deleted
 
     async def add_names(
@@ -397,7 +397,7 @@ class ImageStore:
         *,
         moves_tags: bool = True,
     ) -> Image | None:
-        """Give an image the full names that it has in a registry; None if it is gone."""
+        """Add an image's registry tags and digests; None if it no longer exists."""
         async with self._lock:
             current = self._catalog.records.get(image_id)
             if current is None:

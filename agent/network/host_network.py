@@ -1,12 +1,12 @@
-"""The host's network, as the engine, the task workers and the agent's session use it.
+"""The async interface to the host's network, for the engine, task workers and session.
 
-All kernel work happens in one thread, in the order of the calls. A cancelled call is still
-completed there, so call `detach` after a cancelled `attach`.
+All kernel work runs in one thread, in call order. A cancelled call still completes there, so
+call `detach` after a cancelled `attach`.
 
 Containers keep their network while the agent is down. After a restart, call `start`, then
-`set_gateway_network`, `set_networks` and `set_ingress` with what the agent's journal has, then
-`adopt`, which applies all of it and removes leftovers, then `resume_dns` for each running
-container. Nothing that exists is changed before `adopt`.
+`set_gateway_network`, `set_networks` and `set_ingress` with the state from the agent's journal,
+then `adopt`, which applies it and removes leftovers, then `resume_dns` for each running
+container. No existing kernel object is changed before `adopt`.
 """
 
 import asyncio
@@ -53,13 +53,13 @@ class HostNetwork:
     """Bridges, cluster networks, published ports and container interfaces of one host.
 
     Args:
-        prefix: 1 to 6 characters that begin the name of every link of this instance; unique in
+        prefix: 1 to 6 characters that start the name of every link of this instance; unique in
             its network namespace.
-        local_subnet: of Docker's network `bridge`; its first address is the gateway.
+        local_subnet: the subnet of Docker's `bridge` network; its first address is the gateway.
         namespace: the host's network namespace, if it is not that of this process.
         service_discovery: DNS names and virtual IPs inside containers; None without them.
         clock: for the age of WireGuard keys.
-        mtu: of bridge networks that set none; 0 follows the default route, up to 1500.
+        mtu: the default MTU of bridge networks; 0 follows the default route, up to 1500.
         forwarding_filter: None lets the host route between its physical links.
 
     Attributes:
@@ -109,7 +109,7 @@ class HostNetwork:
             await self._networks_changed.wait()
 
     def is_ingress_backend(self, endpoint: Endpoint) -> bool:
-        """Whether a published port of a service leads to this container."""
+        """Whether this container is a backend of a service's published port."""
         return endpoint.default_interface.ipv4 in self._published
 
     @property
@@ -160,9 +160,9 @@ class HostNetwork:
     ) -> Endpoint:
         """Create a container's network namespace, join it to networks and publish its ports.
 
-        Its interfaces are named `eth0` and so on in the order of the attachments. Without
-        attachments the container has only loopback. `name_servers` are asked for names that its
-        networks do not have.
+        Its interfaces are named `eth0` and so on, in the order of the attachments. Without
+        attachments the container has only loopback. `name_servers` resolve names that its
+        networks do not define.
 
         Raises:
             ResourceExhausted: no address is left.
@@ -219,7 +219,7 @@ class HostNetwork:
             await self._service_discovery.resume_container(endpoint, netns)
 
     async def release_netns(self, container: str) -> None:
-        """Close our descriptor of the namespace when the runtime has joined it. Idempotent."""
+        """Close our namespace descriptor once the runtime has joined it. Idempotent."""
         await self._call(self._require_started().release_netns, container)
 
     async def detach(self, container: str) -> None:
@@ -229,7 +229,7 @@ class HostNetwork:
         await self._call(self._require_started().detach, container)
 
     async def adopt(self, endpoints: Sequence[Endpoint]) -> None:
-        """Take over these containers after a restart, and remove everything else of ours."""
+        """Adopt these containers after a restart, and remove all our other objects."""
         await self._call(self._require_started().adopt, endpoints)
 
     async def set_local_networks(self, networks: Sequence[LocalNetwork]) -> None:
@@ -263,7 +263,7 @@ class HostNetwork:
 
     async def set_networks(self, networks: ClusterNetworks) -> None:
         """Apply the cluster networks that managers assign; returns when the kernel has them."""
-        self._network_names = {key: each.name for key, each in networks.networks.items()}
+        self._network_names = {key: network.name for key, network in networks.networks.items()}
         self._networks_changed.set()
         self._networks_changed = asyncio.Event()
         await self._call(self._require_started().set_networks, networks)
@@ -275,7 +275,7 @@ class HostNetwork:
 
         Ports that another process uses on this host are in `taken_ports` afterwards.
         """
-        self._published = frozenset(b.address for each in entries for b in each.backends)
+        self._published = frozenset(b.address for entry in entries for b in entry.backends)
         await self._call(self._require_started().set_ingress, entries)
 
     async def set_proxy_access(self, container: str, backends: Backends) -> None:
@@ -287,11 +287,11 @@ class HostNetwork:
         await self._call(self._require_started().repair)
 
     async def rules(self) -> str:
-        """Return our nftables table as text, for people and tests."""
+        """Return our nftables table as text, for debugging and tests."""
         return await self._call(self._require_started().port_publisher.list_rules)
 
     async def run(self) -> None:
-        """Repair after changes by others and every 30 s, and run the userland proxy.
+        """Repair after external changes and every 30 s, and run the userland proxy.
 
         Runs until cancelled, in the owner's TaskGroup.
         """
@@ -307,8 +307,8 @@ class HostNetwork:
     async def _watch(self) -> None:
         """Wait for kernel events, and call the reconciler after each and every 30 s.
 
-        While other hosts' WireGuard handshakes are awaited, it checks without waiting for an
-        event.
+        While WireGuard handshakes with other hosts are pending, it polls instead of waiting for
+        an event.
         """
         loop = asyncio.get_running_loop()
         changed = self._changed

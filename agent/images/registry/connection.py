@@ -1,8 +1,8 @@
 """HTTP requests to one registry: fallback between endpoints, authentication, rate limits.
 
 A registry may have several endpoints (mirrors, or HTTPS and plain HTTP). The first one that
-answers is used. If the registry limits requests, they wait for up to a minute. A request that
-the registry refuses raises `RegistryError`; if no endpoint can be reached, `Unavailable`.
+responds is used. A rate-limited request waits for up to a minute. An error response raises
+`RegistryError`; if no endpoint is reachable, `Unavailable`.
 """
 
 import asyncio
@@ -37,11 +37,13 @@ _log = structlog.get_logger(__name__)
 
 MAX_WAIT = 60.0
 _READ_WAITS, _WRITE_WAITS = (1.0, 3.0), (1.0, 2.0, 4.0, 8.0, 16.0)
-"""After a 429 without `Retry-After`. A pull quota lasts hours, a throttled push seconds."""
+"""Delays after a 429 without `Retry-After`. A pull quota lasts hours, a throttled push seconds.
+"""
 _TIMEOUT = aiohttp.ClientTimeout(total=None, connect=30, sock_connect=30, sock_read=600)
 _PEER_TIMEOUT = aiohttp.ClientTimeout(total=None, connect=3, sock_connect=3, sock_read=15)
-"""`sock_read` is long because some registries copy a large layer before they answer. The kernel
-finds a dead connection earlier, by keep-alive."""
+"""`sock_read` is long because some registries copy a large layer before they respond. TCP
+keep-alive detects a dead connection earlier.
+"""
 _ERROR_BODY_LIMIT = 1 << 20
 _RATE_LIMITED = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
 _HEADERS = {"User-Agent": f"shoal/{__version__}", "Accept-Encoding": "identity"}
@@ -49,7 +51,7 @@ _HEADERS = {"User-Agent": f"shoal/{__version__}", "Accept-Encoding": "identity"}
 T = TypeVar("T")
 
 OnWait = Callable[[float], None]
-"""Called before a wait for a rate limit, with its seconds."""
+"""Called with the number of seconds before waiting for a rate limit."""
 
 FindAuth = Callable[[], Awaitable[RegistryAuth | None]]
 
@@ -58,9 +60,9 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """One request.
 
     Attributes:
-        path: below the endpoint's address, or a whole URL that the registry has returned.
+        path: relative to the endpoint's URL, or an absolute URL that the registry returned.
         body: returns the body; called again if the request has to be repeated.
-        is_spread: it goes first to the next of the endpoints that take turns.
+        is_spread: send it round-robin to the endpoints that share the load.
     """
 
     method: str = "GET"
@@ -74,9 +76,9 @@ class Connection:
     """A client of one registry for one user.
 
     Args:
-        scope: what tokens are for, e.g. `repository:library/x:pull`; empty for a login.
-        find_auth: returns credentials when the registry wants some and `auth` is None. They may
-            be short-lived, so it is called for each challenge.
+        scope: the token scope, e.g. `repository:library/x:pull`; empty for a login.
+        find_auth: returns credentials when the registry requires them and `auth` is None. They
+            may be short-lived, so it is called for each challenge.
 
     Attributes:
         refresh_token: the identity token that a login returned, if any.
@@ -124,9 +126,9 @@ class Connection:
             response.release()
 
     async def retrying(self, operation: Callable[[], Awaitable[T]]) -> T:
-        """Run an operation that is safe to repeat; again after a 5xx or a broken connection.
+        """Run an idempotent operation, retrying after a 5xx or a broken connection.
 
-        A registry that cannot be connected to fails at once, and so do hosts of the cluster.
+        A failure to connect is not retried, and neither are requests to cluster nodes.
         """
         for delay in self._settings.retry_delays:
             try:
@@ -139,7 +141,7 @@ class Connection:
         return await operation()
 
     def with_scope(self, scope: str) -> "Connection":
-        """Return a connection whose tokens are also for another scope."""
+        """Return a connection whose tokens also cover another scope."""
         return Connection(
             self._session,
             self._endpoints,
@@ -158,8 +160,8 @@ class Connection:
         return Connection(self._session, (endpoint,), self._settings).ask(request)
 
     async def _ask_endpoints(self, request: Request) -> tuple[Endpoint, aiohttp.ClientResponse]:
-        """Try the endpoints in order. Any error of a mirror leads to the next endpoint."""
-        hosts = [each for each in self._endpoints if each.takes_turns]
+        """Try the endpoints in order. Any error from a mirror falls back to the next."""
+        hosts = [peer for peer in self._endpoints if peer.takes_turns]
         if request.is_spread and hosts and (turn := next(self._turns) % len(hosts)):
             try:
                 return hosts[turn], await self._ask_authorized(hosts[turn], request)
@@ -180,8 +182,8 @@ class Connection:
                     _log.info("mirror refused", url=str(endpoint.url), reason=error.text)
 
     def drop_peers(self) -> bool:
-        """Use no other host of the cluster any more, if there is a registry; False if not."""
-        registries = [each for each in self._endpoints if each.peer_tls is None]
+        """Stop using cluster nodes and fall back to the registry; False if impossible."""
+        registries = [endpoint for endpoint in self._endpoints if endpoint.peer_tls is None]
         if not registries or registries == self._endpoints:
             return False
         self._endpoints = registries
@@ -219,7 +221,8 @@ class Connection:
         authorization = self._authorization_for(endpoint, url)
         response = await attempt(authorization)
         if response.status == HTTPStatus.FORBIDDEN and endpoint.renew_ticket is not None:
-            # During a long pull it may expire, its signer be demoted, or the CA be rotated.
+            # During a long pull the ticket may expire, its signer be demoted, or the CA be
+            # rotated.
             response.release()
             self._authorization[endpoint] = _bearer(await endpoint.renew_ticket())
             response = await attempt(self._authorization[endpoint])
@@ -277,7 +280,7 @@ class Connection:
             response.release()
             self._on_wait(wait)
             await asyncio.sleep(wait)
-            total_wait += max(wait, 1.0)  # a registry that always says 0 is not asked for ever
+            total_wait += max(wait, 1.0)  # so that `Retry-After: 0` cannot loop forever
 
     async def _send(
         self, endpoint: Endpoint, method: str, url: URL, options: Mapping[str, Any]
@@ -295,7 +298,7 @@ class Connection:
                 headers,
                 ssl=self._tls[endpoint],
                 use_proxy=endpoint.peer_tls is None,
-                # A worker must not send a manager that relays to some other address.
+                # A worker must not redirect a relaying manager to another address.
                 follow_redirects=endpoint.peer_tls is None,
                 data=body() if body else None,
                 timeout=_TIMEOUT if endpoint.peer_tls is None else _PEER_TIMEOUT,
@@ -310,7 +313,7 @@ async def open_session() -> AsyncIterator[aiohttp.ClientSession]:
     async with aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(socket_factory=_keep_alive_socket),
         headers=_HEADERS,
-        # Harbor takes whoever returns its cookie for a browser, and refuses the push.
+        # Harbor treats a client that returns its cookie as a browser, and rejects the push.
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
         read_bufsize=1 << 20,
@@ -365,5 +368,5 @@ def _reason(error: Exception) -> str:
         file = f"/etc/docker/certs.d/{server.host_port_subcomponent}/ca.crt"
         return f"{reason}: put the certificate of a private authority into {file}"
     if reason == http_client.PLAIN_HTTP:
-        return f"{reason}: if it may, name it in insecure_registries of host.toml"
+        return f"{reason}: to allow that, list it in insecure_registries of host.toml"
     return reason

@@ -37,7 +37,7 @@ class RegistrySettings(msgspec.Struct, frozen=True, kw_only=True):
         certificates: directories with a subdirectory for each registry.
         lookaside: directory of the files that say where simple signatures are.
         credential_helpers: see `shoal.common.outbound.credential_helpers`.
-        retry_delays: seconds between the attempts of a request that is no layer's transfer.
+        retry_delays: seconds between retries of requests other than layer transfers.
     """
 
     insecure: tuple[str, ...] = ()
@@ -54,11 +54,11 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         is_mirror: it never gets the user's credentials, and another endpoint follows it.
         is_verified: its certificate is checked.
-        peer_tls: for a host of this cluster, which is a mirror: the cluster's own TLS settings.
-        holder: for a manager's host that relays, the address of the host with the image.
-        takes_turns: it is one of several hosts among which the layers are divided.
-        ticket: what a host of this cluster is shown, see `shoal.common.pki.image_tickets`.
-        renew_ticket: gets another when the host refuses it.
+        peer_tls: the cluster's TLS context, if this is a cluster node acting as a mirror.
+        holder: for a relaying manager, the address of the node that has the image.
+        takes_turns: it is one of several nodes that share the layer downloads.
+        ticket: the access ticket for a cluster node, see `shoal.common.pki.image_tickets`.
+        renew_ticket: fetches a new ticket when the node rejects it.
     """
 
     url: URL
@@ -72,14 +72,16 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 
 
 FindLayers = Callable[[Sequence[str], float], Awaitable[Mapping[str, Sequence[Endpoint]]]]
-"""Returns who has these layers, or began to pull them before this time, by their digests."""
+"""Returns, by digest, the nodes that have these layers or started pulling them before this
+time.
+"""
 
 
 class Peers(msgspec.Struct, frozen=True, kw_only=True):
-    """Hosts of this cluster that have an image. They are asked before its registry.
+    """The cluster nodes that have an image. They are tried before its registry.
 
-    `made_here`: no registry has it, so none is asked. `find_layers`: for an image that no host
-    has, which may still share layers with others.
+    `made_here`: no registry has the image, so none is queried. `find_layers`: for an image that
+    no node has, but which may share layers with others.
     """
 
     endpoints: tuple[Endpoint, ...] = ()
@@ -114,7 +116,7 @@ async def _mirror(url: URL, settings: RegistrySettings) -> Endpoint:
 
 
 def _names_of(url: URL) -> list[str]:
-    """Return how settings may name a server: on the usual port, with the port or without."""
+    """Return a server's names in settings: with and without the default port."""
     return list(dict.fromkeys((url.host_port_subcomponent or "", url.authority)))
 
 
@@ -173,5 +175,5 @@ def _load_certificates(context: ssl.SSLContext, directory: Path) -> None:
                 context.load_verify_locations(file)
             elif file.suffix == ".cert":
                 context.load_cert_chain(file, key)
-        except OSError as error:  # `ssl.SSLError` is one
+        except OSError as error:  # includes `ssl.SSLError`
             raise FailedPrecondition(f"{file} cannot be used: {error}") from error

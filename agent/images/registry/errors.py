@@ -25,7 +25,9 @@ _DENIED = "denied: requested access to the resource is denied"
 _USUAL_TEXTS = ("unauthorized: authentication required", "unauthorized: unauthorized")
 _WRONG_LOGIN = "incorrect username or password"
 _REASON_FIELDS = ("details", "error", "error_description", "message", "detail")
-"""Where token services, which do not use the distribution API's errors, put their reason."""
+"""The fields in which token services, which do not use the distribution API's errors, put their
+reason.
+"""
 
 
 class RegistryError(Exception):
@@ -67,7 +69,7 @@ class RegistryError(Exception):
 
     @property
     def has_own_reason(self) -> bool:
-        """Whether it says more than that a login is needed, such as that a token expired."""
+        """Whether it gives a more specific reason than "login required", such as expiry."""
         if self.code:
             return self.text not in _USUAL_TEXTS
         is_usual = self._token_reason.lower() in ("", "unauthorized", _WRONG_LOGIN)
@@ -144,7 +146,7 @@ def rate_limited(domain: str, error: RegistryError) -> ResourceExhausted:
     """Return the error for a rate limit."""
     when = ""
     if error.retry_after is not None:
-        when = f" (it may be asked again in {error.retry_after:.0f} s)"
+        when = f" (retry in {error.retry_after:.0f} s)"
     return ResourceExhausted(f"registry {domain} limits requests{when}: {error.text}")
 
 

@@ -14,7 +14,9 @@ async def login(domain: str, auth: RegistryAuth, settings: RegistrySettings) -> 
         Unauthenticated: user name or password is wrong.
         Unavailable: the registry cannot be reached.
     """
-    endpoints = [each for each in await endpoints_of(domain, settings) if not each.is_mirror]
+    endpoints = [
+        endpoint for endpoint in await endpoints_of(domain, settings) if not endpoint.is_mirror
+    ]
     async with open_session() as session:
         connection = Connection(session, endpoints, settings, auth)
 

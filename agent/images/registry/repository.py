@@ -54,20 +54,21 @@ class Repository:
     def __init__(self, reference: Reference, connection: Connection) -> None:
         self._path = f"/v2/{reference.path}"
         self._connection = connection
-        self._begun_uploads: dict[str, URL] = {}  # by digest, from mounts that were declined
+        # by digest, started by mounts that were declined
+        self._begun_uploads: dict[str, URL] = {}
         self._mount_connections: dict[str, Connection] = {}
 
     def drop_peers(self) -> bool:
-        """Ask no other host of the cluster any more; return False if there was none."""
+        """Stop using cluster nodes; return False if there were none."""
         return self._connection.drop_peers()
 
     async def digest(self, tag: str) -> str:
-        """Return the digest that a tag points to, or "" if the registry does not tell it.
+        """Return the digest that a tag points to, or "" if the registry omits it.
 
         Sends a `HEAD` request, which does not count towards the pull limits of registries.
         """
         path = f"{self._path}/manifests/{tag}"
-        # HEAD has no body with a reason: a later `manifest` will raise it.
+        # A HEAD error has no body with a reason; a later `manifest` call raises it.
         headers = await self._head(Request(method="HEAD", path=path, headers=_ACCEPT)) or {}
         digest = headers.get("Docker-Content-Digest", "")
         return digest if _DIGEST.fullmatch(digest) else ""
@@ -87,7 +88,7 @@ class Repository:
         return await self._connection.retrying(attempt)
 
     async def _send(self, request: Request) -> tuple[aiohttp.ClientResponse, bytes]:
-        """Return a response and its small body. The request must be safe to repeat."""
+        """Send an idempotent request; return the response and its small body."""
 
         async def attempt() -> tuple[aiohttp.ClientResponse, bytes]:
             async with self._connection.ask(request) as response:
@@ -102,7 +103,7 @@ class Repository:
         found = documents.digest_of(content)
         if ":" in name and found != name:
             raise InvalidArgument(
-                f"manifest verification failed for digest {name}: {found} came"
+                f"manifest verification failed for digest {name}: got {found}"
             )
         return content
 
@@ -123,7 +124,7 @@ class Repository:
         except RegistryError as error:
             if error.is_temporary:
                 raise
-        # Where a registry lacks that route, its clients keep the index under a tag.
+        # Without the referrers API, clients store the index under a tag.
         return await self.find_manifest(digest.replace(":", "-"))
 
     async def config(self, digest: str) -> bytes:
@@ -171,14 +172,14 @@ class Repository:
         return found
 
     async def has_blob(self, digest: str) -> bool:
-        """Whether the repository reports a blob. Some registries refuse to tell."""
+        """Whether the repository has a blob; False if the registry denies the check."""
         head = Request(method="HEAD", path=f"{self._path}/blobs/{digest}")
         return await self._head(head) is not None
 
     async def mount_blob(self, digest: str, source: str) -> bool:
         """Link a blob from another repository of the registry; False if it must be uploaded.
 
-        The token is a separate one, because some token services refuse all scopes for one.
+        It uses a separate token, because some token services deny all scopes if they deny one.
         """
         query = urlencode({"mount": digest, "from": source})
         request = Request(method="POST", path=f"{self._path}/blobs/uploads/?{query}")
@@ -221,7 +222,7 @@ class Repository:
 
 
 def _upload_url(response: aiohttp.ClientResponse, digest: str) -> URL:
-    """Return where to put a blob, given the response that began its upload."""
+    """Return a blob's upload URL from the response that started the upload."""
     location = response.headers.get("Location", "")
     separator = "&" if "?" in location else "?"
     location += f"{separator}digest={quote(digest, safe='')}"
@@ -246,7 +247,7 @@ async def open_repository(
     if not peers.made_here:
         endpoints += await endpoints_of(reference.domain, settings)
     if for_push:
-        endpoints = tuple(each for each in endpoints if not each.is_mirror)
+        endpoints = tuple(endpoint for endpoint in endpoints if not endpoint.is_mirror)
     actions = "pull,push" if for_push else "pull"
     scope = f"repository:{reference.path}:{actions}"
     helper = helper_for(reference.domain, settings.credential_helpers)

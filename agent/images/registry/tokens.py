@@ -109,13 +109,15 @@ async def _request_token(
 
 
 def _scopes(own: str, challenged: str) -> list[str]:
-    """Return what a token is asked for: all that the operation needs, and what else is named.
+    """Return the scopes to request: the operation's own, plus others in the challenge.
 
-    A push begins with reading. A token for that alone earns 403 from some registries, and no
-    second challenge.
+    A push starts with a read. With a pull-only token, some registries then respond with 403 and
+    no second challenge.
     """
     resources = {scope.rpartition(":")[0] for scope in own.split()}
-    others = [each for each in challenged.split() if each.rpartition(":")[0] not in resources]
+    others = [
+        entry for entry in challenged.split() if entry.rpartition(":")[0] not in resources
+    ]
     return [*own.split(), *others]
 
 

@@ -1,9 +1,9 @@
 """Signatures as artifacts of a repository, as `cosign` stores them.
 
-Version 2 uses the tag `sha256-<hex>.sig`; version 3 makes a bundle that refers to the image.
+Version 2 uses the tag `sha256-<hex>.sig`; version 3 creates a bundle that refers to the image.
 
-A host of the cluster shows other hosts the signatures that it keeps under that tag. Its
-layers contain their content (`data`), so one request is enough.
+A cluster node serves its stored signatures to other nodes under that tag. The layers embed
+their content (`data`), so one request is enough.
 """
 
 import re
@@ -55,7 +55,7 @@ class _Referrers(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def signed_digest(tag: str) -> str:
-    """Return the digest that a tag has the signatures of; "" for any other tag.
+    """Return the digest that a signature tag belongs to; "" for any other tag.
 
     >>> signed_digest("sha256-" + 64 * "0" + ".sig")[:12]
     'sha256:00000'
@@ -65,7 +65,7 @@ def signed_digest(tag: str) -> str:
 
 
 def is_attachment(tag: str) -> bool:
-    """Whether a tag is for what belongs to an image, such as signatures, not for an image."""
+    """Whether a tag names an attachment, such as a signature, rather than an image."""
     return _ATTACHMENT.fullmatch(tag) is not None
 
 
@@ -73,13 +73,13 @@ def encode_artifact(signatures: Sequence[Signature]) -> bytes:
     """Return the manifest of an artifact with these signatures."""
     layers = tuple(
         _Layer(
-            media_type=each.media_type,
-            digest=documents.digest_of(each.payload),
-            size=len(each.payload),
-            annotations={_ANNOTATION: each.signature},
-            data=each.payload,
+            media_type=entry.media_type,
+            digest=documents.digest_of(entry.payload),
+            size=len(entry.payload),
+            annotations={_ANNOTATION: entry.signature},
+            data=entry.payload,
         )
-        for each in signatures
+        for entry in signatures
     )
     config = _Layer(
         media_type=documents.OCI_CONFIG,
@@ -105,9 +105,9 @@ async def read_referring(repository: Repository, digest: str) -> tuple[Signature
     """
     index = _decode(await repository.referrers(digest) or b"{}", _Referrers, digest)
     layers: list[_Layer] = []
-    for each in (index.manifests or ())[-_MAX_SIGNATURES:]:
-        documents.check_sha256(each.digest)
-        content = await repository.find_manifest(each.digest)
+    for entry in (index.manifests or ())[-_MAX_SIGNATURES:]:
+        documents.check_sha256(entry.digest)
+        content = await repository.find_manifest(entry.digest)
         referrer = _decode(content or b"{}", _Referrer, digest)
         # Attestations are bundles too, and may have many megabytes.
         if (referrer.annotations or {}).get(_PREDICATE) in (None, SIGNATURE_PREDICATE):
@@ -119,12 +119,14 @@ def _decode(content: bytes, model: type[T], digest: str) -> T:
     try:
         return msgspec.json.decode(content, type=model)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise InvalidArgument(f"the signatures of {digest} are no artifact: {error}") from error
+        raise InvalidArgument(
+            f"the signatures of {digest} are not a valid artifact: {error}"
+        ) from error
 
 
 async def _read_all(repository: Repository, layers: Sequence[_Layer]) -> tuple[Signature, ...]:
-    known = [each for each in layers if each.media_type in (BUNDLE, COSIGN, OPENPGP)]
-    return tuple([await _read(repository, each) for each in known[:_MAX_SIGNATURES]])
+    known = [layer for layer in layers if layer.media_type in (BUNDLE, COSIGN, OPENPGP)]
+    return tuple([await _read(repository, layer) for layer in known[:_MAX_SIGNATURES]])
 
 
 async def _read(repository: Repository, layer: _Layer) -> Signature:

@@ -1,7 +1,7 @@
 """Sigstore bundles, the signatures of cosign 3: an in-toto statement in a DSSE envelope. Pure.
 
-What a bundle has from a transparency log or a timestamp authority is not read: the key counts
-alone. The `sigstore` library is of no use for that, since it verifies certificates only.
+Transparency log entries and timestamps in a bundle are ignored: only the key counts. The
+`sigstore` library does not help here, since it verifies only certificates.
 """
 
 from collections.abc import Callable, Mapping
@@ -25,7 +25,7 @@ class _Envelope(msgspec.Struct, frozen=True, rename="camel"):
     signatures: tuple[_Signature, ...]
 
     def signed_bytes(self) -> bytes:
-        """Return what the signatures are of: DSSE's pre-authentication encoding."""
+        """Return the signed bytes: DSSE's pre-authentication encoding."""
         kind = self.payload_type.encode()
         return b"DSSEv1 %d %b %d %b" % (len(kind), kind, len(self.payload), self.payload)
 
@@ -44,20 +44,21 @@ class _Statement(msgspec.Struct, frozen=True, rename="camel"):
 
 
 def verify_bundle(content: bytes, is_trusted: Callable[[bytes, bytes], bool]) -> Claim:
-    """Return what a bundle says. `is_trusted` gets a signature and the bytes that it is of.
+    """Verify a bundle and return its claim. `is_trusted` gets a signature and the signed bytes.
 
     Raises:
-        InvalidArgument: it is damaged, by another key, or no signature of an image.
+        InvalidArgument: it is damaged, signed by another key, or not an image signature.
     """
     try:
         envelope = msgspec.json.decode(content, type=_Bundle).dsse_envelope
         signed = envelope.signed_bytes()
-        if not any(is_trusted(each.sig, signed) for each in envelope.signatures):
+        if not any(is_trusted(signature.sig, signed) for signature in envelope.signatures):
             raise InvalidArgument(BY_OTHER_KEY)
         statement = msgspec.json.decode(envelope.payload, type=_Statement)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise InvalidArgument(f"a signature's bundle is invalid: {error}") from error
-    # A signed report, of vulnerabilities for example, does not say that the image may run.
+    # A signed attestation, such as a vulnerability report, does not authorize running the
+    # image.
     if (envelope.payload_type, statement.predicate_type) != (_STATEMENT, SIGNATURE_PREDICATE):
-        raise InvalidArgument(f"an attestation ({statement.predicate_type}) is no signature")
+        raise InvalidArgument(f"an attestation ({statement.predicate_type}) is not a signature")
     return Claim(digest=f"sha256:{statement.subject[0].digest.get('sha256', '')}", name=None)

@@ -41,10 +41,10 @@ class CosignVerifier:
         self._keys = [_load_key(name, content) for name, content in contents.items()]
 
     def verify(self, signature: Signature) -> Claim:
-        """Return what a signature says.
+        """Verify a signature and return its claim.
 
         Raises:
-            InvalidArgument: none of the keys has made it.
+            InvalidArgument: it was not signed by any of the keys.
         """
         if signature.media_type == BUNDLE:
             return verify_bundle(signature.payload, self._is_trusted)
@@ -70,7 +70,7 @@ def _check_supported(requirement: SigstoreSigned) -> None:
         raise Unimplemented(
             "sigstoreSigned with pki is not supported: name the public key in keyPath"
         )
-    if any(getattr(requirement, f"rekor_public_key_{each}") is not None for each in _REKOR):
+    if any(getattr(requirement, f"rekor_public_key_{suffix}") is not None for suffix in _REKOR):
         raise Unimplemented(
             "sigstoreSigned with rekorPublicKey is not supported: without it the signature's"
             " key counts alone"
@@ -82,7 +82,7 @@ def _load_key(name: str, content: bytes) -> PublicKey:
         key = load_pem_public_key(content)
     except (ValueError, UnsupportedAlgorithm) as error:
         raise InvalidArgument(
-            f"{name} is no public key in PEM, as cosign.pub is: {error}"
+            f"{name} is not a PEM public key like cosign.pub: {error}"
         ) from error
     if isinstance(key, PublicKey):
         return key

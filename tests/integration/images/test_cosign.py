@@ -146,6 +146,9 @@ async def test_a_registry_that_lists_referrers(tmp_path: Path, cosign: Cosign) -
 async def test_bundles_that_are_no_signatures(cosign: Cosign) -> None:
     report = await attest(cosign, b"{}", "https://example.com/scan")
     verifier = CosignVerifier(SigstoreSigned(key_path=cosign.key))
-    for content, refusal in ((report, "is no signature"), (report[:-9], "bundle is invalid")):
+    for content, refusal in (
+        (report, "is not a signature"),
+        (report[:-9], "bundle is invalid"),
+    ):
         with pytest.raises(InvalidArgument, match=refusal):
             verifier.verify(Signature(media_type=BUNDLE, payload=content))

@@ -190,6 +190,5 @@ async def test_a_limit_is_said_as_such(
     with pytest.raises(ResourceExhausted) as refused:
         await store.pull(f"{host}/x:1")
     assert str(refused.value) == (
-        f"registry {host} limits requests (it may be asked again in 3600 s):"
-        " toomanyrequests: slow down"
+        f"registry {host} limits requests (retry in 3600 s): toomanyrequests: slow down"
     )

@@ -213,7 +213,7 @@ async def test_an_image_without_a_name(store: ImageStore, policy: Path) -> None:
         (lambda file: file.with_name("cosign.pub").unlink(), r"cosign\.pub cannot be read: No"),
         (
             lambda file: file.with_name("cosign.pub").write_text("no key"),
-            r"cosign\.pub is no public key in PEM",
+            r"cosign\.pub is not a PEM public key",
         ),
     ],
 )
