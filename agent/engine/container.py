@@ -1,7 +1,7 @@
-"""A container in the agent's memory: its record, its lock, and who waits for its changes.
+"""The in-memory state of a container: its record, its lock, and its waiters.
 
-Every change of the record goes through `change` or `change_on_disk`, which save it before
-others see it. The lock keeps start, end and removal apart; signals need no lock.
+Every change to the record goes through `change` or `change_on_disk`, which save it before it
+becomes visible. The lock serializes start, exit and removal; signals need no lock.
 """
 
 import asyncio
@@ -25,16 +25,16 @@ Waiter = asyncio.Future[int]
 
 
 class Container:
-    """One container. It belongs to the `Registry`; `lifecycle` changes it.
+    """One container. Owned by the `Registry`; modified by `lifecycle`.
 
     Attributes:
-        directory: what must survive a reboot: record, root file system, logs.
-        bundle: directory of what one run needs; a reboot empties it.
-        delays: why a volume or the log waits for a plugin while the container runs.
+        directory: data that must survive a reboot: record, root file system, logs.
+        bundle: the runtime files of one run; a reboot empties it.
+        delays: why a volume or the log is waiting for a plugin while the container runs.
         execs: ids of its execs.
-        secret_env: variables that are secret, so that its record on disk must not have them.
+        secret_env: secret variables, which must be left out of the record on disk.
         restart_delay: the last delay before a restart by restart policy.
-        task_over: its task has ended or is being stopped, so nobody may start it again.
+        task_over: its task has ended or is being stopped, so it must not be started again.
         stops_sidecars: it is about to stop, and waits for the tasks in its namespaces to stop.
     """
 
@@ -45,7 +45,7 @@ class Container:
         self._files = files or StateFiles(bundle / "records")
         self.directory = directory
         self.bundle = bundle
-        self.lock = asyncio.Lock()  # held during start, end and removal
+        self.lock = asyncio.Lock()  # held during start, exit and removal
         self.health: Health | None = None
         self.health_trial: Trial | None = None
         self.delays: dict[str, str] = {}
@@ -72,7 +72,7 @@ class Container:
 
     @property
     def service_name(self) -> str:
-        """Empty for a user's container, whatever labels that has; `task_name` likewise."""
+        """Empty for a standalone container, regardless of labels; so is `task_name`."""
         return self.record.owner and self.record.config.labels.get(SERVICE_NAME_LABEL, "")
 
     @property
@@ -81,21 +81,21 @@ class Container:
 
     @property
     def event_attributes(self) -> dict[str, str]:
-        """The attributes that its events carry: labels, image and name."""
+        """The attributes of its events: labels, image and name."""
         config = self.record.config
         return {**config.labels, "image": config.image, "name": self.record.name}
 
     def change(self, **fields: Any) -> None:
-        """Replace fields of the record after something has happened.
+        """Update the record to reflect something that has already happened.
 
         This works on a full disk too.
         """
         self._change(self._files.keep, fields)
 
     def change_on_disk(self, **fields: Any) -> None:
-        """Replace fields of the record as a user asked.
+        """Update the record at a user's request.
 
-        Raises OSError if the disk refuses them.
+        Raises OSError if it cannot be written.
         """
         self._change(self._files.write, fields)
 
@@ -114,19 +114,19 @@ class Container:
         self.change(state=replace(self.record.state, **fields))
 
     def set_delay(self, part: str, reason: str) -> None:
-        """Record why a part of the container waits; "" if it does not."""
+        """Record why a part of the container is waiting; "" clears it."""
         if reason != self.delays.get(part, ""):
             self.delays[part] = reason
             self.notify_change()
 
     def notify_change(self) -> None:
-        """Wake those who wait in `next_change` because health or delays have changed."""
+        """Wake `next_change` waiters after a change of health or delays."""
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
     @property
     def change_event(self) -> asyncio.Event:
-        """The event that the next change of record or health sets."""
+        """The event that is set on the next change of record or health."""
         return self._changed
 
     async def next_change(self) -> None:
@@ -137,7 +137,7 @@ class Container:
     def restarting_by_user(self) -> bool:
         """Whether a user is restarting it.
 
-        Then its end does not end its task, nor trigger `--rm`.
+        If so, its exit neither ends its task nor triggers `--rm`.
         """
         return self._user_restarts > 0
 
@@ -153,7 +153,7 @@ class Container:
 
     @contextmanager
     def exit_waiter(self) -> Iterator[Waiter]:
-        """Yield a future for the exit code of the container's next end."""
+        """Yield a future for the container's next exit code."""
         yield from _waiter(self._exit_waiters)
 
     @contextmanager
@@ -162,11 +162,11 @@ class Container:
         yield from _waiter(self._removal_waiters)
 
     def notify_exit(self, code: int) -> None:
-        """Wake those who wait for the container's end."""
+        """Wake the exit waiters."""
         _notify(self._exit_waiters, code)
 
     def notify_removed(self) -> None:
-        """Wake all who wait for its end or removal, and fail those who wait to attach."""
+        """Wake the exit and removal waiters, and fail the attach waiters."""
         _notify(self._exit_waiters, self.state.exit_code)
         _notify(self._removal_waiters, self.state.exit_code)
         self.fail_attach_waiters(ConnectionResetError("the container was removed"))
@@ -184,15 +184,15 @@ class Container:
             future.cancel()
 
     def take_attach_waiters(self) -> list["asyncio.Future[Attachment]"]:
-        """Return the futures of those who attach before the start, each only once."""
+        """Remove and return the futures of clients that attached before the start."""
         waiting, self._attach_waiters = self._attach_waiters, []
         return [future for future in waiting if not future.done()]
 
     def fail_attach_waiters(self, error: Exception) -> None:
-        """Tell those who attach before the start that it has failed."""
+        """Report a failed start to the clients that attached before it."""
         for future in self.take_attach_waiters():
             future.set_exception(error)
-            future.exception()  # marks it as seen: asyncio would log it if nobody waits
+            future.exception()  # mark as retrieved, or asyncio logs it if it is never awaited
 
 
 class Directories(NamedTuple):

@@ -1,4 +1,4 @@
-"""Makes the answers of `container_inspect`, in a thread if they have thousands of ports."""
+"""Builds `container_inspect` responses, in a thread if there are thousands of ports."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -17,7 +17,7 @@ async def inspect(view: ContainerView) -> dict[str, Any]:
 async def list_entries(
     views: Sequence[ContainerView], now: datetime, image_id: Callable[[str], str]
 ) -> Iterable[dict[str, Any]]:
-    """An entry shows its image's id if the name belongs to another image by now."""
+    """An entry shows the image id if the name now refers to another image."""
     ids = {view.record.config.image: image_id(view.record.config.image) for view in views}
 
     def entry(view: ContainerView) -> dict[str, Any]:
@@ -32,6 +32,6 @@ async def list_entries(
 
 
 def _ports_size(view: ContainerView) -> int:
-    """Estimate the bytes that the container's ports take in an answer."""
+    """Estimate the size of the container's ports in a response, in bytes."""
     record = view.record
     return 50 * max(len(record.config.exposed_ports), len(record.host_config.port_bindings))

@@ -84,9 +84,9 @@ class ContainerCreator:
     ) -> tuple[Container, list[str]]:
         """Return the new container, and warnings.
 
-        For a task's container, `owner` is the task's id. `attachments` are its networks,
-        whatever the request says, `labels` take precedence over those of the request, and
-        `files` are mounted. Without `image_volumes`, a VOLUME is an ordinary directory.
+        For a task's container, `owner` is the task's id. `attachments` override the request's
+        networks, `labels` override its labels, and `files` are mounted. Without
+        `image_volumes`, a VOLUME is an ordinary directory.
         """
         check_shared_network(request)
         image = self._images.find(request.image)
@@ -139,7 +139,7 @@ class ContainerCreator:
     async def _undo(
         self, container_id: str, name: str, joined: Sequence[JoinedNetwork]
     ) -> None:
-        """Release what a creation that has failed had reserved."""
+        """Release the reservations of a failed creation."""
         self._registry.release(name, container_id)
         await self._network_endpoints.release_addresses(tuple(joined))
         await self._images.release(container_id)
@@ -164,7 +164,7 @@ class ContainerCreator:
     async def _checked_host_config(
         self, config: ContainerConfig, requested: HostConfig
     ) -> tuple[HostConfig, list[str]]:
-        """Return the checked host configuration, with defaults, and warnings."""
+        """Return the validated host configuration, with defaults, and warnings."""
         machine = self._host_features.machine
         host, warnings = without_unsupported(self._host_config(requested), machine)
         host = shared_namespaces.with_container_ids(host, self._registry.find)

@@ -1,7 +1,7 @@
 """Containers in Docker's JSON: `docker inspect`, and the entries of `docker ps`. Pure.
 
-Settings are shown as the user gave them. What became of them (addresses, ports, mounts, state)
-comes from the record.
+Settings are shown as the user gave them. Runtime values (addresses, ports, mounts, state) come
+from the record.
 """
 
 import hashlib
@@ -20,7 +20,7 @@ NEVER = "0001-01-01T00:00:00Z"
 
 
 class ContainerView(msgspec.Struct, frozen=True, kw_only=True):
-    """All that the API shows of a container: its record, and what is not in the record.
+    """Everything the API shows about a container: its record plus runtime details.
 
     Attributes:
         execs: ids of execs that have not ended.
@@ -43,7 +43,7 @@ class ContainerView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def predefined_network_id(instance: str, name: str) -> str:
-    """Return the id of a predefined network of this host, the same after every restart."""
+    """Return the id of a predefined network; stable across restarts."""
     return hashlib.sha256(f"{instance}/{name}".encode()).hexdigest()
 
 
@@ -56,7 +56,7 @@ def format_time(at: datetime | None) -> str:
 
 
 def inspect(view: ContainerView) -> dict[str, Any]:
-    """Return the answer to `GET /containers/x/json`."""
+    """Return the response to `GET /containers/x/json`."""
     record, state = view.record, view.record.state
     root = f"{view.directory}/fs"
     started = state.started_at is not None
@@ -190,9 +190,9 @@ def _config(record: Record) -> dict[str, Any]:
 def _host_config(view: ContainerView) -> dict[str, Any]:
     host = view.record.host_config
     shape: dict[str, Any] = msgspec.to_builtins(replace(host, port_bindings={}))
-    # One by one: there may be 65,535, and one call stops all threads.
+    # One at a time: there may be 65,535, and a single call would block all threads.
     shape["PortBindings"] = {
-        key: msgspec.to_builtins(one) for key, one in host.port_bindings.items()
+        key: msgspec.to_builtins(bindings) for key, bindings in host.port_bindings.items()
     }
     if shape["CgroupParent"] == view.default_cgroup_parent:
         shape["CgroupParent"] = ""

@@ -44,7 +44,7 @@ async def select(
 ) -> list[ContainerView]:
     """Return the containers that match the filters, newest first.
 
-    `ancestors` returns the ids of an image and of the images that it was made from.
+    `ancestors` returns the ids of an image and its parent images.
     """
     _check(filters)
     found = sorted(containers, key=lambda s: s.record.created_at, reverse=True)
@@ -97,7 +97,8 @@ def _matches(view: ContainerView, filters: Filters) -> bool:
     health = view.health.status if view.health else "none"
     exited = record.state.status == "exited" and record.state.started_at is not None
     checks = (
-        # An empty id, from a script's variable, must not hand `docker rm` all containers.
+        # An empty id, from an unset script variable, must not pass all containers to `docker
+        # rm`.
         "id" not in filters or record.id.startswith(tuple(filter(None, filters.get("id")))),
         filters.pattern("name", record.name, "/" + record.name, *view.aliases),
         filters.labels(record.config.labels),
@@ -124,10 +125,10 @@ def _volume(view: ContainerView, filters: Filters) -> bool:
 
 
 def _network(view: ContainerView, filters: Filters) -> bool:
-    """Whether the container is on one of the networks, named by name, id or start of an id."""
+    """Whether the container is on a network given by name, id or id prefix."""
     found = shown_networks(view.record, view.networks)
     return filters.exact("network", *names_and_ids(found)) or any(
-        filters.prefix("network", each.network_id) for each in found if each.network_id
+        filters.prefix("network", network.network_id) for network in found if network.network_id
     )
 
 
@@ -154,5 +155,7 @@ def _includes_port(text: str, candidates: Iterable[str]) -> bool:
     )
     return any(
         requested_protocol == protocol and first_port <= port <= last_port
-        for protocol, port in (published_ports.parse_port(each) for each in candidates)
+        for protocol, port in (
+            published_ports.parse_port(candidate) for candidate in candidates
+        )
     )

@@ -1,4 +1,4 @@
-"""`docker container prune`: remove the stopped containers of users."""
+"""`docker container prune`: remove stopped standalone containers."""
 
 from collections.abc import Awaitable, Callable, Iterable
 
@@ -20,9 +20,9 @@ async def prune(
     lifecycle: Lifecycle,
     measure: Callable[[Container], Awaitable[tuple[int, int]]],
 ) -> tuple[list[str], int]:
-    """Remove the containers that match; return their ids and the space that this frees.
+    """Remove the matching containers; return their ids and the space freed.
 
-    As in Docker, one that cannot be removed, or that another client removes, is skipped.
+    As in Docker, a container is skipped if its removal fails or another client removes it.
     """
     deleted, freed = [], 0
     for container in containers:

@@ -1,4 +1,4 @@
-"""Delete what an ended container leaves: files, its references to images, anonymous volumes."""
+"""Delete an exited container's files, image references and anonymous volumes."""
 
 import asyncio
 import contextlib
@@ -39,7 +39,7 @@ class ContainerRemover:
         self._volumes = volumes
 
     async def erase(self, container: Container, *, volumes: bool) -> None:
-        """Delete the container; a task's log goes into the archive.
+        """Delete the container; a task's log is moved to the archive.
 
         With `volumes`, also anonymous volumes that no container or service needs.
         """
@@ -95,7 +95,7 @@ def _delete(container: Container) -> None:
 
 
 def delete_leftovers(directory: Path) -> None:
-    """Delete the directory of a container that was not completely created or removed."""
+    """Delete the directory of a partly created or partly removed container."""
     with contextlib.suppress(OSError):
         rootfs.unmount(directory / ROOT)
         images_and_subpaths.unmount(directory)
@@ -104,6 +104,6 @@ def delete_leftovers(directory: Path) -> None:
 
 def delete_orphan_bundles(bundles: Path, registry: Registry) -> None:
     known = {container.bundle for container in registry}
-    rootfs.unmount_others(bundles, [each.name for each in known])
+    rootfs.unmount_others(bundles, [bundle.name for bundle in known])
     for bundle in set(bundles.glob("*")) - known:
         shutil.rmtree(bundle, ignore_errors=True)

@@ -1,6 +1,6 @@
 """Start a container and clean up after it, step by step: root file system, network, runtime.
 
-A start that fails is undone completely. `lifecycle` decides when to start, and holds the
+A failed start is rolled back completely. `lifecycle` decides when to start, and holds the
 container's lock around each call.
 """
 
@@ -32,7 +32,7 @@ _STARTS_AT_ONCE = 6  # more than the runtime creates at once, to keep it busy
 
 
 class ContainerStarter:
-    """Starts containers, and releases what a run used."""
+    """Starts containers, and releases their resources after each run."""
 
     def __init__(
         self,
@@ -47,11 +47,11 @@ class ContainerStarter:
         self._networking = networking
         self._preparer = preparer
         self._network_endpoints = network_endpoints
-        # Of many starts, the first reach the runtime while the next are being prepared.
+        # With many starts, the first ones reach the runtime while the next are being prepared.
         self._slots = asyncio.Semaphore(_STARTS_AT_ONCE)
 
     async def launch(self, container: Container) -> None:
-        """Start the container; if that fails, undo what was done so far.
+        """Start the container; roll back on failure.
 
         Raises:
             ClusterError: it could not start. The record has the exit code and the message.
@@ -60,7 +60,7 @@ class ContainerStarter:
             async with self._log_forwarding.starting(container):
                 await self._mount_and_start(container)
         except asyncio.CancelledError:
-            # The agent is stopping: its next start finds and removes what is left.
+            # The agent is stopping: its next start cleans up the leftovers.
             raise
         except Exception as error:
             failure = _cluster_error(error)
@@ -76,7 +76,7 @@ class ContainerStarter:
             raise failure from error
 
     async def clean_up(self, container: Container) -> None:
-        """Release what a run of the container used; the container itself stays."""
+        """Release the resources of the container's last run; keep the container."""
         await self._runtime.delete(container.id)
         if container.record.network not in _NO_OWN_NETWORK:
             await self._networking.detach(container.id)
@@ -86,9 +86,9 @@ class ContainerStarter:
         await self._network_endpoints.release(container, endpoint=endpoint)
 
     async def _mount_and_start(self, container: Container) -> None:
-        if container.record.mounts:  # they may take long, so before taking a slot
+        if container.record.mounts:  # mounting may be slow, so do it before taking a slot
             await self._preparer.mount(container)
-        # A start that may hang takes none; the runtime limits those by their mounts.
+        # A start that may hang takes no slot; the runtime limits those by their mounts.
         async with nullcontext() if container.record.remote_mounts else self._slots:
             if not container.record.mounts:
                 await self._preparer.mount(container)
@@ -128,7 +128,9 @@ class ContainerStarter:
             attachments = (*attachments, *await self._network_endpoints.attachments(container))
         elif not attachments and network != "none":
             attachments = (Attachment(network=network),)
-        attachments = tuple(with_container_settings(each, record) for each in attachments)
+        attachments = tuple(
+            with_container_settings(attachment, record) for attachment in attachments
+        )
         name_servers = record.host_config.dns
         try:
             endpoint = await self._networking.attach(
@@ -143,16 +145,16 @@ class ContainerStarter:
         return endpoint
 
     async def adopt(self, container: Container) -> tuple[bool, Exit | None]:
-        """Take over a container that an earlier agent started.
+        """Adopt a container that a previous agent started.
 
-        Returns whether it runs, and if it does not, how it ended, as far as that is known.
+        Returns whether it is running and, if not, its exit status where known.
         """
         bundle = self._preparer.adoption_bundle(container)
         found = await self._runtime.adopt(bundle)
         if found is None or not found.running:
             self._log_forwarding.send_rest(container)
         if found is None:
-            # The earlier agent cleaned up and died before it could record how it ended.
+            # The previous agent cleaned up but died before recording the exit.
             return False, self._runtime.last_exit(bundle) if container.state.running else None
         if found.running:
             container.change_state(
@@ -166,7 +168,7 @@ class ContainerStarter:
 
 
 def _cluster_error(error: Exception) -> ClusterError:
-    """Return the error as one that the API can answer with."""
+    """Convert an exception to an API error."""
     if isinstance(error, RuntimeFailure):
         message = str(error)
         if _exit_code(message) in (126, 127) or error.exit_code in (126, 127):

@@ -17,7 +17,7 @@ _SWAP_BELOW_MEMORY = (
 
 
 class UnchangeableSettings(EngineJSON, frozen=True, kw_only=True):
-    """Settings that a client may send, but that cannot change after the creation."""
+    """Settings that a client may send, but that are fixed at creation."""
 
     blkio_weight_device: Any = None
     blkio_device_read_bps: Any = None
@@ -38,7 +38,7 @@ class ContainerUpdate(UnchangeableSettings, frozen=True, kw_only=True):
 
     A setting that is zero or absent does not change.
 
-    `pids_limit` is the exception: only if absent it does not change; 0 and below mean no limit.
+    `pids_limit` is the exception: it is unchanged only if absent; 0 or less means no limit.
     """
 
     cpu_shares: int = 0
@@ -88,14 +88,14 @@ def unchanged_warnings(update: ContainerUpdate) -> list[str]:
     Docker ignores them silently.
     """
     return [
-        f"{field.encode_name} is not changed: a container keeps what it was created with"
+        f"{field.encode_name} is not changed: it can only be set when the container is created"
         for field in msgspec.structs.fields(UnchangeableSettings)
         if getattr(update, field.name) not in (None, "", [])
     ]
 
 
 def _conflicts(host: HostConfig, update: ContainerUpdate) -> Iterator[tuple[object, str]]:
-    """Yield each forbidden combination: whether it is there, and its error message."""
+    """Yield each forbidden combination: whether it applies, and its message."""
     changed = "Conflicting options: {} cannot be updated as {} has already been set"
     yield update.nano_cpus and host.cpu_period, changed.format("Nano CPUs", "CPU Period")
     yield update.nano_cpus and host.cpu_quota, changed.format("Nano CPUs", "CPU Quota")

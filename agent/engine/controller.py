@@ -1,8 +1,8 @@
 """Runs the container of one task: the `Controller` that the task manager calls.
 
 A task's container is found by `owner` in its record, which is the task's id. So a restarted
-agent goes on with a container that runs. Every call may be repeated. `EngineControllers`
-creates a controller for each task of the worker.
+agent adopts a running container. Every call is idempotent. `EngineControllers` creates a
+controller for each task of the worker.
 """
 
 from collections.abc import Callable, Iterable
@@ -39,7 +39,7 @@ class Credentials:
         self._of: dict[TaskID, str] = {}
 
     def update(self, assignments: Assignments) -> None:
-        """Replace all credentials by those of the current assignments."""
+        """Replace all credentials with those of the current assignments."""
         self._of = {task.id: task.registry_auth for task in assignments.tasks.values()}
 
     def of(self, task: TaskID) -> RegistryAuth | None:
@@ -122,7 +122,7 @@ class EngineController:
             await self._seeds.prepare(container)
 
     async def create(self, files: Iterable[ProvidedFile] = ()) -> None:
-        """Create the container from an image that this host has."""
+        """Create the container from a local image."""
         request = container_of(with_own_sockets(self._task, self._engine.run_directory))
         await self._engine.create(
             await self._owners.resolve(self._latest_task(), request),
@@ -145,12 +145,12 @@ class EngineController:
     async def start(self) -> None:
         container = self._existing_container()
         if container.state.started_at is not None and not _is_running(container):
-            # It has run already, but the host crashed before the journal said so. A task runs
+            # It has already run, but the host crashed before that was journaled. A task runs
             # only once.
             self._check_exit(container)
             return
         await task_volumes.wait_for_adopted(self._engine, container)
-        # Again, because a reboot removes them.
+        # Provide them again, because a reboot removes them.
         await self._secrets_and_configs.provide(self._task)
         await self._start_container(container)
         await self._post_start(container)
@@ -190,7 +190,7 @@ class EngineController:
         return self._latest_task().routed_ports
 
     async def _check_owners(self, container: Container) -> None:
-        """Stop a sidecar whose namespaces have lost their owner."""
+        """Stop a sidecar if the owner of its namespaces is gone."""
         if reason := self._owners.why_gone(container):
             container.task_over = True
             await self._before_stop(container)
@@ -205,7 +205,7 @@ class EngineController:
     async def wait(self) -> bool:
         container = self._existing_container()
         started_at = container.state.started_at
-        await self._post_start(container)  # due again if a user has restarted the container
+        await self._post_start(container)  # runs again if a user has restarted the container
         while _is_running(container):
             if container.state.running and container.state.started_at != started_at:
                 return False
@@ -219,7 +219,7 @@ class EngineController:
         return True
 
     async def _check_first_health(self, container: Container) -> None:
-        """As `_check_health`, with more time after a start that never became healthy."""
+        """Like `_check_health`, but allow more time after an unhealthy start."""
         health, started_at = container.health, container.state.started_at
         if health is None or health.status != "unhealthy" or not health.log or not started_at:
             return
@@ -274,7 +274,7 @@ class EngineController:
         await self._secrets_and_configs.remove(self._task.id)
 
     async def kill(self) -> None:
-        """End the container at once, without waiting for its connections."""
+        """Kill the container immediately, without draining its connections."""
         if (container := self.find_container()) is not None:
             container.task_over = True
             await self._engine.lifecycle.stop(container, 0)
@@ -302,7 +302,7 @@ class EngineController:
         state, endpoint = container.state, container.record.endpoint
         ports = endpoint.ports if endpoint is not None else ()
         if PUBLISH in self._task.run_options:
-            # A status has no addresses: clients would show these ports as open to everybody.
+            # A status has no addresses, so clients would show these ports as public.
             ports = tuple(port for port in ports if port.host_ip == ANY_ADDRESS)
         network = sidecars.network_holder(self._engine.registry, container).record.endpoint
         gateway = network.on(GWBRIDGE) if network is not None else None
@@ -354,5 +354,5 @@ def _report_delays(container: Container) -> None:
 
 
 def _is_running(container: Container) -> bool:
-    """Whether the container runs, or will run again in a moment because a user restarts it."""
+    """Whether the container is running or being restarted by a user."""
     return container.state.running or container.restarting_by_user

@@ -1,7 +1,7 @@
 """The containers of this host: the entry point to this package.
 
-`agent.__main__` creates the engine; the API uses it, and for tasks `controller`. It is opened
-once (`async with`). `adopt` then reads the records of an earlier agent and takes over its
+`agent.__main__` creates the engine; the API uses it, and so does `controller` for tasks. It is
+opened once (`async with`). `adopt` then reads the previous agent's records and adopts its
 containers.
 """
 
@@ -87,7 +87,7 @@ class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         directory: for containers' records, root file systems and logs.
-        bundles: for what a run of them needs; a reboot empties it.
+        bundles: for their runtime files; a reboot empties it.
         networks: for the records of user-defined networks.
         instance: the name from which ids of the predefined networks are derived.
     """
@@ -100,7 +100,7 @@ class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Engine:
-    """All containers of this host, of tasks and of users."""
+    """All containers of this host, both task and standalone containers."""
 
     def __init__(
         self,
@@ -205,7 +205,7 @@ class Engine:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Close the engine. Containers go on running."""
+        """Close the engine. Containers keep running."""
         await self._stack.__aexit__(kind, error, trace)
 
     async def stop_for_shutdown(self) -> None:
@@ -216,7 +216,7 @@ class Engine:
     # -- the start of the agent ---------------------------------------------------------------
 
     async def adopt(self) -> None:
-        """Take over the containers of an earlier agent, and remove incomplete ones."""
+        """Adopt the previous agent's containers, and remove incomplete ones."""
         directory = self._settings.directory
         await self.networks.restore()
         read = self._directories.files.read
@@ -303,7 +303,7 @@ class Engine:
         return container.id, warnings
 
     async def _fill_volumes(self, container: Container) -> None:
-        """Fill new volumes now, because other containers may use them before this one runs."""
+        """Populate new volumes now, as other containers may use them first."""
         try:
             async with container.lock:
                 await self._preparer.mount(container)
@@ -313,7 +313,7 @@ class Engine:
             raise
 
     def check_image(self, reference: str, platform: str) -> None:
-        """Refuse an image that this host has only in another repository or platform."""
+        """Reject an image that is only present for another repository or platform."""
         found = platform_of(find_in_repository(self._images.find, reference))
         if platform and not fits(found, parse_platform(platform)):
             raise NotFound(
@@ -325,7 +325,7 @@ class Engine:
         return self.registry.find(text)
 
     async def start(self, text: str) -> bool:
-        """Start a container for a user; return False if it runs already."""
+        """Start a container for a user; return False if it is already running."""
         container = self.find(text)
         task_containers.check_start(container)
         return await self.lifecycle.start(container)
@@ -392,7 +392,7 @@ class Engine:
         return [*warnings, *container_update.unchanged_warnings(requested)]
 
     async def prune(self, filters: Filters) -> tuple[list[str], int]:
-        """Remove all stopped containers; return their ids and the space that this frees."""
+        """Remove all stopped containers; return their ids and the space freed."""
         pruning = PruneFilters(filters, self._clock.now())
         ids, freed = await container_prune.prune(
             self.registry, pruning, self.lifecycle, self.queries.sizes_of
@@ -401,7 +401,7 @@ class Engine:
         return ids, freed
 
     async def attach(self, container: Container) -> Attachment:
-        """Return the container's stdio. If it does not run yet, wait for its start."""
+        """Return the container's stdio, waiting for its start if necessary."""
         if container.state.running:
             return await self.runtime.attach(container.id)
         with container.attach_waiter() as future:

@@ -42,11 +42,11 @@ def hosts(
 def resolv_conf(
     inherited: str, host: HostConfig, *, own_network: bool, ipv6: bool = False
 ) -> str:
-    """Return /etc/resolv.conf: the host's, with the user's settings in place of the host's.
+    """Return /etc/resolv.conf: the host's, overridden by the user's settings.
 
-    From its own network namespace a container cannot reach name servers on the host's loopback
-    address or its link, nor IPv6 ones without an IPv6 default route (`ipv6`). If the host has
-    no others, the container gets the same public ones as under Docker.
+    From its own network namespace, a container cannot reach loopback or link-local name
+    servers, nor IPv6 ones without an IPv6 default route (`ipv6`). If the host has no others,
+    the container gets the same public servers as in Docker.
     """
     servers, search, options = _parse(inherited)
     if own_network:
@@ -63,7 +63,7 @@ def resolv_conf(
 
 
 def resolv_conf_with_names(inherited: str, host: HostConfig) -> str:
-    """Return /etc/resolv.conf for a network with DNS, which the agent's own server answers.
+    """Return /etc/resolv.conf for a network served by the agent's DNS server.
 
     That server forwards other queries to the user's name servers, or to the host's. `ndots:0`
     is set unless the user sets it, so that a name is first looked up as it is.
@@ -77,13 +77,13 @@ def resolv_conf_with_names(inherited: str, host: HostConfig) -> str:
 
 
 def only_loopback_servers(text: str) -> bool:
-    """Whether all name servers in the host's resolv.conf are on its loopback address."""
+    """Whether all name servers in the host's resolv.conf are loopback addresses."""
     servers, _, _ = _parse(text)
     return bool(servers) and not _reachable(servers)
 
 
 def _reachable(servers: Iterable[str]) -> list[str]:
-    return [each for each in servers if not each.startswith("127.") and each != "::1"]
+    return [server for server in servers if not server.startswith("127.") and server != "::1"]
 
 
 def _parse(text: str) -> tuple[list[str], list[str], list[str]]:

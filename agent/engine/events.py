@@ -1,6 +1,6 @@
-"""`docker events`: publishes what happens on this host, and keeps the last 256 events.
+"""`docker events`: publishes this host's events, and keeps the last 256.
 
-A reader that falls too far behind is disconnected, and can ask again.
+A subscriber that falls too far behind is disconnected, and can resubscribe.
 """
 
 import asyncio
@@ -23,11 +23,11 @@ _INVENTORY_ACTIONS = {
     "network": {"create", "connect", "disconnect", "destroy"},
     "volume": {"create", "destroy"},
 }
-"""Events that change which images, networks and volumes the host has, or who uses them."""
+"""Events that change the host's images, networks and volumes, or their users."""
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):
-    """One event. Those of containers have name, image and labels in `attributes`."""
+    """One event. Container events have name, image and labels in `attributes`."""
 
     type: str
     action: str
@@ -56,7 +56,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Subscription:
-    """A reader of events. Iteration ends when the reader has fallen too far behind."""
+    """An event subscription. Iteration ends if the subscriber falls too far behind."""
 
     def __init__(self, bus: "EventBus") -> None:
         self._bus = bus
@@ -93,7 +93,7 @@ class EventBus:
     def publish(
         self, kind: str, action: str, actor: str, attributes: Mapping[str, str] | None = None
     ) -> None:
-        """Send an event to all subscribers, and keep it."""
+        """Send an event to all subscribers, and store it for replay."""
         at = self._clock.now()
         nanos = int(at.timestamp()) * 1_000_000_000 + at.microsecond * 1000
         event = Event(
@@ -112,24 +112,23 @@ class EventBus:
     def publish_image(
         self, action: str, actor: str, name: str, labels: Mapping[str, str] | None = None
     ) -> None:
-        """Publish an event of an image.
+        """Publish an image event.
 
         `actor` is its id, or its reference for pull and push.
         """
         self.publish("image", action, actor, {**(labels or {}), "name": name})
 
     def past(self) -> tuple[Event, ...]:
-        """Return the events that are kept, oldest first."""
+        """Return the stored events, oldest first."""
         return tuple(self._past)
 
     def subscribe(self) -> Subscription:
-        """Subscribe to events from now on, in a `with` block."""
+        """Subscribe to future events; use it in a `with` block."""
         reader = Subscription(self)
         self._readers.add(reader)
         return reader
 
     def drop(self, reader: Subscription) -> None:
-        """End a subscription."""
         self._readers.discard(reader)
 
 
@@ -162,7 +161,7 @@ def _concerns(event: Event, kind: str, filters: Filters) -> bool:
         return True
     if kind == "image":
         return filters.exact(kind, name, _untagged(name))
-    return filters.prefix(kind, name)  # `container=web` is how people follow a service's tasks
+    return filters.prefix(kind, name)  # users follow a service's tasks with `container=web`
 
 
 def _untagged(image: str) -> str:
