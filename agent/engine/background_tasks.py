@@ -1,4 +1,4 @@
-"""What runs beside a running container: health checks, log rotation, detection of OOM kills."""
+"""Background tasks of a running container: health checks, log rotation, OOM detection."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
@@ -31,7 +31,7 @@ _log = structlog.get_logger(__name__)
 
 
 class BackgroundTasks:
-    """Starts these tasks with a container's run, and ends them with it."""
+    """Starts and stops these tasks with each run of a container."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class BackgroundTasks:
 
         With a health check it begins as "starting".
 
-        This comes before anybody can see that the container runs: a task gets a DNS name only
+        This happens before the container is reported as running: a task gets a DNS name only
         once it is healthy.
         """
         config = container.record.config
@@ -64,9 +64,9 @@ class BackgroundTasks:
 
     @asynccontextmanager
     async def run_beside(self, container: Container) -> AsyncIterator[None]:
-        """Run the container's background tasks while the block lasts.
+        """Run the container's background tasks for the duration of the block.
 
-        One that fails is logged, and neither the container nor the others are affected.
+        A failing task is logged and affects neither the container nor the other tasks.
         """
         with self._log_forwarding.forwarding(container):
             async with asyncio.TaskGroup() as group:
@@ -104,7 +104,7 @@ class BackgroundTasks:
     async def _watch_for_oom(self, container: Container) -> None:
         """Record and publish an OOM kill.
 
-        The container may run on, if it was not its first process.
+        The container may keep running if the killed process was not its first one.
         """
         oom_file = container.bundle / conmon.OOM
         with self._watches.watch(container.bundle, inotify.CREATE) as changed:
@@ -153,7 +153,7 @@ class BackgroundTasks:
                 group.start(trials, name=f"trial probe {container.id}")
                 while container.state.status != "paused":
                     await container.next_change()
-                group.stop()  # a paused container cannot answer, but is not unhealthy
+                group.stop()  # a paused container cannot respond, but is not unhealthy
             while container.state.status == "paused":
                 await container.next_change()
 

@@ -1,4 +1,4 @@
-"""Prepare what the OCI runtime needs to create a container: mounts, files, configuration.
+"""Prepares a container's mounts, files and configuration for the OCI runtime.
 
 This reads the host and the image, so that the conversion to the OCI configuration stays pure.
 `container_start` calls it before each start, `execs` for the process of an exec.
@@ -45,7 +45,7 @@ _TMPFS_DEFAULTS = ("noexec", "nosuid", "nodev")
 
 
 class HostFeatures(msgspec.Struct, frozen=True, kw_only=True):
-    """What this host offers to all its containers.
+    """The host features available to all containers.
 
     Attributes:
         cgroup_parent: the parent of this host's cgroups, such as `/shoal/<instance>`.
@@ -76,7 +76,7 @@ class HostFeatures(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BundlePreparer:
-    """Mounts what a container needs, and makes its OCI bundle."""
+    """Mounts a container's file systems and builds its OCI bundle."""
 
     def __init__(
         self,
@@ -107,8 +107,8 @@ class BundlePreparer:
         await self.plugin_mounts.find_remote(container, with_options)
         await self.plugin_mounts.mount(container, root)
         await self.plugin_mounts.prepare_remote(container, root)
-        images = {each.image for each in container.record.mounts if each.image}
-        layers_by_image = {each: await self._images.layers(each) for each in images}
+        images = {mount.image for mount in container.record.mounts if mount.image}
+        layers_by_image = {image: await self._images.layers(image) for image in images}
         if any(map(bind_path, container.record.host_config.mounts)):
             await asyncio.to_thread(
                 project_volumes.prepare, container.record, root, with_options
@@ -120,7 +120,7 @@ class BundlePreparer:
             container.change(populate=())
 
     async def unmount(self, container: Container) -> None:
-        """Unmount all that `mount` has mounted. What the container has written stays."""
+        """Undo `mount`. The container's written data is kept."""
         await asyncio.to_thread(_unmount, container)
         if container.record.remote_mounts:
             await self.plugin_mounts.release(container)
@@ -163,7 +163,7 @@ class BundlePreparer:
         return await asyncio.to_thread(self._exec_process, container, request, user)
 
     def adoption_bundle(self, container: Container) -> Bundle:
-        """Return the parts of a bundle by which the runtime finds a running container."""
+        """Return the minimal bundle that the runtime needs to adopt a running container."""
         record = container.record
         kinds = ("network", "pid", "ipc", "uts", "mount")
         return Bundle(
@@ -291,7 +291,7 @@ class BundlePreparer:
         return _default_seccomp(tuple(granted))
 
     def _cgroup(self, record: Record) -> str:
-        """Return the cgroup's path, normalised so that no `..` leads out of the hierarchy."""
+        """Return the cgroup's path, normalized so `..` cannot escape the hierarchy."""
         parent = record.host_config.cgroup_parent or self._host_features.cgroup_parent
         return posixpath.normpath(f"/{parent.strip('/')}/").rstrip("/") + f"/{record.id}"
 
@@ -310,7 +310,7 @@ def _unmount(container: Container) -> None:
 
 
 def _oci_config(request: ContainerRequest) -> dict[str, Any]:
-    """Return the OCI configuration, with what CDI adds for devices requested by name."""
+    """Return the OCI configuration, with the CDI edits for named devices."""
     if not request.host.device_requests:
         return oci_config(request)
     cdi_edits = cdi.edits_for(request.host.device_requests, cdi.read_devices())
@@ -337,7 +337,7 @@ def _host_config_with_tmpfs(record: Record) -> HostConfig:
 
 
 def _devices(host: HostConfig) -> list[ResolvedDevice]:
-    """Return the requested devices, and all of the host if the container is privileged."""
+    """Return the requested devices, plus all host devices if privileged."""
     requested = [
         found
         for device in host.devices

@@ -20,7 +20,7 @@ class CommitRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The requested image.
 
     Attributes:
-        config: replaces the container's configuration; what it leaves out comes from there.
+        config: replaces the container's configuration; unset fields are inherited from it.
         changes: Dockerfile instructions that are applied to the configuration.
         tag: full name of the image, or "" for none.
         pause: whether to pause the container meanwhile.
@@ -66,11 +66,11 @@ class Committer:
 
     @asynccontextmanager
     async def _paused(self, container: Container, *, pause: bool) -> AsyncIterator[None]:
-        """Pause the container while the block lasts, if it runs and `pause` is set."""
+        """Pause a running container during the block if `pause` is set."""
         lifecycle = self._engine.lifecycle
         is_paused = False
         if pause and container.state.status == "running":
-            with contextlib.suppress(ClusterError):  # it has just ended, or cannot be paused
+            with contextlib.suppress(ClusterError):  # it has just exited, or cannot be paused
                 await lifecycle.pause(container)
                 is_paused = True
         try:

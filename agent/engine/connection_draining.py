@@ -4,8 +4,8 @@ By now no host sends it new connections (`agent.task.manager` has waited for tha
 connections get up to half of the stop grace period to end. Then its `pre_stop` hooks run, and
 it gets its stop signal and the whole grace period.
 
-While no other task of the service serves, new connections are refused during that wait. Then
-only requests in progress are waited for, and not the open connections of a pool.
+If no other task of the service is serving, new connections are refused during that wait. So it
+then waits only for requests in progress, not for idle pooled connections.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ async def stop(
     pre_stop: Callable[[], Awaitable[None]],
     others_serve: Callable[[], bool] = lambda: True,
 ) -> None:
-    """Stop the container when its connections have ended or their time is over. Idempotent."""
+    """Stop the container once its connections close or time out. Idempotent."""
     deadline = monotonic() + grace_period(container) * DRAIN_FRACTION
     await wait_for_connections(container, deadline, others_serve)
     await pre_stop()
@@ -45,7 +45,7 @@ async def stop(
 def has_serving_replica(assignments: Assignments, task: AssignedTask) -> bool:
     """Whether this node knows another task of the service that takes new connections."""
     if not task.networks:
-        # Managers before 0.3 do not say `is_last`, and then any published port may be its own.
+        # Managers before 0.3 do not send `is_last`; then any published port may be this task's.
         is_last = assignments.tasks.get(task.id, task).is_last
         return not is_last and any(port.backends for port in assignments.ingress.ports)
     return any(
@@ -57,7 +57,7 @@ def has_serving_replica(assignments: Assignments, task: AssignedTask) -> bool:
 async def wait_for_connections(
     container: Container, deadline: float, others_serve: Callable[[], bool] = lambda: True
 ) -> None:
-    """Wait until nobody is connected to the container, or until the loop's time is over."""
+    """Wait until the container has no inbound connections, or until `deadline`."""
     pause = _FIRST_POLL_SECONDS
     requests = RequestsInProgress()
     while container.state.running and container.record.endpoint is not None:
@@ -73,10 +73,10 @@ async def wait_for_connections(
 
 
 class RequestsInProgress:
-    """Follows the requests that a container had when it began to stop.
+    """Tracks the requests that were in progress when a container began to stop.
 
-    A request is over once the container has answered, and the connection is idle or has carried
-    the client's next request.
+    A request is complete once the container has responded, and the connection is idle or has
+    carried the client's next request.
     """
 
     def __init__(self) -> None:
@@ -84,7 +84,7 @@ class RequestsInProgress:
         self._over: set[object] = set()
 
     def count(self, connections: Iterable[Connection]) -> int:
-        """Return how many are left, given the connections as they are now."""
+        """Return the number of unfinished requests, given the current connections."""
         left = 0
         for client in connections:
             if not client.is_from_client or client.key in self._over:
@@ -101,13 +101,13 @@ class RequestsInProgress:
 def _has_answered_all(pid: int, requests: RequestsInProgress) -> bool:
     try:
         return requests.count(connections_of(pid)) == 0
-    except OSError as error:  # the process has ended, or the kernel has no sock_diag
+    except OSError as error:  # the process has exited, or the kernel has no sock_diag
         _log.debug("idle connections not recognized", pid=pid, reason=str(error))
         return False
 
 
 def _inbound(pid: int) -> int:
-    """Count the connections into a process's network namespace; 0 if the process has ended."""
+    """Count the connections into a process's network namespace; 0 if it has exited."""
     try:
         return count_inbound(
             Path(f"/proc/{pid}/net/{kind}").read_text() for kind in ("tcp", "tcp6")

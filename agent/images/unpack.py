@@ -1,9 +1,10 @@
 """A program that unpacks one layer for overlay mounts, run in a child process for each layer.
 
 Archives are not trusted. Before it reads a header, it confines itself to the target directory
-(chroot, own mount and network namespaces, few capabilities, resource limits). It refuses what
-points outside or grows without end. Whiteouts become character devices 0/0, opaque directories
-get overlay's attribute. The caller, `agent.images.layers`, checks the diff id and publishes.
+(chroot, own mount and network namespaces, few capabilities, resource limits). It rejects paths
+that escape and content that exceeds the limits. Whiteouts become character devices 0/0, opaque
+directories get overlay's attribute. The caller, `agent.images.layers`, checks the diff id and
+publishes.
 
 It imports no library, because it must start fast and nothing can be imported after chroot:
 
@@ -105,7 +106,7 @@ class LayerStream:
             chunk = self._next_chunk()
 
     def _gunzip(self) -> Iterator[bytes]:
-        """Decompress the gzip stream, all members, in chunks: a bomb uses no memory."""
+        """Decompress all gzip members in chunks, so a gzip bomb cannot exhaust memory."""
         chunk = self._first
         while chunk:
             member: Any = zlib.decompressobj(wbits=31)
@@ -129,7 +130,7 @@ def _inflate(member: Any, chunk: bytes) -> Iterator[bytes]:
 
 
 class Member(tarfile.TarInfo):
-    """A tar header that raises an error where tarfile would take a broken one for the end."""
+    """A tar header that raises on corruption, which tarfile would treat as the end."""
 
     @classmethod
     def fromtarfile(  # type: ignore[explicit-override]  # `override` is no part of 3.11's typing
@@ -154,7 +155,7 @@ class Member(tarfile.TarInfo):
         return cast("tarfile.TarInfo", getattr(super(), method)(tarfile_))
 
     def _check_size(self) -> "Member":
-        """Refuse large extended headers: tarfile reads them into memory as a whole."""
+        """Reject large extended headers: tarfile reads them into memory whole."""
         if not 0 <= self.size <= _MAX_HEADER:
             raise Refused(f"its archive has a header of {self.size} bytes")
         return self
@@ -170,7 +171,7 @@ class Unpacker:
         self._times: dict[str, float] = {}
 
     def add(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
-        """Create one member, or refuse the whole layer."""
+        """Create one member, or reject the whole layer."""
         self.members += 1
         if self.members > self._limits["members"]:
             raise Refused(f"it has more than {self._limits['members']} members")
@@ -215,7 +216,7 @@ class Unpacker:
         return self._resolve_directory(parts[:-1], make=True)
 
     def _resolve_directory(self, parts: list[str], *, make: bool) -> str:
-        """Resolve a path, with links as in the container: its root is the current one."""
+        """Resolve a path, following symlinks as the container would."""
         found: list[str] = []
         left, links = parts[::-1], 0
         while left:
@@ -241,7 +242,7 @@ class Unpacker:
         return "/".join((".", *found))
 
     def _remove_existing(self, path: str) -> None:
-        """Remove an earlier member of this name: the last one counts, as in every unpacker."""
+        """Remove an earlier member of this name: the last one wins, as in any unpacker."""
         mode = _mode(path)
         if mode is None:
             return
@@ -324,7 +325,7 @@ class Unpacker:
         target = "/".join((self._resolve_directory(parts[:-1], make=False), *parts[-1:]))
         mode = _mode(target)
         if mode is None or not (stat.S_ISREG(mode) or stat.S_ISLNK(mode)):
-            raise Refused(f"the hard link {member.name!r} leads to no file of this layer")
+            raise Refused(f"the hard link {member.name!r} points to no file of this layer")
         os.link(target, path, follow_symlinks=False)
 
     def _symlink(self, member: tarfile.TarInfo, path: str) -> None:
@@ -424,7 +425,7 @@ def unpack(source: IO[bytes], limits: dict[str, Any]) -> dict[str, Any]:
                 archive.members = []  # type: ignore[attr-defined]  # tarfile keeps them all
             _rest_is_zeros(archive)
     except tarfile.TarError as error:
-        raise Refused(f"it is not a sound tar archive: {error}") from error
+        raise Refused(f"it is not a valid tar archive: {error}") from error
     stream.finish()
     if PROJECT_FILES_HEADER in archive.pax_headers and stream.total <= archive.offset:
         raise Refused("its archive is incomplete: the end blocks are missing")
@@ -434,7 +435,7 @@ def unpack(source: IO[bytes], limits: dict[str, Any]) -> dict[str, Any]:
 
 
 def _rest_is_zeros(archive: tarfile.TarFile) -> None:
-    """Check what tarfile had already buffered when it found the end."""
+    """Check that the data tarfile buffered past the end is all zeros."""
     rest = cast("IO[bytes]", archive.fileobj)
     while chunk := rest.read(_CHUNK):
         if chunk.count(0) != len(chunk):
@@ -450,7 +451,7 @@ def _outcome_of(error: OSError) -> dict[str, str]:
 
 
 def main() -> NoReturn:
-    """Confine the process, unpack, report one JSON object, and end without exit handlers."""
+    """Confine the process, unpack, print one JSON object, and skip exit handlers."""
     target, limits = sys.argv[1], json.loads(sys.argv[2])
     _restrict(target, limits)
     try:
@@ -462,7 +463,7 @@ def main() -> NoReturn:
     except (ValueError, OverflowError) as error:
         outcome = {"refused": f"a member has an impossible attribute: {error}"}
     except (MemoryError, RecursionError):
-        outcome = {"refused": "its headers need more memory than any sound archive does"}
+        outcome = {"refused": "its headers need more memory than any valid archive does"}
     sys.stdout.write(json.dumps(outcome, ensure_ascii=True) + "\n")
     sys.stdout.flush()
     os._exit(0)

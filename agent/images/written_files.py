@@ -1,7 +1,7 @@
-"""Turns the files that a build has just packed into their layer's directory. Blocks.
+"""Moves the files that a build has just packed into their layer's directory. Blocking.
 
-Moving them saves writing each file again and removing the first copy. The result has to equal
-what `unpack` makes of the archive on other hosts, so anything unusual is left to that.
+Moving avoids writing each file again and deleting the first copy. The result must equal the
+output of `unpack` on other hosts, so anything unusual is left to `unpack`.
 """
 
 import errno
@@ -13,17 +13,17 @@ from pathlib import Path
 import msgspec
 
 _USUAL_KINDS = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
-# In a lower directory, overlay heeds only the first of these, and the archive has that too.
+# In a lower directory, overlay only honors the first of these, which the archive also has.
 _USUAL_ATTRIBUTES = {f"trusted.overlay.{name}" for name in ("opaque", "origin", "impure")}
 _USUAL_PATH_LENGTH = 400
 
 
 class WrittenFiles(msgspec.Struct, frozen=True, kw_only=True):
-    """The upper directory of an overlay to which nobody writes any more.
+    """The upper directory of an overlay that is no longer written to.
 
     Attributes:
-        unmount: ends the overlay.
-        packed_time: returns the archive's seconds for a file's nanoseconds.
+        unmount: unmounts the overlay.
+        packed_time: converts a file's mtime in nanoseconds to its archive time in seconds.
     """
 
     directory: Path
@@ -48,7 +48,7 @@ def move_files(files: WrittenFiles, target: Path) -> tuple[int, int] | None:
     for path, status in found.items():
         seconds = files.packed_time(status.st_mtime_ns)
         os.utime(f"{target}{path}", (seconds, seconds), follow_symlinks=False)
-    sizes = {each.st_ino: each.st_size for each in found.values() if stat.S_ISREG(each.st_mode)}
+    sizes = {st.st_ino: st.st_size for st in found.values() if stat.S_ISREG(st.st_mode)}
     return sum(sizes.values()), len(found)
 
 

@@ -67,6 +67,6 @@ async def decompressed(file: Path) -> AsyncIterator[int]:
 
 
 async def chunks(plain: int) -> AsyncIterator[bytes]:
-    """Yield everything that a file descriptor gives."""
+    """Yield chunks from a file descriptor until EOF."""
     while chunk := await asyncio.to_thread(os.read, plain, _CHUNK):
         yield chunk

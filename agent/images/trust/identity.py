@@ -1,7 +1,7 @@
-"""Which name a signature must be for: `signedIdentity` of containers' `policy.json`. Pure.
+"""Matches signed names against image names: `signedIdentity` in `policy.json`. Pure.
 
-A signature says that somebody vouches for a digest under a name. Without a check of the name, a
-signed image of one repository could pass for any other.
+A signature vouches for a digest under a name. Without the name check, a signed image of one
+repository could pass for any other.
 """
 
 from typing import assert_never
@@ -21,7 +21,7 @@ class _Identity(
     tag_field="type",
     rename="camel",
 ):
-    """What all kinds have in common; `type` tells which one it is."""
+    """The base of all identity kinds, tagged by `type`."""
 
 
 class MatchExact(_Identity, frozen=True, kw_only=True, tag="matchExact"):
@@ -39,7 +39,7 @@ class MatchRepository(_Identity, frozen=True, kw_only=True, tag="matchRepository
 
 
 class ExactReference(_Identity, frozen=True, kw_only=True, tag="exactReference"):
-    """This name, whatever the image is called."""
+    """Exactly this name, regardless of the image's name."""
 
     docker_reference: str
 
@@ -50,7 +50,7 @@ class ExactReference(_Identity, frozen=True, kw_only=True, tag="exactReference")
 
 
 class ExactRepository(_Identity, frozen=True, kw_only=True, tag="exactRepository"):
-    """Any name of this repository, whatever the image is called."""
+    """Any name in this repository, regardless of the image's name."""
 
     docker_repository: str
 
@@ -98,7 +98,7 @@ def is_signed_for(identity: Identity, image: Reference, signed_name: str) -> boo
                 return _has_tag_of(_remap(identity, image), signed)
             case _:
                 assert_never(identity)
-    except InvalidArgument:  # the signed or the remapped name is none
+    except InvalidArgument:  # the signed or remapped name is invalid
         return False
 
 
@@ -111,7 +111,10 @@ def _has_tag_of(image: Reference, signed: Reference) -> bool:
 
 
 def _tag_or_digest(image: Reference) -> Reference:
-    """Services have names with both; the signature's own digest is compared in any case."""
+    """Drop the digest if there is a tag.
+
+    Service images have both; the digest is checked separately.
+    """
     return image if image.tag is None else replace(image, digest=None)
 
 
@@ -129,4 +132,4 @@ def _parse(name: str) -> Reference:
     try:
         return parse_reference(name)
     except InvalidArgument as error:
-        raise ValueError(f"{name!r} is no image name: {error}") from error
+        raise ValueError(f"{name!r} is not an image name: {error}") from error

@@ -1,8 +1,8 @@
-"""Refuses images that the host's trust policy does not accept, and keeps their signatures.
+"""Enforces the host's image trust policy and stores image signatures.
 
-The policy is read anew for each decision, so a change counts at once. An image is judged by the
-name that it is used by, wherever its content comes from. Nothing is checked without a policy;
-one that cannot be read or understood refuses every image.
+The policy is reread for each decision, so changes take effect immediately. An image is checked
+under the name it is used by, wherever its content comes from. Without a policy nothing is
+checked; an unreadable or invalid policy rejects every image.
 """
 
 import asyncio
@@ -48,18 +48,18 @@ class ImageTrust:
         self._catalog = catalog
 
     async def check(self, text: str) -> None:
-        """Refuse an image of this host that is about to be used by this name or id.
+        """Check a local image before it is used by this name or id.
 
         An image that is used by its id is accepted if one of its names is.
 
         Raises:
-            PermissionDenied: says which rule refuses it, and which one would accept it.
+            PermissionDenied: names the rule that rejects it, and a rule that would accept it.
             NotFound: this host has no such image.
         """
         record, reference = self._catalog().find(text)
         names: Sequence[Reference | None] = [reference]
         if reference is None:
-            names = [parse_reference(each) for each in (*record.tags, *record.digests)] or [
+            names = [parse_reference(name) for name in (*record.tags, *record.digests)] or [
                 None
             ]
         await asyncio.to_thread(self._check, record, names, text)
@@ -67,8 +67,8 @@ class ImageTrust:
     async def check_mounted(self, text: str) -> None:
         """As `check`, for an image that is only mounted.
 
-        Uploaded files of a project have no signatures, like configs and bind mounts. Only a
-        rule for their own name refuses them.
+        Uploaded project files have no signatures, like configs and bind mounts. Only a rule for
+        their own name rejects them.
         """
         if is_uploaded(text):
             self._catalog().find(text)
@@ -78,7 +78,7 @@ class ImageTrust:
         await self.check(text)
 
     async def check_before_pull(self, reference: Reference) -> None:
-        """Refuse an image that no signature could make acceptable.
+        """Reject an image that no signature could make acceptable.
 
         Raises:
             PermissionDenied: as `check`.
@@ -94,10 +94,10 @@ class ImageTrust:
         digests: Sequence[str],
         sources: Sequence[AsyncGenerator[Signatures, None]],
     ) -> Evidence:
-        """Return what speaks for an image that is being pulled.
+        """Check an image that is being pulled, and return its evidence.
 
-        `digests` are those of its manifest and index. The sources are read one after the other
-        until the signatures suffice. One that raises `ClusterError` cannot be read.
+        `digests` are those of its manifest and index. The sources are read in order until the
+        signatures suffice. A source that raises `ClusterError` counts as unreadable.
 
         Raises:
             PermissionDenied: as `check`.
@@ -126,7 +126,7 @@ class ImageTrust:
         return evidence
 
     def keep(self, image_id: str, evidence: Evidence) -> None:
-        """Write down what speaks for an image of this host. Blocks."""
+        """Save the evidence for a local image. Blocking."""
         if not evidence.signatures or evidence == self.evidence_for(image_id):
             return
         file = self._blobs.signatures_path(image_id)
@@ -135,7 +135,7 @@ class ImageTrust:
             file.unlink(missing_ok=True)
 
     def evidence_for(self, image_id: str) -> Evidence:
-        """Return what speaks for an image of this host. Blocks."""
+        """Return the saved evidence for a local image. Blocking."""
         try:
             content = self._blobs.signatures_path(image_id).read_bytes()
             return msgspec.json.decode(content, type=Evidence)
@@ -203,11 +203,11 @@ class ImageTrust:
 
 
 def _accepting_rule(rule: Rule, name: Reference | None, evidence: Evidence) -> str:
-    """Return the rule that would accept an image without signatures, for the refusal."""
+    """Return an error hint with a rule that would accept the unsigned image."""
     if name is None:
         return ". It has no name that a rule could be for: docker tag gives it one"
     if evidence.signatures or not (
-        needs_signatures(rule) or any(isinstance(each, Reject) for each in rule.requirements)
+        needs_signatures(rule) or any(isinstance(item, Reject) for item in rule.requirements)
     ):
         return ""
     scope = rule.scope if rule.scope.startswith(name.name) else name.name

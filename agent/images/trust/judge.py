@@ -1,4 +1,4 @@
-"""Decides whether an image meets the requirements of a rule. Blocks: it reads keys."""
+"""Decides whether an image meets a rule's requirements. Blocking: it reads keys."""
 
 from typing import assert_never
 
@@ -22,8 +22,8 @@ _MATCH_REPOSITORY = '"signedIdentity": {"type": "matchRepository"}'
 
 
 def needs_signatures(rule: Rule) -> bool:
-    """Whether signatures can make a difference."""
-    return any(isinstance(each, SignedBy | SigstoreSigned) for each in rule.requirements)
+    """Whether the rule has a signature requirement."""
+    return any(isinstance(item, SignedBy | SigstoreSigned) for item in rule.requirements)
 
 
 def find_objection(rule: Rule, image: Reference | None, evidence: Evidence) -> str:
@@ -31,7 +31,7 @@ def find_objection(rule: Rule, image: Reference | None, evidence: Evidence) -> s
 
     `image` is the name that it is used by; None if it has none.
     """
-    objections = (_objection(each, image, evidence) for each in rule.requirements)
+    objections = (_objection(item, image, evidence) for item in rule.requirements)
     return next(filter(None, objections), "")
 
 
@@ -52,7 +52,7 @@ def _objection(requirement: Requirement, image: Reference | None, evidence: Evid
 def _verifier(
     requirement: SignedBy | SigstoreSigned,
 ) -> tuple[OpenPgpVerifier | CosignVerifier, tuple[str, ...]]:
-    """Return who verifies the signatures, and their media types."""
+    """Return the requirement's verifier and its signature media types."""
     if isinstance(requirement, SignedBy):
         return OpenPgpVerifier(requirement), (OPENPGP,)
     return CosignVerifier(requirement), (COSIGN, BUNDLE)
@@ -85,7 +85,7 @@ def _signature_objection(
         verifier, media_types = _verifier(requirement)
     except (InvalidArgument, Unimplemented) as error:
         return str(error)
-    signatures = [each for each in evidence.signatures if each.media_type in media_types]
+    signatures = [item for item in evidence.signatures if item.media_type in media_types]
     if not signatures:
         signer = "GPG" if isinstance(requirement, SignedBy) else "cosign"
         return f"it needs a signature by {signer}, and the image has none"

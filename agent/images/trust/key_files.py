@@ -1,4 +1,4 @@
-"""Reads the keys that a policy names: from files, or from the policy itself. Blocks."""
+"""Reads a policy's keys, from files or from the policy itself. Blocking."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,14 +12,14 @@ def read_keys(
     data: bytes | None,
     datas: Sequence[bytes] | None = None,
 ) -> dict[str, bytes]:
-    """Return the content of all keys, by what error messages call them.
+    """Return the content of all keys, by their name in error messages.
 
     Raises:
         InvalidArgument: a file cannot be read.
     """
     files = {name: _read(name) for name in (*([path] if path else ()), *(paths or ()))}
     given = [*([data] if data is not None else ()), *(datas or ())]
-    return files | {f"key {n} of the policy": each for n, each in enumerate(given, 1)}
+    return files | {f"key {n} of the policy": key for n, key in enumerate(given, 1)}
 
 
 def _read(name: str) -> bytes:

@@ -1,4 +1,4 @@
-"""Simple signatures in a directory or on a web server, as containers' `registries.d` names it.
+"""Reads simple signatures from the directory or web server set in `registries.d`.
 
 A repository's signatures are at `BASE/PATH@sha256=HEX/signature-1` and so on, without a gap.
 `registries.d` has YAML files with the base for each registry, namespace or repository.
@@ -62,7 +62,7 @@ async def read_lookaside(
 
 
 def find_base(directory: Path, reference: Reference) -> str:
-    """Return the URL below which the signatures of an image's registry are. Blocks."""
+    """Return the base URL of the signatures for an image. Blocking."""
     sections: dict[str, _Section] = {}
     sources: dict[str, Path] = {}
     for file in sorted(directory.glob("*.yaml")):

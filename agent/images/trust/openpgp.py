@@ -1,7 +1,7 @@
 """Verifies simple signatures with OpenPGP keys, by Debian's `gpgv`.
 
-`gpgv` accepts whatever a key of its keyring has signed, and exits with 0 for an expired key,
-too. So the keyring has the policy's keys alone, and what counts is the status that it reports.
+`gpgv` accepts anything signed by a key in its keyring, and exits with 0 even for an expired
+key. So the keyring has only the policy's keys, and the reported status decides.
 """
 
 import base64
@@ -38,10 +38,10 @@ _REASONS = {
 
 
 class OpenPgpVerifier:
-    """Verifies signatures for one requirement of a policy. Blocks: it runs `gpgv`.
+    """Verifies signatures for one policy requirement. Blocking: it runs `gpgv`.
 
     Raises:
-        Unimplemented: the requirement asks for what is not supported.
+        Unimplemented: the requirement uses an unsupported feature.
         InvalidArgument: a key cannot be used.
     """
 
@@ -54,13 +54,13 @@ class OpenPgpVerifier:
         contents = read_keys(requirement.key_path, requirement.key_paths, requirement.key_data)
         if not contents:
             raise InvalidArgument("signedBy names no key")
-        self._keyring = b"".join(_binary(name, each) for name, each in contents.items())
+        self._keyring = b"".join(_binary(name, key) for name, key in contents.items())
 
     def verify(self, signature: Signature) -> Claim:
-        """Return what a signature says.
+        """Verify a signature and return its claim.
 
         Raises:
-            InvalidArgument: none of the keys has made it, or it does not count any more.
+            InvalidArgument: it is not signed by any of the keys, or is no longer valid.
             Unimplemented: this host has no `gpgv`.
         """
         with tempfile.TemporaryDirectory(prefix="shoal-gpgv-") as directory:
@@ -86,11 +86,13 @@ class OpenPgpVerifier:
                 "gpgv is not installed on this host: apt-get install gpgv"
             ) from error
         except subprocess.TimeoutExpired as error:
-            raise InvalidArgument(f"gpgv has not ended within {_SECONDS:.0f} s") from error
+            raise InvalidArgument(f"gpgv did not finish within {_SECONDS:.0f} s") from error
         reported = Counter(word.decode() for word in _STATUS.findall(done.stdout))
-        bad = next((each for each in _BAD if reported[each]), "")
+        bad = next((status for status in _BAD if reported[status]), "")
         if bad or done.returncode or any(reported[name] != n for name, n in _GOOD.items()):
-            raise InvalidArgument(_REASONS.get(bad, "a signature is no signed OpenPGP message"))
+            raise InvalidArgument(
+                _REASONS.get(bad, "a signature is not a signed OpenPGP message")
+            )
         return text.read_bytes()
 
 
@@ -105,7 +107,7 @@ def _binary(name: str, content: bytes) -> bytes:
         )
     try:
         return b"".join(
-            base64.b64decode(b"".join(each.split()), validate=True) for each in blocks
+            base64.b64decode(b"".join(block.split()), validate=True) for block in blocks
         )
     except binascii.Error as error:
         raise InvalidArgument(f"{name} has a damaged OpenPGP key: {error}") from error

@@ -1,9 +1,8 @@
-"""The format of containers' `policy.json`: what images need, by their names. Pure.
+"""Parses containers' `policy.json`: the requirements for images, by name. Pure.
 
-The format is strict: an unknown or repeated key makes the whole file invalid, because a
-misspelt rule must not accept anything. Requirements that Shoal cannot check are parsed, and
-refuse the images that they are for. Of the transports only `docker` counts: its scopes are
-names of images.
+Parsing is strict: an unknown or duplicate key invalidates the whole file, because a misspelled
+rule must not accept anything. Requirements that Shoal cannot check are parsed, and reject the
+images they apply to. Only the `docker` transport is used; its scopes are image names.
 """
 
 import json
@@ -34,7 +33,7 @@ class _Requirement(
     tag_field="type",
     rename="camel",
 ):
-    """What all kinds have in common; `type` tells which one it is."""
+    """The base of all requirement kinds, tagged by `type`."""
 
 
 class AcceptAnything(_Requirement, frozen=True, kw_only=True, tag="insecureAcceptAnything"):
@@ -61,7 +60,7 @@ class SignedBy(_Requirement, frozen=True, kw_only=True, tag="signedBy"):
 
 
 class SignedBaseLayer(_Requirement, frozen=True, kw_only=True, tag="signedBaseLayer"):
-    """Never implemented by anybody, but part of the format."""
+    """Part of the format, but no tool implements it."""
 
     base_layer_identity: Identity
 
@@ -100,7 +99,7 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True):
     """The requirements for an image, all of which it must meet.
 
     Attributes:
-        scope: the key that they have in the file, for messages.
+        scope: the rule's key in the file, for messages.
     """
 
     scope: str
@@ -111,7 +110,7 @@ def parse_policy(content: bytes, name: str) -> Policy:
     """Parse a policy. `name` is the file's name in error messages.
 
     Raises:
-        InvalidArgument: says where it is wrong.
+        InvalidArgument: the policy is invalid; the message gives the location.
     """
     text = decode_text(content, name)
     try:
@@ -131,7 +130,7 @@ def parse_policy(content: bytes, name: str) -> Policy:
 
 
 def find_rule(policy: Policy, image: Reference | None) -> Rule:
-    """Return the most specific requirements for an image; None is one without a name."""
+    """Return the most specific rule for an image; `image` is None if unnamed."""
     scopes = policy.transports.get(_TRANSPORT, {})
     for scope in (*(scopes_of(image) if image is not None else ()), ""):
         if scope in scopes:
@@ -160,7 +159,7 @@ def scopes_of(image: Reference) -> Iterator[str]:
 
 
 def _check_scope(scope: str, name: str) -> None:
-    """Refuse a scope that would match no image, such as `busybox`: it lacks the registry."""
+    """Reject a scope that matches no image, such as `busybox` without a registry."""
     host = scope.partition("/")[0]
     is_host = bool(set(host) & {".", ":"}) or host == "localhost" or host.lower() != host
     if scope and not (_WILDCARD.fullmatch(scope) or (is_host and _NAME.fullmatch(scope))):
@@ -175,7 +174,7 @@ def _without_repetition(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(found) < len(pairs):
         keys = [key for key, _ in pairs]
         repeated = next(key for key in keys if keys.count(key) > 1)
-        raise ValueError(f"the key {repeated!r} is there twice in one object")
+        raise ValueError(f"the key {repeated!r} appears twice in one object")
     return found
 
 

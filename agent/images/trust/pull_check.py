@@ -1,4 +1,4 @@
-"""Checks one image while it is pulled, with the signatures that its repository has."""
+"""Checks an image against the trust policy during a pull, using its signatures."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -22,7 +22,7 @@ class PullCheck:
 
     Args:
         registry: opens the repository at its registry; None if no registry has the image.
-            `repository` may be one of other hosts, which may have fewer signatures.
+            `repository` may be served by other hosts, which may have fewer signatures.
         lookaside: the directory `registries.d`.
     """
 
@@ -39,19 +39,19 @@ class PullCheck:
         self._repository = repository
         self._registry = registry
         self._lookaside = lookaside
-        # Files of a project are checked when they are used: mounting is allowed, running not.
+        # Project files are checked on use: they may be mounted, but not run.
         self._is_checked = registry is not None or not is_uploaded(reference.full)
 
     async def begin(self) -> None:
-        """Refuse what no signature could make acceptable, before a registry is asked."""
+        """Reject an image that no signature could allow, before contacting a registry."""
         if self._is_checked:
             await self._trust.check_before_pull(self._reference)
 
     async def check(self, image_id: str, digests: Sequence[str]) -> Evidence:
-        """Refuse an image that is not accepted; return the evidence to keep beside it.
+        """Check the image against the policy; return the evidence to store with it.
 
         Raises:
-            PermissionDenied: says what is missing.
+            PermissionDenied: the policy rejects it; the message says why.
         """
         if not self._is_checked:
             return Evidence()
@@ -59,7 +59,7 @@ class PullCheck:
         return await self._trust.check_pull(self._reference, image_id, digests, sources)
 
     async def keep(self, image_id: str, evidence: Evidence) -> None:
-        """Keep the evidence beside the image, which is in the store now."""
+        """Save the evidence of a newly stored image."""
         await asyncio.to_thread(self._trust.keep, image_id, evidence)
 
     async def _attachments(self, digests: Sequence[str]) -> AsyncGenerator[Signatures, None]:

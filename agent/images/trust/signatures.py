@@ -1,4 +1,4 @@
-"""Signatures as they are kept beside an image. Pure."""
+"""Data types for the signatures stored with an image. Pure."""
 
 import msgspec
 
@@ -26,18 +26,18 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):
-    """What a verified signature says: this digest may have this name. Bundles have no name."""
+    """A verified signature's claim that a digest may have a name. Bundles have no name."""
 
     digest: str
     name: str | None
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
-    """What speaks for an image.
+    """An image's signatures and the digests that they may cover.
 
     Attributes:
-        digests: of its manifest and of indexes that contain it. Whoever writes them here has
-            checked that these documents lead to the image.
+        digests: of its manifest and of indexes that contain it. The writer has verified that
+            these documents refer to the image.
         signatures: for any of them.
     """
 
@@ -70,13 +70,12 @@ class _Payload(msgspec.Struct, frozen=True):
 
 
 def read_claim(payload: bytes, kind: str) -> Claim:
-    """Return what a payload says. The caller has verified its signature.
+    """Parse the claim in a payload. The caller has verified its signature.
 
-    `kind` is the type that the payload must have, so that nobody can pass off a signature for
-    another purpose.
+    `kind` is the required payload type, so a signature made for another purpose is rejected.
 
     Raises:
-        InvalidArgument: it is no payload of this type.
+        InvalidArgument: it is not a payload of this type.
     """
     try:
         critical = msgspec.json.decode(payload, type=_Payload).critical

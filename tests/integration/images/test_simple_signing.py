@@ -105,7 +105,7 @@ def damaged(file: Path) -> None:
 
 @pytest.mark.parametrize(
     ("spoil", "reason"),
-    [(not_signed, "no signed OpenPGP message"), (damaged, "a signature is damaged")],
+    [(not_signed, "not a signed OpenPGP message"), (damaged, "a signature is damaged")],
 )
 async def test_signatures_that_do_not_count(
     store: ImageStore,

@@ -51,7 +51,7 @@ def test_names(identity: dict[str, str], image: str, signed: str, expected: bool
             {"type": "exactRepository", "dockerRepository": "x:1"},
             "must be 'docker.io/library/x'",
         ),
-        ({"type": "exactRepository", "dockerRepository": "X Y"}, "'X Y' is no image name"),
+        ({"type": "exactRepository", "dockerRepository": "X Y"}, "'X Y' is not an image name"),
     ],
 )
 def test_mistakes_are_named(identity: dict[str, str], sentence: str) -> None:

@@ -73,7 +73,7 @@ def test_a_file_of_another_editor(encoding: str) -> None:
             b'{"default": [{"type": "reject"}], // no\n}',
             "line 1 .*: the format has no comments",
         ),
-        (b'{"default": [{"type": "reject"}], "default": []}', "'default' is there twice"),
+        (b'{"default": [{"type": "reject"}], "default": []}', "'default' appears twice"),
         (b"[" * 100_000, "p is invalid"),
         (
             content(docker={"busybox": REJECT}),
