@@ -325,9 +325,3 @@ def add_routes(router: Router, cluster: Cluster) -> None:
         for method in ("GET", "POST", "PUT", "DELETE", "HEAD"):
             router.add(method, f"/{root}", cluster.serve, stream=True)
             router.add(method, f"/{root}/{{rest*}}", cluster.serve, stream=True)
-
-
-async def pipe(call: Call, path: Path) -> web.StreamResponse:
-    """Forward a request with a body of any size to the manager."""
-    manager = UnixClient(LOCAL_MANAGER, path, caller_headers, max_idle=0)
-    return await reverse_proxy.forward(call, manager)

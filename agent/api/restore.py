@@ -6,13 +6,15 @@ from pathlib import Path
 from aiohttp import web
 from msgspec.structs import replace
 
-from agent.api.cluster import pipe
 from agent.cluster.host_cluster import HostCluster
 from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.journal import Journal
 from agent.volumes.local_driver import Volumes
+from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.router import Router, handles
+from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient
 from shoal.model.api import shoal_routes
 from shoal.model.backup import HostState
 from shoal.model.errors import FailedPrecondition, InvalidArgument
@@ -34,7 +36,7 @@ class RestoreHandlers:
         self._membership = membership
         self._commands = commands
         self._volumes = volumes
-        self._manager_socket = manager_socket
+        self._manager = UnixClient(LOCAL_MANAGER, manager_socket, caller_headers, max_idle=0)
 
     def add_routes(self, router: Router) -> None:
         router.bind_all(self)
@@ -58,7 +60,7 @@ class RestoreHandlers:
     @handles(shoal_routes.BACKUP_VERIFY)
     async def verify(self, call: Call) -> web.StreamResponse:
         if self._membership.is_manager:
-            return await pipe(call, self._manager_socket)
+            return await reverse_proxy.forward(call, self._manager)
         snapshot, state = await _snapshot(call), await self._state()
         return call.json_bytes(await self._commands.verify_backup(snapshot, state))
 

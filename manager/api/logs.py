@@ -15,9 +15,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from manager.agents.agent_http import (
-    agent_client,
-)
+from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
 from manager.control.lookup import find_service, find_task
 from shoal.common.engine_http import frames

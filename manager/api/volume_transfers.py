@@ -3,9 +3,7 @@
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents.agent_http import (
-    agent_client,
-)
+from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
 from manager.api.containers import ContainerHandlers
 from manager.backup import volume_moves

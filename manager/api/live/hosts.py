@@ -1,7 +1,6 @@
 """`/shoal/v1/nodes` and `/shoal/v1/inventory`; `shoal.model.api.hosts` lists the routes."""
 
 import asyncio
-from urllib.parse import quote, urlencode
 
 import msgspec
 from aiohttp import web
@@ -16,6 +15,7 @@ from manager.monitoring.problems.quorum import is_lost
 from manager.orchestration.orchestrator.slots import name_of
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.hosts import AvailabilityChange, Inventory, Pruned
@@ -27,7 +27,7 @@ _FORECASTS = {"drain": drain_forecast, "loss": loss_forecast}
 _LISTS = {"images": "/images/json", "volumes": "/volumes", "networks": "/networks"}
 _PRUNES = (
     "/build/prune?all=1",
-    "/images/prune?" + urlencode({"filters": '{"dangling":["false"]}'}),
+    build_target("/images/prune", query={"filters": '{"dangling":["false"]}'}),
 )
 _LIST_SECONDS, _REMOVAL_SECONDS = 5.0, 300.0
 _ANSWER_BYTES = 16 << 20
@@ -90,13 +90,13 @@ class HostHandlers:
         # An image with several names goes by its id only with force, which would also take
         # the last copy of an image that a service needs.
         for one in [*(await self._tags(node, name) if is_image_id else [])[1:], name]:
-            status, body = await self._ask(node, "DELETE", f"/{kind}/{quote(one, safe='')}")
+            status, body = await self._ask(node, "DELETE", build_target(f"/{kind}", one))
             if status >= 400:
                 return call.json_bytes(body, status)
         return call.empty(204)
 
     async def _tags(self, node: Node, image: str) -> list[str]:
-        _, body = await self._ask(node, "GET", f"/images/{quote(image, safe='')}/json")
+        _, body = await self._ask(node, "GET", build_target("/images", image, "json"))
         return list(msgspec.json.decode(body).get("RepoTags") or ())
 
     @handles(shoal_routes.INVENTORY)

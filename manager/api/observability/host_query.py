@@ -8,9 +8,7 @@ from typing import TypeVar
 
 import msgspec
 
-from manager.agents.agent_http import (
-    agent_client,
-)
+from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.model.errors import ClusterError, NotFound, Unavailable
