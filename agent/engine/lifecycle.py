@@ -1,8 +1,8 @@
-"""Start, stop, restart and remove containers, and take them over after a restart of the agent.
+"""Starts, stops, restarts and removes containers, and adopts them after an agent restart.
 
-`_supervise` follows each running container: it waits for the end, cleans up, and starts the
-container again if the restart policy says so. A user's stop or kill only sets flags and sends
-signals, and leaves the rest to that coroutine.
+`_supervise` follows each running container: it waits for the exit, cleans up, and applies the
+restart policy. A user's stop or kill only sets flags and sends signals, and leaves the rest to
+that coroutine.
 """
 
 import asyncio
@@ -31,11 +31,14 @@ _log = structlog.get_logger(__name__)
 
 _KILL_SECONDS = 20.0
 _ALREADY_ENDED = (Conflict, NotFound)
-"""Errors of the runtime when a container has ended by itself, or is being cleaned up."""
+"""Runtime errors for a container that has already exited or is being cleaned up."""
 
 
 class Lifecycle(TaskOwner):
-    """The life of all containers, as an `async with` object. Containers outlive it."""
+    """Manages the lifecycle of all containers, as an `async with` object.
+
+    Containers outlive it.
+    """
 
     def __init__(
         self,
@@ -92,7 +95,7 @@ class Lifecycle(TaskOwner):
     ) -> bool:
         """Send the stop signal, then SIGKILL after the grace period.
 
-        False if it does not run.
+        Returns False if it is not running.
         """
         work = self._stop(container, seconds, signal)
         return await self._shielded(work, f"stop {container.id}")
@@ -111,7 +114,7 @@ class Lifecycle(TaskOwner):
     async def restart(
         self, container: Container, seconds: int | None = None, signal: str = ""
     ) -> None:
-        """Stop and start a container. Its task, if it has one, goes on."""
+        """Stop and start a container. Its task, if any, keeps running."""
         work = self._restart(container, seconds, signal)
         await self._shielded(work, f"restart {container.id}")
 
@@ -142,7 +145,7 @@ class Lifecycle(TaskOwner):
         with container.exit_waiter() as ended:
             try:
                 await self._runtime.kill(container.id, signum)
-            except NotFound as error:  # it has ended, and is being cleaned up
+            except NotFound as error:  # it has exited and is being cleaned up
                 raise not_running from error
             self.publish(container, "kill", signal=str(signum))
             if signum == signals.KILL:
@@ -162,7 +165,7 @@ class Lifecycle(TaskOwner):
         self.publish(container, "unpause")
 
     async def wait(self, container: Container, condition: str = "not-running") -> int:
-        """Return the exit code once the container is stopped, ends next, or is removed."""
+        """Return the exit code once the container is stopped, next exits, or is removed."""
         if condition == "removed":
             with container.removal_waiter() as removed:
                 return await removed
@@ -176,7 +179,7 @@ class Lifecycle(TaskOwner):
     # -- an end ------------------------------------------------------------------------------
 
     def _mark_stopped(self, container: Container) -> bool:
-        """Note a stop by a user, and cancel a pending restart. False if already stopped."""
+        """Record a user's stop and cancel a pending restart. False if already stopped."""
         restarting = container.state.status == "restarting"
         if not container.state.running and not restarting:
             return False
@@ -186,15 +189,15 @@ class Lifecycle(TaskOwner):
         return True
 
     async def stop_for_shutdown(self, containers: Iterable[Container]) -> None:
-        """Stop all running containers, each after its `grace_at_shutdown` at most.
+        """Stop all running containers, each within its `grace_at_shutdown`.
 
         They do not count as stopped by a user, so their restart policies apply after the boot.
         """
         self._shutting_down = True
         async with asyncio.TaskGroup() as group:
-            for each in containers:
-                if each.state.running:
-                    group.create_task(self._stop_before_shutdown(each))
+            for container in containers:
+                if container.state.running:
+                    group.create_task(self._stop_before_shutdown(container))
 
     async def _stop_before_shutdown(self, container: Container) -> None:
         signum = signals.parse(container.record.config.stop_signal)
@@ -252,7 +255,7 @@ class Lifecycle(TaskOwner):
             await self.remove_ended(container)
 
     async def _handle_end(self, container: Container, ended: Exit) -> timedelta | None:
-        """Clean up after an end and record it. Returns the delay before a restart, or None."""
+        """Clean up after an exit and record it. Return the restart delay, or None."""
         record = container.record
         started = record.state.started_at or ended.finished_at
         finished = max(started, ended.finished_at)  # a busy kernel's timestamp may be too early
@@ -288,7 +291,7 @@ class Lifecycle(TaskOwner):
     async def _restart_after(self, container: Container, delay: timedelta) -> bool:
         """Wait, then restart. Returns False if the container was stopped or cannot start.
 
-        What is only missing for now (a manager's answer, disk space) makes this try again.
+        Temporary failures (no manager response, no disk space) are retried.
         """
         attempt: timedelta | None = None
         while True:
@@ -324,7 +327,7 @@ class Lifecycle(TaskOwner):
     # -- removal -----------------------------------------------------------------------------
 
     async def remove_ended(self, container: Container) -> None:
-        """Remove an ended container for `--rm`. Nobody waits for it, so failures are logged."""
+        """Remove an exited container for `--rm`. No caller waits, so failures are logged."""
         try:
             await self.remove(container, volumes=True)
         except ClusterError as error:
@@ -336,7 +339,7 @@ class Lifecycle(TaskOwner):
         """Remove the container, and its anonymous volumes if `volumes` is set.
 
         Raises:
-            Conflict: it runs and `force` is not set.
+            Conflict: it is running and `force` is not set.
         """
         while not await self._try_to_remove(container, force=force, volumes=volumes):
             _log.debug("container was started during its removal", container=container.id)
@@ -354,7 +357,7 @@ class Lifecycle(TaskOwner):
                 )
             if self._mark_stopped(container):
                 await self._terminate(container, signals.KILL, 0)
-        # A task of its own: a removal that is cancelled halfway could never be completed.
+        # Run in a separate task: a removal cancelled halfway could never be completed.
         removing = self._group.create_task(
             self._remove(container, volumes=volumes), name=f"remove {container.id}"
         )
@@ -366,7 +369,7 @@ class Lifecycle(TaskOwner):
         return failure is None
 
     async def _remove(self, container: Container, *, volumes: bool) -> Exception | None:
-        """Remove the container. Return a failure: raised here, it would end the task group."""
+        """Remove the container. Errors are returned, as raising would end the task group."""
         try:
             async with container.lock:
                 await self._erase(container, volumes=volumes)
@@ -456,7 +459,7 @@ def _check_exists(container: Container) -> None:
 
 
 async def _wait_for_start(container: Container) -> None:
-    """Wait for a start that is under way, so that the container can be stopped after it."""
+    """Wait for any start in progress, so the container can be stopped after it."""
     if container.lock.locked() and container.state.status in ("created", "exited"):
         async with container.lock:
             return
@@ -482,5 +485,5 @@ async def _wait_for_kill(container: Container, ended: "asyncio.Future[int]") -> 
             await asyncio.shield(ended)
     except TimeoutError as error:
         raise Conflict(
-            f"container {container.id} did not end within {_KILL_SECONDS:.0f} s of SIGKILL"
+            f"container {container.id} did not exit within {_KILL_SECONDS:.0f} s of SIGKILL"
         ) from error

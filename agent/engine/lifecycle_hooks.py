@@ -1,8 +1,8 @@
 """Runs the `post_start` and `pre_stop` hooks of a task, as execs. Used by `controller`.
 
-A file beside the container's bundle says how far they are in this run of the container, so a
-restarted agent repeats none that has succeeded, and waits for the one that still runs. A hook
-whose end nobody recorded runs again.
+A file beside the container's bundle records their progress in the current run, so a restarted
+agent skips hooks that succeeded and waits for a running one. A hook whose exit was not recorded
+runs again.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ _OUTPUT_BYTES = 500
 
 
 class _Progress(msgspec.Struct, frozen=True):
-    """How many hooks have succeeded in a run, and the exec of the next one."""
+    """The number of hooks that succeeded in a run, and the next hook's exec."""
 
     run: datetime | None
     done: int = 0
@@ -37,7 +37,7 @@ async def post_start(execs: Execs, task: AssignedTask, container: Container) -> 
     """Run the hooks that have not run since the container's start.
 
     Raises:
-        RuntimeFailure: one has failed; those after it have not run.
+        RuntimeFailure: a hook failed; later hooks have not run.
     """
     await _run_remaining(execs, task, container, POST_START)
 
@@ -100,7 +100,7 @@ async def _last_output(execs: Execs, exec_id: str) -> str:
     finally:
         await attachment.detach()
     text = last.decode(errors="replace")
-    return " ".join("".join(each if each.isprintable() else " " for each in text).split())
+    return " ".join("".join(char if char.isprintable() else " " for char in text).split())
 
 
 def _read(file: Path, run: datetime | None) -> _Progress:

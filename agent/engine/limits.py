@@ -70,7 +70,7 @@ def without_unsupported(host: HostConfig, machine: Machine) -> tuple[HostConfig,
 
 
 def check_limits(host: HostConfig, machine: Machine) -> None:
-    """Refuse limits that are out of range or that the host cannot provide."""
+    """Reject limits that are out of range or that the host cannot provide."""
     _check_memory(host)
     _check_processors(host, machine)
     for name, number, minimum, maximum in (
@@ -109,7 +109,7 @@ def _check_memory(host: HostConfig) -> None:
 
 
 def check_cpu_limit(nano_cpus: int, cpus: int) -> None:
-    """Refuse a limit that is too small, or above the host's number of CPUs."""
+    """Reject a limit that is too small or exceeds the host's CPU count."""
     if not (nano_cpus == 0 or _MIN_NANO_CPUS <= nano_cpus <= cpus * _NANO):
         raise _refusal(
             "NanoCpus",

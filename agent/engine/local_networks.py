@@ -1,8 +1,8 @@
 """The networks of this host: the predefined ones, and those that users create.
 
-Each user-defined network is one file. At the agent's start and after each change, all of them
-are passed to `agent.network`, which sets them up. Which containers use a network is in their
-records. Called by the API and when a container is created.
+Each user-defined network is one file. At agent startup and after each change, all of them are
+passed to `agent.network`, which sets them up. Container records list the networks they use.
+Called by the API and when a container is created.
 """
 
 import asyncio
@@ -71,7 +71,7 @@ class UserNetwork(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LocalNetworking(Protocol):
-    """What this module needs of `agent.network.host_network.HostNetwork`."""
+    """The part of `agent.network.host_network.HostNetwork` that this module uses."""
 
     async def set_local_networks(self, networks: Sequence[LocalNetwork]) -> None: ...
 
@@ -86,7 +86,7 @@ class HostNetworks:
     Attributes:
         containers: the containers of this host.
         in_cluster: whether this host is in a cluster, and so has the gateway network.
-        assignments: what managers have assigned to this host, with the cluster's networks.
+        assignments: this host's assignments from the managers, including cluster networks.
     """
 
     def __init__(
@@ -121,7 +121,7 @@ class HostNetworks:
     async def restore(self) -> None:
         """Read the networks from disk and set them up.
 
-        Must come before containers are adopted.
+        Must run before containers are adopted.
         """
         for user_network in await asyncio.to_thread(_load, self._directory):
             self._user_networks[user_network.id] = user_network
@@ -132,7 +132,7 @@ class HostNetworks:
         return self._user_networks.get(network_id)
 
     def find(self, name_or_id: str) -> tuple[str, str] | None:
-        """Return id and name of the network with this id, name, or start of an id.
+        """Return the id and name of the network with this id, name, or id prefix.
 
         Raises:
             InvalidArgument: several networks match.
@@ -153,10 +153,10 @@ class HostNetworks:
         return None
 
     def check_free(self, name: str) -> None:
-        """Refuse a name that a network of this host has."""
+        """Reject a name that a network on this host already uses."""
         if name in self._builtin:
             raise PermissionDenied(f"{name} is a pre-defined network and cannot be created")
-        if any(each.name == name for each in self._user_networks.values()):
+        if any(network.name == name for network in self._user_networks.values()):
             raise AlreadyExists(f"network with name {name} already exists")
 
     async def create(self, spec: NetworkSpec) -> UserNetwork:
@@ -176,14 +176,14 @@ class HostNetworks:
             network_id = new_hex_id()
             host_routes = await self._networking.host_routes()
             used_subnets = [
-                p.subnet for each in self._user_networks.values() for p in each.network.pools
+                p.subnet for other in self._user_networks.values() for p in other.network.pools
             ]
             used_subnets += self._cluster_subnets()
             if not parent_of(spec):
                 used_subnets += host_routes.own
             reached = (*host_routes.others, *self._cluster_hosts())
             pools = subnets.choose_pools(spec, spec.name, used_subnets, reached)
-            used_numbers = {each.network.number for each in self._user_networks.values()}
+            used_numbers = {other.network.number for other in self._user_networks.values()}
             number = next(n for n in range(1, len(used_numbers) + 2) if n not in used_numbers)
             network = _network(spec, network_id, number, pools)
             if network.bridge or not network.has_bridge:
@@ -241,14 +241,14 @@ class HostNetworks:
             if user_network is None:
                 raise NotFound(f"network {network_id} not found")
             if any(
-                self._uses_configuration(each, user_network)
-                for each in self._user_networks.values()
+                self._uses_configuration(other, user_network)
+                for other in self._user_networks.values()
             ):
                 raise PermissionDenied(f'configuration network "{user_network.name}" is in use')
-            users = [each for each in self.users_of(network_id) if each.record.state.running]
+            users = [user for user in self.users_of(network_id) if user.record.state.running]
             if users:
                 endpoints = ", ".join(
-                    f'name:"{each.record.name}" id:"{each.id[:12]}"' for each in users
+                    f'name:"{user.record.name}" id:"{user.id[:12]}"' for user in users
                 )
                 raise PermissionDenied(
                     f"error while removing network: network {user_network.name} has active"
@@ -267,9 +267,9 @@ class HostNetworks:
     def users_of(self, network_id: str) -> list[Container]:
         """Return the containers that are on a network, or will be when they start."""
         return [
-            each
-            for each in self.containers
-            if any(joined.network == network_id for joined in each.record.networks)
+            container
+            for container in self.containers
+            if any(joined.network == network_id for joined in container.record.networks)
         ]
 
     def publish(
@@ -281,7 +281,7 @@ class HostNetworks:
         )
 
     def publish_prune(self) -> None:
-        """Publish that unused networks have been removed."""
+        """Publish a network prune event."""
         self._events.publish("network", "prune", "", {"reclaimed": "0"})
 
     @property
@@ -292,12 +292,14 @@ class HostNetworks:
     def _cluster_subnets(self) -> list[str]:
         """Return the subnets of the cluster's networks that this host knows."""
         networks = self.assignments().networks.values()
-        return [subnet.subnet for each in networks for subnet in each.subnets]
+        return [subnet.subnet for network in networks for subnet in network.subnets]
 
     def _cluster_hosts(self) -> list[str]:
-        """Return the cluster's hosts: no route shows the address of one behind a router."""
+        """Return the cluster hosts' IP addresses; routes miss hosts behind a router."""
         assignments = self.assignments()
-        managers = (each.address.rpartition(":")[0] for each in assignments.managers.managers)
+        managers = (
+            manager.address.rpartition(":")[0] for manager in assignments.managers.managers
+        )
         addresses = (*(peer.address for peer in assignments.mesh.peers), *managers)
         return list(filter(is_address, addresses))
 
@@ -310,14 +312,23 @@ class HostNetworks:
         del self._user_networks[user_network.id]
 
     async def _apply(self, without: str = "") -> None:
-        remaining = (each for each in self._user_networks.values() if each.id != without)
-        created = (_with_automatic_mtu(each) for each in remaining if not each.spec.config_only)
+        remaining = (
+            network for network in self._user_networks.values() if network.id != without
+        )
+        created = (
+            _with_automatic_mtu(network)
+            for network in remaining
+            if not network.spec.config_only
+        )
         networks = sorted(created, key=lambda each: each.number)
         await self._networking.set_local_networks(tuple(networks))
 
 
 def _with_automatic_mtu(user_network: UserNetwork) -> LocalNetwork:
-    """Let a bridge without the option follow the host; its file keeps 1500 for old versions."""
+    """Use the host's MTU for a bridge with no MTU option.
+
+    Its file keeps 1500 for old versions.
+    """
     network = user_network.network
     is_automatic = network.has_bridge and not mtu_of(user_network.spec)
     return msgspec.structs.replace(network, mtu=0) if is_automatic else network
@@ -345,7 +356,7 @@ def _network(
         mode=mode,
         flag=flag,
         sources=tuple(
-            spec.options[each] for each in SOURCE_ADDRESS_OPTIONS if each in spec.options
+            spec.options[key] for key in SOURCE_ADDRESS_OPTIONS if key in spec.options
         ),
     )
 

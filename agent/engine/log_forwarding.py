@@ -1,4 +1,4 @@
-"""Send output of containers to log servers (syslog, gelf and so on) and to log plugins."""
+"""Sends container output to log servers (syslog, gelf and so on) and log plugins."""
 
 import asyncio
 import random
@@ -43,7 +43,7 @@ class LogForwarding(TaskOwner):
 
     @asynccontextmanager
     async def starting(self, container: Container) -> AsyncIterator[None]:
-        """Open the stream to a log plugin before a start, and end it if the start fails."""
+        """Open the log plugin stream before a start, and close it if the start fails."""
         lock = self._locks.get(container.id)
         try:
             if is_log_plugin(_driver(container)) and not (lock and lock.locked()):
@@ -54,13 +54,13 @@ class LogForwarding(TaskOwner):
             raise
 
     def send_rest(self, container: Container) -> None:
-        """Give a log server or plugin what it lacks of a container that does not run."""
+        """Send a stopped container's unsent output to its log server or plugin."""
         if _is_forwarded(container):
             self._start_forwarder(container).set()
 
     @contextmanager
     def forwarding(self, container: Container) -> Iterator[None]:
-        """Forward the container's log while the block lasts, and after it until all is sent."""
+        """Forward the container's log during the block, and afterwards until all is sent."""
         driver = _driver(container)
         if not _is_forwarded(container):
             yield
@@ -74,7 +74,7 @@ class LogForwarding(TaskOwner):
             ended.set()
 
     def _start_forwarder(self, container: Container) -> asyncio.Event:
-        """Return the event that tells the forwarder of the container's end."""
+        """Start a forwarder; return the event to set when the container exits."""
         ended = asyncio.Event()
         lock = self._locks.setdefault(container.id, asyncio.Lock())
         self._start_task(self._forward(container, ended, lock), f"send log {container.id}")

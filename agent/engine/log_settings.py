@@ -1,4 +1,4 @@
-"""What a container's log driver and its options mean on this host. Pure."""
+"""Interprets a container's log driver and log options. Pure."""
 
 from agent.engine.records import Record
 from agent.logs.rotation import Rotation
@@ -66,7 +66,7 @@ def rotation(host: HostConfig) -> Rotation | None:
 
 
 def log_source(record: Record) -> LogSource:
-    """Return what log lines can say of their container."""
+    """Return the container metadata available to log lines."""
     return LogSource(
         id=record.id,
         name=record.name,

@@ -36,7 +36,7 @@ class ManagedPluginsOwner(TaskOwner):
     async def open(
         self, settings: PluginSettings, images: ImageStore, stack: AsyncExitStack
     ) -> None:
-        """Take over the plugins of an earlier agent, before its containers."""
+        """Adopt an earlier agent's plugins. Runs before containers are adopted."""
         await stack.enter_async_context(self)
         processes = PluginProcesses(settings, self._runtime, images, self._logs, self._watches)
         self.plugins = ManagedPlugins(

@@ -46,7 +46,7 @@ _SURNAMES = _SURNAME_WORDS.split()
 
 
 def check(name: str) -> str:
-    """Return the name without its leading slash; refuse one that Docker does not allow."""
+    """Return the name without its leading slash; reject names Docker does not allow."""
     if not _VALID_NAME.fullmatch(name):
         raise InvalidArgument(
             f"Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed",

@@ -1,10 +1,10 @@
-"""Mounts of images, and of subpaths of volumes and images; made anew for each run.
+"""Mounts images and subpaths of volumes and images, for each run of a container.
 
-Other containers may change at any moment where a path inside a volume leads. So the kernel
-opens the subpath without ever leaving the volume, and what it opened is bind-mounted in a
-directory that only the agent can change. An image is mounted as an overlay of the container's
-own, like its root. `bundle_preparation` mounts and unmounts them around each run; `files.copy`
-asks where they are.
+Other containers can change symlinks inside a volume at any time. So the kernel resolves the
+subpath without leaving the volume, and the opened file is bind-mounted in a directory that only
+the agent can change. An image is mounted as a per-container overlay, like the root.
+`bundle_preparation` mounts and unmounts them around each run; `files.copy` looks up their
+paths.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -41,7 +41,7 @@ class PreparedMounts:
 
         Raises:
             NotFound: a subpath does not exist.
-            InvalidArgument: a subpath leads out of its volume or image.
+            InvalidArgument: a subpath escapes its volume or image.
         """
         for number, mount in enumerate(container.record.mounts):
             root = Path(mount.source)
@@ -76,8 +76,8 @@ class PreparedMounts:
 
 def unmount(directory: Path) -> None:
     """Unmount the images in a container's directory. Idempotent."""
-    for each in (directory / _IMAGES).glob("*"):
-        rootfs.unmount(each)
+    for overlay in (directory / _IMAGES).glob("*"):
+        rootfs.unmount(overlay)
 
 
 def _overlay(container: Container, number: int) -> Path:

@@ -1,6 +1,6 @@
-"""Create the mount points of a new container: creates volumes and checks that sources exist.
+"""Creates a new container's mount points and volumes, and checks that sources exist.
 
-Called by `container_create`. `requests` parses and checks what a request asks for.
+Called by `container_create`. `requests` parses and validates the requested mounts.
 """
 
 import os
@@ -98,18 +98,18 @@ class MountPoints:
                 await self.plugins.mounts.remove_anonymous(name, lambda _: ())
 
     def release_claims(self, container: str) -> None:
-        """End the claims on volumes: the container is registered now, or was not created."""
+        """Release the volume claims once the container is registered or creation failed."""
         self._volumes.release(container)
 
     async def _check(self, requested: RequestedMount) -> None:
-        """Refuse a bind whose source is missing and is not to be created."""
+        """Reject a bind whose source is missing and is not to be created."""
         if requested.type == "bind":
             self._check_propagation(requested)
             if not requested.create_source:
                 await self._provide_source(requested)
 
     async def _provide_source(self, requested: RequestedMount) -> None:
-        """Create a bind's missing source, or refuse it, as the request says."""
+        """Create a bind's missing source if requested, else reject the bind."""
         source, children = requested.source, self.plugins.children
         remote = await self.plugins.remote_mounts()
         try:
@@ -184,7 +184,8 @@ class MountPoints:
     def _image_mount(self, requested: RequestedMount) -> MountPoint:
         try:
             image = self._images.find(requested.source)
-        except NotFound as error:  # clients take a 404 for the container's own image
+        # clients would read a 404 as the container's own image missing
+        except NotFound as error:
             raise InvalidArgument(str(error), field="HostConfig.Mounts") from error
         return MountPoint(
             type="image",
@@ -205,7 +206,7 @@ class MountPoints:
                 raise InvalidArgument(f"invalid mode: {mode}", field="HostConfig.VolumesFrom")
             try:
                 other = self._registry.find(name)
-            except NotFound as error:  # clients take a 404 for a missing image
+            except NotFound as error:  # clients would read a 404 as a missing image
                 raise InvalidArgument(str(error), field="HostConfig.VolumesFrom") from error
             for mount in other.record.mounts:
                 self._volumes.claim(mount.name, container)
@@ -224,7 +225,7 @@ def _with_adopted(requested: RequestedMount, adopted: Mapping[str, str]) -> Requ
 
 
 async def _in_thread(work: Callable[[], T]) -> T:
-    """Use a thread of its own: a directory may be on a disk that does not answer."""
+    """Run `work` in a dedicated thread: a directory may be on an unresponsive disk."""
     return await uninterrupted(run_in_dedicated_thread(work))
 
 

@@ -1,7 +1,7 @@
-"""Mounts the plugins' volumes of a container, and replaces mounts that die with their plugin.
+"""Mounts a container's plugin volumes, and replaces mounts that die with their plugin.
 
-Each is bound where `PreparedMounts` has subpaths. The agent itself never looks into it, nor
-into a bind or a local volume that leads to a remote mount.
+Each is bound in the directory of `PreparedMounts`. The agent process never accesses it, nor a
+bind or local volume that resolves to a remote mount.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from shoal.model.errors import ClusterError
 _log = structlog.get_logger(__name__)
 
 _CHECK_SECONDS = 5.0
-"""The kernel has no event for the end of a FUSE server, or for a hang."""
+"""Poll interval: the kernel has no event for a FUSE server's exit or for a hang."""
 _THREADS = "threads"
 
 
@@ -77,12 +77,12 @@ class PluginVolumeMounts:
                 await children.prepare(mount.name, request)
 
     async def release(self, container: Container) -> None:
-        """Unmount all that is prepared for the container, and tell the plugins."""
+        """Unmount the container's prepared mounts and notify the plugins."""
         for mount in container.record.mounts:
             if mount.is_of_plugin or (mount.subpath and container.record.is_remote(mount)):
                 await self._plugins.children.unbind(self.prepared.source(container, mount))
         await run_in_dedicated_thread(partial(self.prepared.unmount, container))
-        names = {each.name for each in container.record.plugin_mounts}
+        names = {mount.name for mount in container.record.plugin_mounts}
         await self._plugins.mounts.release(container.id, names)
 
     def needs_watching(self, container: Container) -> bool:
@@ -92,7 +92,9 @@ class PluginVolumeMounts:
     async def watch(self, container: Container, runtime: Runtime) -> None:
         """Report a running container's broken mounts and replace dead ones, until cancelled."""
         mounts = await asyncio.to_thread(mountinfo.mounts)
-        fuse = {each.mount_point.name for each in mounts if each.filesystem.startswith("fuse")}
+        fuse = {
+            entry.mount_point.name for entry in mounts if entry.filesystem.startswith("fuse")
+        }
         by_volume: dict[str, list[Bind]] = {}
         for mount in container.record.plugin_mounts:
             request = replace(self._request(container, mount), pid=container.state.pid)
@@ -140,7 +142,8 @@ class PluginVolumeMounts:
             else:
                 _log.info("dead mount replaced", container=container, volume=volume)
                 return
-            # Before the pause: a plugin that counts mounts anew only when all have let go.
+            # Release before sleeping: a plugin that counts mounts only remounts once all are
+            # released.
             self._plugins.mounts.give_up(volume, container)
             await asyncio.sleep(_CHECK_SECONDS)
 
@@ -164,7 +167,7 @@ async def _watch_threads(
         await asyncio.sleep(_CHECK_SECONDS)
         try:
             pids = await runtime.pids(container.id)
-        except ClusterError:  # the container has just ended
+        except ClusterError:  # the container has just exited
             return
         before, blocked = blocked, await run_in_dedicated_thread(partial(blocked_threads, pids))
         is_explained = container.state.status == "paused" or any(

@@ -1,7 +1,7 @@
-"""Makes the volumes that stand for binds of a project's folder usable by a container.
+"""Prepares the volumes that replace binds of a project directory.
 
-Creates missing subpaths, as Compose creates a missing source, and gives directories that have
-no owner of their own to the container's user. Called before each start. Blocking.
+Creates missing subpaths, as Compose creates a missing source, and assigns directories without
+an explicit owner to the container's user. Called before each start. Blocking.
 """
 
 import os
@@ -26,7 +26,7 @@ _MAX_EMPTY_DIRECTORIES = 100
 
 
 def prepare(record: Record, root: Path, with_options: set[str]) -> None:
-    """`root` is the container's root; `with_options` names the volumes to leave alone."""
+    """Prepare the volumes, except those in `with_options`. `root` is the container's root."""
     for requested in record.host_config.mounts:
         if not bind_path(requested) or requested.source in with_options:
             continue
@@ -65,7 +65,7 @@ def _create_directories(volume: Path, path: str) -> None:
 
 
 def _is_unused(held: int, status: os.stat_result) -> bool:
-    """Whether a directory is as it was created, and has at most empty directories."""
+    """Whether a directory is unchanged since creation and has only empty directories."""
     if status.st_mode != stat.S_IFDIR | _NEW_MODE or status.st_uid or status.st_gid:
         return False
     return _has_only_directories(held, _MAX_EMPTY_DIRECTORIES) >= 0
@@ -87,7 +87,7 @@ def _has_only_directories(held: int, allowed: int) -> int:
 def _owner_and_mode(
     record: Record, root: Path, mount: MountPoint
 ) -> tuple[tuple[int, int], int]:
-    """Return those of the image's directory at the target, unless the user could not write."""
+    """Return the image directory's owner and mode, adjusted so the user can write."""
     user = rootfs.resolve_user(root, record.config.user)
     try:
         opened = rootfs.open_inside(root, mount.destination, os.O_PATH | os.O_DIRECTORY)
@@ -100,8 +100,8 @@ def _owner_and_mode(
 
 
 def _give_files(held: int, owner: tuple[int, int]) -> None:
-    """Change the owner of the files that came without one; the top last, in case of a crash."""
-    if owner[0] == 0:  # root needs no ownership, and another service's user may
+    """Chown the files that have no explicit owner; the top last, in case of a crash."""
+    if owner[0] == 0:  # root needs no ownership, but another service's user may
         return
     if stat.S_ISDIR(os.fstat(held).st_mode):
         for _, directories, files, directory in os.fwalk(".", dir_fd=held):

@@ -17,10 +17,10 @@ _NEEDED_PROPAGATION = {"shared": ("shared:",), "slave": ("shared:", "master:")}
 
 
 def check(wanted: Iterable[MountPoint], root: Path, host_mounts: Iterable[Mount] = ()) -> None:
-    """Refuse binds whose propagation would have no effect.
+    """Reject binds whose propagation would have no effect.
 
-    `root` is the agent's directory. Binds of it, or of a directory around it, get `rslave`
-    without being asked, so for them it is no error if nothing propagates.
+    `root` is the agent's directory. Binds that overlap it get `rslave` implicitly, so they are
+    not checked.
     """
     for mount in wanted:
         needed = _NEEDED_PROPAGATION.get(mount.propagation.removeprefix("r"))
@@ -32,7 +32,7 @@ def check(wanted: Iterable[MountPoint], root: Path, host_mounts: Iterable[Mount]
         host_mounts = host_mounts or mounts()
         source_mount = mount_containing(source, host_mounts)
         if source_mount is None or not any(
-            each.startswith(needed) for each in source_mount.propagation
+            tag.startswith(needed) for tag in source_mount.propagation
         ):
             kind = " or ".join(("shared", "slave")[: len(needed)])
             mount_path = source_mount.mount_point if source_mount is not None else "/"

@@ -59,12 +59,13 @@ def requested_mounts(config: ContainerConfig, host: HostConfig) -> list[Requeste
         for text in host.binds or ()
     ]
     requested += [_mount(mount) for mount in host.mounts if mount.type != "tmpfs"]
-    for each in requested:
-        if each.destination in found:
-            raise InvalidArgument(f"Duplicate mount point: {each.destination}")
-        found[each.destination] = each
+    for request in requested:
+        if request.destination in found:
+            raise InvalidArgument(f"Duplicate mount point: {request.destination}")
+        found[request.destination] = request
     for destination in config.volumes or ():
-        # Images say `VOLUME data`, or `VOLUME ['/data']`, which is no JSON and so a name.
+        # Images use `VOLUME data`, or `VOLUME ['/data']`, which is not JSON and so is a plain
+        # name.
         clean = _clean_destination(f"/{destination}", destination)
         found.setdefault(
             clean,

@@ -29,13 +29,13 @@ class VolumeMounts:
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
 
     def add_running(self, record: Record) -> None:
-        """Note that a container, started by an earlier agent, uses its volumes."""
+        """Record that a container started by an earlier agent uses its volumes."""
         for volume in self._volumes_with_options(record):
             self._running_users[volume.name].add(record.id)
 
     def names(self, record: Record) -> set[str]:
         """Return the names of the container's volumes that have options."""
-        return {each.name for each in self._volumes_with_options(record)}
+        return {volume.name for volume in self._volumes_with_options(record)}
 
     async def mount(self, record: Record) -> None:
         """Mount the container's volumes.
@@ -46,13 +46,13 @@ class VolumeMounts:
         if not (volumes := list(self._volumes_with_options(record))):
             return
         for volume in volumes:
-            # A lock for each volume: a server that does not answer blocks only its own volumes.
+            # One lock per volume: an unresponsive server blocks only its own volumes.
             async with mount_deadline([f"volume {volume.name}"]), self._lock(volume.name):
                 await run_in_dedicated_thread(partial(self._volumes.mount, volume))
                 self._running_users[volume.name].add(record.id)
 
     async def unmount(self, record: Record) -> None:
-        """Unmount the volumes of a container that has ended, unless others use them."""
+        """Unmount an exited container's volumes, unless other containers use them."""
         if not (volumes := list(self._volumes_with_options(record))):
             return
         for volume in volumes:
