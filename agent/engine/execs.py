@@ -1,7 +1,7 @@
-"""`docker exec`: further processes in running containers.
+"""`docker exec`: additional processes in running containers.
 
-An exec that runs has a file beside the container's bundle, from which a restarted agent
-restores it. The client's connection ends with the agent, the process does not.
+A running exec has a file next to the container's bundle, from which a restarted agent restores
+it. The client's connection closes with the agent, but the process keeps running.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from shoal.model.errors import ClusterError, Conflict, Internal, InvalidArgument
 
 _DIRECTORY = "execs"
 _START_SECONDS = 10.0
-_ENDED_KEPT = 64  # ended execs of one container that are still shown
+_ENDED_KEPT = 64  # finished execs kept per container
 
 
 class ExecCreate(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -48,10 +48,10 @@ class Exec:
     """One exec.
 
     Attributes:
-        run_started_at: start time of the container's run that it belongs to.
+        run_started_at: start time of the container run that it belongs to.
         start_finished: set when the process runs or has failed to start.
-        exit_code: None until the process has ended, or could not start.
-        ended_at: when that was, in the event loop's time.
+        exit_code: None until the process has exited or failed to start.
+        ended_at: the time of that, on the event loop's clock.
     """
 
     def __init__(self, exec_id: str, container: Container, requested: ExecCreate) -> None:
@@ -61,13 +61,13 @@ class Exec:
         self.requested = requested
         self.process: ExecProcess | None = None
         self.started = False
-        self.start_finished = asyncio.Event()  # it runs, or it will not
+        self.start_finished = asyncio.Event()
         self.exit_code: int | None = None
         self.ended_at = 0.0
         self.pid = 0
 
     def end(self, exit_code: int) -> None:
-        """Record the end; later calls change nothing."""
+        """Record the exit; later calls have no effect."""
         if self.exit_code is None:
             self.exit_code, self.ended_at = exit_code, monotonic()
 
@@ -96,7 +96,7 @@ class Exec:
 
 
 class Execs(TaskOwner):
-    """The execs of all containers on this host, used as an `async with` object."""
+    """The execs of all containers on this host; an async context manager."""
 
     def __init__(
         self,
@@ -113,9 +113,9 @@ class Execs(TaskOwner):
     async def create(
         self, container: Container, requested: ExecCreate, shown_name: str = ""
     ) -> str:
-        """Create an exec in a container that runs or is being started; return its id."""
+        """Create an exec in a running or starting container; return its id."""
         if not container.state.running:
-            async with container.lock:  # a start that is under way ends first
+            async with container.lock:  # wait for a start in progress
                 pass
         if container.state.status == "paused":
             raise _paused(shown_name or container.id)
@@ -134,7 +134,7 @@ class Execs(TaskOwner):
         return exec_id
 
     def open_exec_ids(self, container: Container) -> tuple[str, ...]:
-        """Return the ids of a container's execs that have not ended."""
+        """Return the ids of a container's unfinished execs."""
         return tuple(
             instance.id for instance in self._of(container) if instance.exit_code is None
         )
@@ -153,7 +153,7 @@ class Execs(TaskOwner):
         """Start the exec's process; return the connection to its stdio.
 
         Raises:
-            ClusterError: it cannot start. `exit_code` is then 126 or 127, as under Docker.
+            ClusterError: it cannot start. `exit_code` is then 126 or 127, as in Docker.
         """
         self.check_startable(instance)
         instance.started = True
@@ -197,12 +197,12 @@ class Execs(TaskOwner):
         self._start_task(self._follow(instance, process), f"exec {instance.id}")
 
     async def adopt(self, container: Container) -> None:
-        """Restore the execs that an earlier agent started in a running container."""
+        """Restore the execs that a previous agent started in a running container."""
         for record in sorted((container.bundle / _DIRECTORY).glob("*")):
             try:
                 requested = msgspec.json.decode(record.read_bytes(), type=ExecCreate)
             except msgspec.DecodeError:
-                continue  # incomplete: the agent died before the client had an answer
+                continue  # incomplete: the agent died before responding to the client
             process = await self._runtime.adopt_exec(container.id, record.name)
             if process is None:
                 record.unlink()
@@ -216,7 +216,7 @@ class Execs(TaskOwner):
         """Refuse to start an exec twice, or in a later run of the container.
 
         Raises:
-            NotFound: the container's run has ended.
+            NotFound: the container has exited since the exec was created.
             Conflict: the exec was already started, or the container is paused.
         """
         if instance.started:
@@ -224,13 +224,13 @@ class Execs(TaskOwner):
         state = instance.container.state
         if not state.running or state.started_at != instance.run_started_at:
             raise NotFound(
-                f"No such exec instance: {instance.id}: its container has ended since"
+                f"No such exec instance: {instance.id}: its container has since exited"
             )
         if state.status == "paused":
             raise _paused(instance.container.id)
 
     async def wait(self, instance: Exec) -> int:
-        """Return the exit code once the exec has ended."""
+        """Wait for the exec to exit, and return its exit code."""
         if instance.exit_code is None and instance.process is not None:
             instance.end((await instance.process.wait()).code)
         if instance.exit_code is None:
@@ -238,7 +238,7 @@ class Execs(TaskOwner):
         return instance.exit_code
 
     def hang_up(self, instance: Exec) -> None:
-        """Tell the process that its terminal is gone."""
+        """Send SIGHUP to the process because its terminal was closed."""
         if instance.exit_code is None and instance.pid > 0:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(instance.pid, signal.SIGHUP)
@@ -246,11 +246,11 @@ class Execs(TaskOwner):
     async def resize(self, instance: Exec, height: int, width: int) -> None:
         """Change the size of the exec's terminal.
 
-        Clients ask for this before they know that the process runs, so this waits for its
+        Clients request this before they know that the process is running, so this waits for its
         start.
 
         Raises:
-            Conflict: the exec has ended, or was not started in time.
+            Conflict: the exec has exited, or was not started in time.
         """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_START_SECONDS):
@@ -265,7 +265,7 @@ class Execs(TaskOwner):
         self._publish(instance, "exec_die", exitCode=str(instance.exit_code))
 
     def _drop_ended(self, container: Container) -> None:
-        ended = [each for each in self._of(container) if each.exit_code is not None]
+        ended = [instance for instance in self._of(container) if instance.exit_code is not None]
         ended.sort(key=lambda instance: instance.ended_at)
         for instance in ended[:-_ENDED_KEPT]:
             container.execs.discard(instance.id)

@@ -1,6 +1,6 @@
 """Convert a task that managers assigned to this host into a container request. Pure.
 
-Docker's own executor does the same. Service specs and `docker run` end in one format, so a
+Docker's own executor does the same. Service specs and `docker run` share one format, so a
 task's container is inspected, logged and stopped like any other.
 """
 
@@ -48,7 +48,7 @@ def container_of(task: AssignedTask) -> ContainerCreate:
 
 
 def with_own_sockets(task: AssignedTask, run_directory: Path) -> AssignedTask:
-    """Point an app's bind of the Docker socket to this agent, whatever the host has there."""
+    """Redirect an app's Docker socket bind mount to this agent's socket."""
     if API_SOCKET_LABEL not in task.labels:
         return task
     mounts = tuple(
@@ -61,35 +61,35 @@ def with_own_sockets(task: AssignedTask, run_directory: Path) -> AssignedTask:
 
 
 def attachments_of(task: AssignedTask) -> tuple[Attachment, ...]:
-    """Return a task's networks: those of the cluster in their order, then the gateway network.
+    """Return a task's networks: cluster networks in order, then the gateway.
 
-    There are none on the host's network, or on that of another task. The gateway network is
-    always needed by a task that publishes ports on its host or has no other network. Otherwise
-    `agent.network` decides by the service whether the task needs it.
+    There are none if it uses the host's or another task's network. The gateway network is
+    always needed by a task that publishes host ports or has no other network. Otherwise
+    `agent.network` decides per service whether the task needs it.
     """
     if task.host_network or NETWORK in task.run_options:
         return ()
     publishes = bool(task.ports) or PUBLISH in task.run_options
     service = ServiceID("") if publishes or not task.networks else task.service_id
     chosen = [option_of(network.driver_opts, INTERFACE_NAME) for network in task.networks]
-    # The others get their names here too, or one of them might take a chosen `eth0`.
+    # Name the other interfaces here too, or one of them might take a requested `eth0`.
     free = (f"eth{n}" if any(chosen) else "" for n in count() if f"eth{n}" not in chosen)
     return (
         *(
             Attachment(
-                network=each.network_id,
-                addresses=each.addresses,
-                mac=each.mac,
-                aliases=each.aliases,
+                network=network.network_id,
+                addresses=network.addresses,
+                mac=network.mac,
+                aliases=network.aliases,
                 link_local=tuple(
                     map(
                         with_link_local_prefix,
-                        option_of(each.driver_opts, LINK_LOCAL_IPS).split(),
+                        option_of(network.driver_opts, LINK_LOCAL_IPS).split(),
                     )
                 ),
                 interface=name or next(free),
             )
-            for each, name in zip(task.networks, chosen, strict=True)
+            for network, name in zip(task.networks, chosen, strict=True)
         ),
         Attachment(network=GWBRIDGE, service=service),
     )
@@ -115,11 +115,12 @@ def _host_config(task: AssignedTask, spec: ContainerSpec) -> HostConfig:
         cap_drop=spec.capability_drop or None,
         sysctls=spec.sysctls,
         ulimits=tuple(
-            Ulimit(name=each.name, soft=each.soft, hard=each.hard) for each in spec.ulimits
+            Ulimit(name=ulimit.name, soft=ulimit.soft, hard=ulimit.hard)
+            for ulimit in spec.ulimits
         )
         or None,
         oom_score_adj=spec.oom_score_adj,
-        extra_hosts=tuple(each for line in spec.hosts for each in extra_hosts(line)) or None,
+        extra_hosts=tuple(entry for line in spec.hosts for entry in extra_hosts(line)) or None,
         dns=dns.nameservers if dns is not None else (),
         dns_search=dns.search if dns is not None else (),
         dns_options=dns.options if dns is not None else (),
@@ -138,7 +139,7 @@ def _host_config(task: AssignedTask, spec: ContainerSpec) -> HostConfig:
 
 
 def _memory_and_swap(task: AssignedTask, limits: Limit) -> int:
-    """Return memory plus swap, as Docker limits it; a spec has swap alone, -1 for no limit."""
+    """Return Docker's memory-plus-swap limit. A spec has swap alone; -1 means no limit."""
     swap = task.resources.swap_bytes if task.resources is not None else None
     if swap is None or not limits.memory_bytes:
         return 0

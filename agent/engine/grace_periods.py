@@ -1,4 +1,4 @@
-"""How long a container has between its stop signal and SIGKILL."""
+"""The time between a container's stop signal and SIGKILL."""
 
 from agent.engine.container import Container
 from shoal.common.host.supervisor_messages import (
@@ -16,7 +16,7 @@ def grace_period(container: Container) -> int:
 
 
 def grace_at_shutdown(container: Container) -> int:
-    """Return the grace period, within what a shutdown of the machine can wait."""
+    """Return the grace period, capped at what a host shutdown can wait."""
     grace = grace_period(container)
     return int(
         STOP_CONTAINERS_SECONDS if grace < 0 else min(grace, MAX_STOP_CONTAINERS_SECONDS)

@@ -1,10 +1,9 @@
 """Write hosts, hostname and resolv.conf of a container, and update them while it runs.
 
-The files are bind-mounted, so they are changed in place. As under Docker, a file that somebody
-has edited is not updated any more: a digest of the last written text is kept beside each file.
-`etc_files` makes the text. `bundle_preparation` writes the files before a start;
-`network_endpoints` updates them when a running container, or one that it links to, joins or
-leaves a network.
+The files are bind-mounted, so they are changed in place. As in Docker, an edited file is no
+longer updated: a digest of the last written text is kept next to each file. `etc_files`
+generates the text. `bundle_preparation` writes the files before a start; `network_endpoints`
+updates them when a running container, or one that it links to, joins or leaves a network.
 """
 
 import asyncio
@@ -43,7 +42,7 @@ def write(container: Container, endpoint: Endpoint | None, linked: LinkedHosts =
 
 
 async def update(container: Container, linked: LinkedHosts = ()) -> None:
-    """Update the files of a running container, except those that somebody has edited."""
+    """Update a running container's files, except those that were edited."""
     texts = _texts(container, container.record.endpoint, linked)
     await asyncio.to_thread(_update, container.bundle, texts)
 
@@ -87,7 +86,7 @@ def _texts(
 
 
 def _read(file: Path) -> str:
-    """Return the text of a file of the host, or "". Invalid UTF-8 is replaced."""
+    """Return the text of a host file, or "". Invalid UTF-8 is replaced."""
     return decode_text(file.read_bytes(), str(file), replace=True) if file.exists() else ""
 
 

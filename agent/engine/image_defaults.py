@@ -12,7 +12,7 @@ Command = tuple[str, ...]
 
 
 def as_list(value: Command | str | None) -> Command | None:
-    """Return a command as a list. Docker takes a string as a list with one element."""
+    """Return a command as a list. Docker treats a string as a one-element list."""
     return (value,) if isinstance(value, str) else value
 
 
@@ -29,7 +29,7 @@ def merge(requested: ContainerConfig, image: ContainerConfig) -> ContainerConfig
 
 
 def fill_missing(requested: ContainerConfig, image: ContainerConfig) -> ContainerConfig:
-    """Return the requested configuration, with the image's where the request has none."""
+    """Fill the unset fields of the requested configuration from the image."""
     entrypoint, command = _command(requested, image)
     return replace(
         requested,

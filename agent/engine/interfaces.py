@@ -1,4 +1,4 @@
-"""What the engine needs from other packages, as small protocols that it defines itself.
+"""Protocols for the engine's dependencies on other packages.
 
 `agent.images.store.ImageStore` implements `Images`, `agent.network.host_network.HostNetwork`
 implements `Networking`. `agent.__main__` connects them.
@@ -18,10 +18,10 @@ from agent.network.local_networks import LocalNetwork
 
 
 class Images(Protocol):
-    """Finds images, and keeps those that containers use from being removed."""
+    """Finds images, and protects those used by containers from removal."""
 
     def find(self, text: str) -> Image:
-        """Return the image with this name, id, or start of an id.
+        """Return the image with this name, id or id prefix.
 
         Raises:
             NotFound: this host has no such image.
@@ -38,7 +38,7 @@ class Images(Protocol):
         ...
 
     async def release(self, owner: str) -> None:
-        """Release what `owner` has acquired. Idempotent."""
+        """Release the images acquired by `owner`. Idempotent."""
         ...
 
     async def layers(self, image_id: str) -> tuple[Path, ...]:
@@ -55,7 +55,7 @@ class Networking(Protocol):
         ...
 
     def is_ingress_backend(self, endpoint: Endpoint) -> bool:
-        """Whether ports published in the cluster lead to this endpoint."""
+        """Whether the routing mesh forwards published ports to this endpoint."""
         ...
 
     async def attach(
@@ -88,14 +88,14 @@ class Networking(Protocol):
 
 
 class ClusterEndpoint(msgspec.Struct, frozen=True, kw_only=True):
-    """The address of a user's container on a cluster network, as managers assigned it.
+    """A standalone container's IP address on a cluster network, assigned by managers.
 
     Attributes:
-        task: id of the task that stands for the container; `detach` takes it.
+        task: id of the task that represents the container; pass it to `detach`.
         network: id of the network.
         name: name of the network.
         addresses: with prefix length.
-        internal: whether nothing leads out of the network.
+        internal: whether the network has no external connectivity.
     """
 
     task: str
@@ -107,7 +107,7 @@ class ClusterEndpoint(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClusterEndpoints(Protocol):
-    """Gets and releases addresses on the cluster's attachable networks, by asking managers."""
+    """Requests and releases IP addresses on attachable networks from the managers."""
 
     async def attach(
         self,
@@ -123,9 +123,9 @@ class ClusterEndpoints(Protocol):
         the requested ones, without prefix length.
 
         Raises:
-            NotFound: the network does not exist, or this host is in no cluster.
+            NotFound: the network does not exist, or this host is not in a cluster.
             PermissionDenied: the network is not attachable.
-            Unavailable: no manager answered.
+            Unavailable: no manager responded.
         """
         ...
 
@@ -142,7 +142,7 @@ class LocalDNS(Protocol):
     """The DNS server for containers on this host's own networks."""
 
     async def set_local_views(self, views: Mapping[str, NetworkView]) -> None:
-        """Replace the names of all networks of this host.
+        """Replace the DNS names of all local networks.
 
         Containers can resolve them on return.
         """

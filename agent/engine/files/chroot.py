@@ -1,8 +1,8 @@
 """Run helper programs that work on untrusted files, each confined to one root directory.
 
-The programs are `copy_program` here and the one of `agent.build.builder`. Files in containers
-and images come from users, and their links may lead anywhere, so a program enters the root by
-chroot before it follows a path.
+The programs are `copy_program` here and the one in `agent.build.builder`. Files in containers
+and images come from users, and their symlinks may point anywhere, so a program calls chroot
+before it resolves a path.
 
 The last line that a program writes to stderr is a JSON object: its result, or the class name of
 an error in `shoal.model.errors` and its message.
@@ -22,7 +22,7 @@ from shoal.model.errors import ClusterError, Internal
 
 
 class Outcome(msgspec.Struct):
-    """The result of a program. Programs that return more have a subclass."""
+    """The result of a program. Programs that return more data use a subclass."""
 
     error: str = ""
     message: str = ""
@@ -38,7 +38,7 @@ async def run(
     descriptors: Sequence[int] = (),
     stdin: int = asyncio.subprocess.DEVNULL,
 ) -> None:
-    """Run a program for one request, and end it if the caller is cancelled.
+    """Run a program for one request; kill it if the caller is cancelled.
 
     Raises:
         ClusterError: the error that the program reported.
@@ -58,7 +58,7 @@ async def start(
     stdout: int = asyncio.subprocess.DEVNULL,
     kill_seconds: float | None = None,
 ) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Run a program as long as the block lasts; see `child_process`."""
+    """Run a program for the duration of the block; see `child_process`."""
     async with child_process(
         *isolated_python(program),
         msgspec.json.encode(request).decode(),
@@ -82,7 +82,7 @@ def parse_outcome(stderr: bytes, outcome_type: type[OutcomeT], program: str) -> 
     try:
         outcome = msgspec.json.decode(last, type=outcome_type)
     except msgspec.DecodeError as error:
-        raise Internal(f"{program} ended without a word: {last}") from error
+        raise Internal(f"{program} exited without a result: {last}") from error
     if outcome.error:
         failure: ClusterError = getattr(errors, outcome.error, Internal)(outcome.message)
         raise failure

@@ -1,7 +1,7 @@
 """Copy files into and out of containers (`docker cp`, `export`), and list changes (`diff`).
 
-The root of a running container is mounted. That of a stopped one is mounted for the time of the
-copy, under the container's lock. Paths are followed by a child process, `copy_program`, which
+A running container's root is already mounted. A stopped container's root is mounted during the
+copy, under the container's lock. Paths are resolved by a child process, `copy_program`, which
 is confined to that root.
 """
 
@@ -34,7 +34,7 @@ _KILL_SECONDS = 0.5
 
 
 class Stat(msgspec.Struct, frozen=True):
-    """What `docker cp` wants to know of a path. `mode` has the bits of Go's `os.FileMode`."""
+    """A path's metadata for `docker cp`. `mode` has the bits of Go's `os.FileMode`."""
 
     name: str
     size: int
@@ -44,18 +44,18 @@ class Stat(msgspec.Struct, frozen=True):
 
 
 class Listing(msgspec.Struct, frozen=True, rename="pascal"):
-    """The entries of a directory by name; `truncated` if it has more."""
+    """The entries of a directory, sorted by name; `truncated` if there are more."""
 
     entries: list[Stat]
     truncated: bool
 
 
 class LayerTimes(msgspec.Struct, frozen=True, kw_only=True):
-    """Exceptions to the modification times in a layer, which are whole seconds since 1970.
+    """Exceptions to the rule that a layer's modification times are whole Unix seconds.
 
     Attributes:
         latest: newer files get this time.
-        exact_second: files modified in this second keep the fraction of their time.
+        exact_second: files modified in this second keep their sub-second time.
     """
 
     latest: int | None = None
@@ -76,17 +76,16 @@ class ContainerFiles:
         self._images = images
 
     async def stat_path(self, container: Container, path: str, shown_name: str = "") -> Stat:
-        """Return what is at a path, without following a link there.
+        """Return a path's metadata, without following a final symlink.
 
-        `shown_name` is the name or id by which the user asked for the container, for error
-        messages.
+        `shown_name` is the container name or id that the user gave, for error messages.
         """
         _refuse_hidden_file(container, path)
         request = {"do": "look", **_path_and_name(path)}
         async with self._run_copy_program(container, request, shown_name=shown_name) as child:
             outcome = await _outcome(child, container.record.remote_mounts)
         if outcome.stat is None:
-            raise Internal("the copy program said nothing of the path")
+            raise Internal("the copy program returned no metadata for the path")
         return outcome.stat
 
     async def list_directory(self, container: Container, path: str) -> Listing:
@@ -99,10 +98,10 @@ class ContainerFiles:
     async def pack(
         self, container: Container, path: str, shown_name: str = ""
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Return a tar archive of what is at a path.
+        """Return a tar archive of a file or directory.
 
-        Its first entry is named like the last part of the path. The iterator raises if a file
-        cannot be read to its end.
+        Its first entry is named after the last path component. The iterator raises if a file
+        cannot be read completely.
         """
         _refuse_hidden_file(container, path)
         request = {"do": "pack", **_path_and_name(path)}
@@ -145,11 +144,12 @@ class ContainerFiles:
 
         Args:
             container: the container to write to.
-            path: a directory that exists.
+            path: an existing directory.
             archive: tar, plain or compressed.
-            no_overwrite: refuse to replace a directory by a file, or a file by a directory.
-            as_container_user: the container's user becomes owner, not the owner in the archive.
-            shown_name: the name or id by which the user asked for the container.
+            no_overwrite: refuse to replace a directory with a file, or vice versa.
+            as_container_user: files are owned by the container's user, not by the owner in the
+                archive.
+            shown_name: the container name or id that the user gave.
         """
         request: dict[str, Any] = {"do": "unpack", "path": _absolute(path), "owner": None}
         request["no_overwrite"] = no_overwrite
@@ -177,7 +177,7 @@ class ContainerFiles:
         return await asyncio.to_thread(diff.find_changes, upper, layers, destinations)
 
     async def _unmount(self, container: Container) -> None:
-        """Unmount the root, also if the caller is cancelled: the next user mounts it again."""
+        """Unmount the root even if the caller is cancelled; the next user remounts it."""
         await uninterrupted(self._preparer.unmount(container))
 
     @asynccontextmanager
@@ -197,7 +197,7 @@ class ContainerFiles:
             is_running = container.state.running
             if not is_running:
                 locked.push_async_callback(self._unmount, container)
-                if "mounts" in request:  # an export, which leaves the volumes out
+                if "mounts" in request:  # an export, which excludes volumes
                     await uninterrupted(self._preparer.mount_root(container))
                 else:
                     await uninterrupted(self._preparer.mount(container))
@@ -218,7 +218,7 @@ class ContainerFiles:
                 child = await running.enter_async_context(
                     _start_program(full, record.remote_mounts)
                 )
-            if is_running:  # it may stop now: the child has entered the root and keeps it
+            if is_running:  # it may stop now: the child has entered the root and holds it open
                 await locked.aclose()
             yield child
 
@@ -250,7 +250,7 @@ async def layer_of(
 async def _start_program(
     request: Mapping[str, Any], remote: Sequence[str] = ()
 ) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Run the copy program as long as the block lasts; it is confined to its root on entry."""
+    """Run the copy program during the block; it is already chrooted on entry."""
     reads_stdin = request["do"] in ("unpack", "layer")
     pipe, nothing = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
     stdin = pipe if reads_stdin else nothing
@@ -268,21 +268,21 @@ async def _start_program(
 
 @asynccontextmanager
 async def archive_of(root: Path) -> AsyncIterator[AsyncIterator[bytes]]:
-    """Return a tar archive of a directory's content. No link in it leads out."""
+    """Return a tar archive of a directory's content. Symlinks cannot escape it."""
     request = {"do": "pack", "root": str(root), "container": "", "path": "/", "name": ""}
     async with _start_program({**request, "read_only": False, "mounts": []}) as child:
         yield _output(child)
 
 
 def _path_and_name(path: str) -> dict[str, str]:
-    """Return the path to read and the name of the archive's first entry, as Docker does."""
+    """Return the path to read and the first entry's name, as Docker does."""
     full = _absolute(path)
     trailing = full if full == "/" else full.rstrip("/") or "/"
     return {"path": full, "name": posixpath.basename(trailing) or "/"}
 
 
 def _absolute(path: str) -> str:
-    """Return the path from the root. A final `/` or `/.` stays: it asks to follow a link."""
+    """Make a path absolute. A trailing `/` or `/.` is kept: it means follow a symlink."""
     clean = posixpath.normpath("/" + path.lstrip("/"))
     if clean == "/":
         return "/." if path.endswith("/.") or path.strip("/") == "." else "/"
@@ -323,9 +323,7 @@ def _refuse_hidden_file(container: Container, path: str) -> None:
         if file.destination != _absolute(path):
             continue
         if not container.state.running:
-            raise NotFound(
-                f"{path} is a secret or config, which is gone when its task has ended"
-            )
+            raise NotFound(f"{path} is a secret or config, which is removed when its task ends")
         if file.name != CONFIG_FILE:
             raise PermissionDenied(
                 f"{path} is a mounted secret, which is not copied: read it with `docker exec`"
@@ -368,7 +366,7 @@ async def _feed(
             async with mount_deadline(remote):
                 await child.stdin.drain()
     except (BrokenPipeError, ConnectionResetError):
-        return  # the program ended early, and reports why on stderr
+        return  # the program exited early, and reports why on stderr
     finally:
         child.stdin.close()
 

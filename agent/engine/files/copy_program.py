@@ -1,15 +1,15 @@
-"""A program that reads and writes a container's files, run as a child process for one request.
+"""A child process that reads or writes a container's files for one request.
 
-It confines itself to the container's root (own mount namespace, chroot) before it follows any
-path. Volumes and binds are mounted in it where the container has them, and no link leads out.
-It imports everything first and uses no name service, because after the chroot those would load
-files of the container.
+It confines itself to the container's root (own mount namespace, chroot) before it resolves any
+path. Volumes and binds are mounted as in the container, and symlinks cannot escape. It imports
+everything first and uses no name service, because after the chroot both would load the
+container's files.
 
     python -I -S -X utf8 copy_program.py REQUEST_AS_JSON < archive > archive
 
-An empty line on stderr says that the program has entered the root, which may then be unmounted
-elsewhere. The last line is a JSON object: `{}`, or `{"stat": ...}`, or the class name of an
-error in `shoal.model.errors` and its message as `{"error": ..., "message": ...}`.
+An empty line on stderr signals that the program has entered the root, which may then be
+unmounted elsewhere. The last line is a JSON object: `{}`, or `{"stat": ...}`, or the class name
+of an error in `shoal.model.errors` and its message as `{"error": ..., "message": ...}`.
 """
 
 import bz2  # noqa: F401 - tarfile would import it later, which fails after the chroot
@@ -85,7 +85,7 @@ def stat_path(request: dict[str, Any]) -> dict[str, Any]:
 
 
 def list_directory(request: dict[str, Any]) -> dict[str, Any]:
-    """Return the first `limit` entries of a directory, each as `stat_path` describes it."""
+    """Return the first `limit` entries of a directory, in `stat_path` format."""
     entries = []
     with os.scandir(request["path"]) as found:
         for entry in islice(found, request["limit"]):
@@ -100,7 +100,7 @@ def list_directory(request: dict[str, Any]) -> dict[str, Any]:
 
 
 def pack(request: dict[str, Any]) -> dict[str, Any]:
-    """Write a tar archive of a path and all below it to stdout.
+    """Write a recursive tar archive of a path to stdout.
 
     With an empty `name` the archive has the entries of the directory, not the directory itself.
     """
@@ -125,7 +125,7 @@ class _Archive(tarfile.TarFile):
     def gettarinfo(self, name: Any = None, *more: Any, **options: Any) -> tarfile.TarInfo:  # type: ignore[explicit-override]  # only the standard library may be imported
         member = super().gettarinfo(name, *more, **options)
         if member is not None and member.isreg():  # type: ignore[redundant-expr]  # a socket
-            with contextlib.suppress(OSError):  # it has none, or its file system cannot
+            with contextlib.suppress(OSError):  # it has none, or the file system lacks support
                 value = os.getxattr(name, _CAPABILITY, follow_symlinks=False)
                 member.pax_headers = {_PAX_XATTR + _CAPABILITY: os.fsdecode(value)}
         return member
@@ -152,7 +152,7 @@ def _with_leading_slash(member: tarfile.TarInfo) -> tarfile.TarInfo:
 
 
 def layer(request: dict[str, Any]) -> dict[str, Any]:
-    """Write an image layer to stdout, of the overlay's paths that are named on stdin.
+    """Write an image layer to stdout, from the overlay paths listed on stdin.
 
     `latest` and `exact_second` are as in `copy.LayerTimes`.
     """
@@ -166,7 +166,7 @@ def layer(request: dict[str, Any]) -> dict[str, Any]:
 
 
 def _is_deleted(path: str) -> bool:
-    """Whether this is overlay's mark for a path that the layer deletes."""
+    """Whether this is an overlayfs whiteout, which marks a deleted path."""
     found = os.lstat(path)
     return stat.S_ISCHR(found.st_mode) and found.st_rdev == 0
 
@@ -174,7 +174,7 @@ def _is_deleted(path: str) -> bool:
 def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) -> None:
     """Add one path to a layer.
 
-    Overlay's marks for deleted and replaced become whiteout files.
+    Overlayfs whiteouts and opaque directories become whiteout files.
     """
     name = path.lstrip("/")
     if _is_deleted(path):
@@ -190,7 +190,10 @@ def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) ->
         member.mtime = min(member.mtime, request["latest"])
     attributes = {a: os.getxattr(path, a, follow_symlinks=False) for a in _attributes(path)}
     if _REDIRECT in attributes:
-        raise Failure("Internal", f"{path} was renamed by a kernel that keeps that to itself")
+        raise Failure(
+            "Internal",
+            f"{path} was renamed with an overlayfs redirect, which a layer cannot represent",
+        )
     member.pax_headers = {
         f"{_PAX_XATTR}{attribute}": os.fsdecode(value)
         for attribute, value in attributes.items()
@@ -232,7 +235,7 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
                     directories.append(member)
     except (tarfile.TarError, zlib.error, EOFError) as error:
         raise Failure(
-            "InvalidArgument", f"the archive is not a sound tar file: {error}"
+            "InvalidArgument", f"the archive is not a valid tar file: {error}"
         ) from error
     for member in reversed(directories):
         os.utime(member.name, (member.mtime, member.mtime))
@@ -242,7 +245,7 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
 def _extract(
     archive: tarfile.TarFile, member: tarfile.TarInfo, request: dict[str, Any]
 ) -> None:
-    if request.get("from_root"):  # `..` of the root is the root, so names cannot lead out
+    if request.get("from_root"):  # `..` of the root is the root, so names cannot escape
         member.name = posixpath.normpath("/" + member.name)
     name = posixpath.normpath(member.name.lstrip("/"))
     if name == ".." or name.startswith("../"):
@@ -260,7 +263,7 @@ def _extract(
 
 
 def _set_attributes(member: tarfile.TarInfo) -> None:
-    """Set a member's extended attributes. Call it after `chown`, which clears capabilities."""
+    """Set a member's xattrs. Call it after `chown`, which clears capabilities."""
     for key, value in member.pax_headers.items():
         attribute = key.removeprefix(_PAX_XATTR)
         if attribute == key or attribute.startswith(_OVERLAY_XATTRS):
@@ -281,7 +284,7 @@ def _unfiltered(member: tarfile.TarInfo, path: str) -> tarfile.TarInfo:
 
 
 def _remove_replaced(name: str, member: tarfile.TarInfo, *, keep_directories: bool) -> None:
-    """Remove what a member replaces.
+    """Remove the existing file or directory that a member replaces.
 
     A directory that replaces a directory is merged into it.
     """
@@ -327,7 +330,9 @@ def _failure_of(error: OSError, request: dict[str, Any]) -> Failure:
         reason = "has a name that is too long, or directories that are nested too deeply"
         return Failure("InvalidArgument", f"the copy of {request['path']} {reason}")
     if error.errno in (errno.ENAMETOOLONG, errno.EINVAL):
-        return Failure("InvalidArgument", f"{request['path']} is no path: {error.strerror}")
+        return Failure(
+            "InvalidArgument", f"{request['path']} is not a valid path: {error.strerror}"
+        )
     if error.errno == errno.EROFS:
         in_root = os.stat(".").st_dev == os.stat("/").st_dev
         what = "container rootfs" if in_root else "mounted volume"
@@ -340,8 +345,7 @@ def _failure_of(error: OSError, request: dict[str, Any]) -> Failure:
 def main() -> NoReturn:
     """Confine the process, handle one request, write its result as JSON, and exit.
 
-    `os._exit` skips the interpreter's shutdown, whose modules are out of reach after the
-    chroot.
+    `os._exit` skips the interpreter's shutdown, whose modules are unreachable after the chroot.
     """
     request = json.loads(sys.argv[1])
     sys.setrecursionlimit(_MAX_RECURSION)

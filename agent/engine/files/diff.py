@@ -1,4 +1,4 @@
-"""What a container has changed of its image: its writable layer against the image's layers."""
+"""Compares a container's writable layer with its image's layers, for `docker diff`."""
 
 import contextlib
 import errno
@@ -18,7 +18,7 @@ def find_changes(
 ) -> list[tuple[int, str]]:
     """Return kind and path of each difference, sorted by path.
 
-    Directories that were created only as mount points of `mounted` are left out.
+    Directories that were created only as mount points of `mounted` are omitted.
 
     Raises:
         InvalidArgument: a path is longer than the kernel accepts.
@@ -47,7 +47,7 @@ def find_changes(
 
 
 def _parents(changes: Iterable[tuple[int, str]]) -> set[str]:
-    """Return the directories that have one of the changes anywhere below them."""
+    """Return all ancestor directories of the changed paths."""
     found: set[str] = set()
     for _, path in changes:
         parent = path
@@ -57,7 +57,7 @@ def _parents(changes: Iterable[tuple[int, str]]) -> set[str]:
 
 
 def _is_changed(upper: Path, layers: Sequence[Path], path: str) -> bool:
-    """Whether the container changed owner or permissions of a directory of the image."""
+    """Whether the container changed the owner or mode of an image directory."""
     path_in_layer = path.lstrip("/")
     now = os.lstat(upper / path_in_layer)
     for layer in layers:
@@ -72,7 +72,7 @@ def _is_changed(upper: Path, layers: Sequence[Path], path: str) -> bool:
 
 
 def _walk(upper: Path, image: Sequence[Path]) -> Iterator[tuple[int, str]]:
-    waiting = [("", image)]  # no recursion: a container decides how deep directories are
+    waiting = [("", image)]  # no recursion: the container controls the directory depth
     while waiting:
         parent, layers = waiting.pop()
         with os.scandir(f"{upper}/{parent}") as entries:
@@ -104,7 +104,7 @@ def _is_in_image(layers: Sequence[Path], path_in_layer: str) -> bool:
 
 
 def _is_hidden(layer: Path, path_in_layer: str) -> bool:
-    """Whether a parent directory is opaque or deleted in this layer, which hides the path."""
+    """Whether an opaque or deleted parent directory in this layer hides the path."""
     for parent in Path(path_in_layer).parents:
         if parent == Path("."):
             return False

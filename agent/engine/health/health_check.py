@@ -1,10 +1,10 @@
 """Docker's rules for health checks: from probe results to a health status. Pure.
 
 Failures during the start period do not count, unless a probe has already succeeded. While the
-status is "starting", probes in that period follow each other by the start interval.
+status is "starting", probes in that period run at the start interval.
 
-A task also gets early probes between these, until its first success. One that passes makes it
-healthy. Otherwise they change nothing: the regular probes keep their times and their rules.
+A task also gets early probes between these, until its first success. A passing early probe
+makes it healthy. A failing one has no effect: regular probes keep their schedule and rules.
 """
 
 from datetime import datetime, timedelta
@@ -44,7 +44,7 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def ended_health(last: Health | None) -> Health | None:
-    """Return the health of an ended container: unhealthy, with the log of its probes."""
+    """Return an exited container's health: unhealthy, with its probe log."""
     return replace(last, status="unhealthy") if last is not None else None
 
 
@@ -72,9 +72,9 @@ def seconds_until_next(
 
 
 def seconds_until_early(config: HealthConfig, age: float, probe_seconds: float) -> float:
-    """Return the pause before an early probe of a container that started `age` seconds ago.
+    """Return the delay before an early probe of a container `age` seconds old.
 
-    A start takes a tenth longer than it must, and probes run for a quarter of the time at most.
+    This delays a start by about 10%, and probes run at most a quarter of the time.
     """
     if config.start_interval:
         return config.start_interval / _SECOND
@@ -83,7 +83,7 @@ def seconds_until_early(config: HealthConfig, age: float, probe_seconds: float) 
 
 
 def add_early_success(health: Health, result: ProbeResult) -> Health:
-    """Return the health status after an early probe has passed; the start period goes on."""
+    """Return the health after a passed early probe; the start period continues."""
     return Health(status="healthy", log=(*health.log, result)[-LOG_LENGTH:], is_early=True)
 
 

@@ -1,6 +1,6 @@
-"""Runs a container's health check at its interval, as long as the container runs.
+"""Runs a container's health check at its interval, while the container is running.
 
-`health_check` decides what the results mean. Started by the engine beside a running container.
+`health_check` interprets the results. The engine starts it for each running container.
 """
 
 import asyncio
@@ -36,9 +36,9 @@ Process = Callable[[], Awaitable[Mapping[str, Any]]]
 
 
 class Trial:
-    """A probe on request, before the first regular one, which by default comes after 30 s.
+    """An on-demand probe before the first regular one, which by default comes after 30 s.
 
-    It only tells people what to expect: it counts for nothing, and is in no log.
+    It is only a preview for users: it does not affect the status and is not logged.
     """
 
     def __init__(self) -> None:
@@ -51,7 +51,7 @@ class EarlyProbes(NamedTuple):
     """How a task is probed between the regular probes, until its first success.
 
     Attributes:
-        is_premature: whether a success at this moment is to be ignored.
+        is_premature: whether a success at this moment should be ignored.
     """
 
     runtime: ProbeRunner
@@ -111,7 +111,7 @@ class Prober:
         return None
 
     async def run_trials(self, config: HealthConfig, process: Process, trial: Trial) -> None:
-        """Probe whenever that is wanted, until one probe has passed."""
+        """Probe on each request, until a probe passes."""
         while trial.result is None or trial.result.exit_code:
             await trial.wanted.wait()
             trial.result = await self._probe(self._runtime, config, process)

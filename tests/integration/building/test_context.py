@@ -78,7 +78,7 @@ async def test_no_archive_at_all(tmp_path: Path) -> None:
     async def noise() -> AsyncIterator[bytes]:
         yield b"FROM busybox\n" * 100
 
-    with pytest.raises(InvalidArgument, match="not a sound tar file"):
+    with pytest.raises(InvalidArgument, match="not a valid tar file"):
         await context.receive(noise(), tmp_path, "")
 
 
