@@ -90,7 +90,7 @@ class FindImageResponse(_message.Message):
 
     @_builtins.property
     def tickets(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """What to show each host, by its address. See `shoal.common.image_tickets`."""
+        """What to show each host, by its address. See `shoal.common.pki.image_tickets`."""
 
     def __init__(
         self,

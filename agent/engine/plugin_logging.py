@@ -1,4 +1,4 @@
-"""Connects containers to their log plugins. Imported when the first container has one."""
+"""Connects containers to their log plugins."""
 
 import asyncio
 

@@ -88,7 +88,7 @@ Global___Packet: _TypeAlias = Packet  # noqa: Y015
 
 @_typing.final
 class StatBatch(_message.Message):
-    """Shoal's own reading of one or several packets of a list: see agent.buildkit.list_batching."""
+    """Shoal's own reading of one or several packets of a list: see agent.build.buildkit.list_batching."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

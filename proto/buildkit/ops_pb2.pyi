@@ -20,7 +20,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class Definition(_message.Message):
-    """A graph of operations. Of those, only sources are supported: see agent.buildkit.definitions."""
+    """A graph of operations. Of those, only sources are supported: see agent.build.buildkit.definitions."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
