@@ -1,8 +1,8 @@
-"""Connect the containers that users start to networks, at their start and while they run.
+"""Connect standalone containers to networks, at start and while they run.
 
-Addresses on this host's networks come from `agent.network`. Those on cluster networks come from
+IP addresses on local networks come from `agent.network`. Those on cluster networks come from
 managers: one is requested when the container is created or connected, requested again at each
-start (the answer is the same), and released when the container ends.
+start (with the same result), and released when the container exits.
 """
 
 import asyncio
@@ -46,11 +46,11 @@ _OVERLAY = "overlay"
 
 
 class NetworkEndpoints:
-    """The network endpoints of all containers that users started.
+    """The network endpoints of all standalone containers.
 
     Attributes:
         links: links between containers on `bridge`.
-        cluster: asks managers for addresses; None outside of a cluster.
+        cluster: requests IP addresses from managers; None outside a cluster.
         dns: the DNS server for this host's networks, or None.
     """
 
@@ -60,7 +60,7 @@ class NetworkEndpoints:
         self.links = links
         self.cluster: ClusterEndpoints | None = None
         self.dns: LocalDNS | None = None
-        # Two writers at once would leave files that look edited by a user.
+        # Concurrent writers would leave files that look edited by a user.
         self._files_lock = asyncio.Lock()
 
     async def resolve(
@@ -89,7 +89,7 @@ class NetworkEndpoints:
         return JoinedNetwork(network=network, name=known, settings=settings)
 
     async def attachments(self, container: Container) -> tuple[Attachment, ...]:
-        """Return what `agent.network` is to connect the container to at its start."""
+        """Return the attachments for `agent.network` to connect at container start."""
         self.links.check(container)
         found, joined = [], []
         for wanted in container.record.networks:
@@ -111,7 +111,7 @@ class NetworkEndpoints:
             raise NotFound(f"failed to set up container networking: {error}") from error
 
     async def networks_ready(self, container: Container) -> None:
-        """Update DNS and hosts files when the networks are ready, before the first process."""
+        """Update DNS and hosts files once networks are up, before the process starts."""
         await self.update_dns()
         for other in self.links.linking_containers(container):
             await self._update_files(other)
@@ -120,14 +120,14 @@ class NetworkEndpoints:
     async def update_name(self, container: Container) -> None:
         """Update the container's name in the DNS of all its networks."""
         record = container.record
-        for each in record.joined:
-            if each.task and self.cluster is not None:
+        for joined in record.joined:
+            if joined.task and self.cluster is not None:
                 try:
                     await self._cluster_endpoint(
-                        self.cluster, each.network, each.settings, record.id, record.name
+                        self.cluster, joined.network, joined.settings, record.id, record.name
                     )
                 except ClusterError as error:
-                    _log.warning("name not updated yet", network=each.name, reason=str(error))
+                    _log.warning("name not updated yet", network=joined.name, reason=str(error))
         await self.update_dns()
 
     async def unlink(self, text: str) -> None:
@@ -141,35 +141,37 @@ class NetworkEndpoints:
             await hosts_and_resolv_conf.update(container, self.links.hosts(container))
 
     async def release(self, container: Container, *, endpoint: Endpoint | None) -> None:
-        """Release addresses on cluster networks after a run, which had `endpoint` if any."""
+        """Release cluster IP addresses after a run; `endpoint` is that run's, if any."""
         if not container.record.joins:
             return
         if endpoint is not None:
             self._publish_all("disconnect", container)
         await self.release_addresses(container.record.joined)
-        if any(each.task for each in container.record.joined):
-            joined = tuple(replace(each, task="") for each in container.record.joined)
+        if any(network.task for network in container.record.joined):
+            joined = tuple(replace(network, task="") for network in container.record.joined)
             container.change(joined=joined)
         await self.update_dns()
 
     async def release_addresses(self, joined: tuple[JoinedNetwork, ...]) -> None:
-        """Release addresses. If no manager answers, `agent.cluster` does it later."""
-        for each in joined:
-            if each.task and self.cluster is not None:
+        """Release IP addresses. If no manager responds, `agent.cluster` retries later."""
+        for network in joined:
+            if network.task and self.cluster is not None:
                 try:
-                    await self.cluster.detach(each.task)
+                    await self.cluster.detach(network.task)
                 except ClusterError as error:
-                    _log.warning("address not released", network=each.name, reason=str(error))
+                    _log.warning(
+                        "address not released", network=network.name, reason=str(error)
+                    )
 
     # -- commands of users ---------------------------------------------------------------
 
     async def connect(
         self, container: Container, text: str, settings: EndpointSettings
     ) -> None:
-        """Connect a container to one more network, at once if it runs.
+        """Connect a container to another network, immediately if it is running.
 
         Raises:
-            PermissionDenied: it is connected already, or its task has ended.
+            PermissionDenied: it is already connected, or its task has ended.
             InvalidArgument: it has no network namespace of its own.
         """
         _, known = self._networks.find(text) or ("", text)
@@ -179,7 +181,7 @@ class NetworkEndpoints:
             _check_changeable(container)
             task_containers.check_connect(container, self._networks.assignments(), text)
             joined = await self.resolve(text, settings, record.id, record.name)
-            if any(_same_network(each, joined) for each in record.networks):
+            if any(_same_network(network, joined) for network in record.networks):
                 _change_settings(container, joined)
                 return
             try:
@@ -200,13 +202,13 @@ class NetworkEndpoints:
         self._publish("connect", container, joined)
 
     async def disconnect(self, container: Container, text: str) -> None:
-        """Disconnect a container from a network, at once if it runs.
+        """Disconnect a container from a network, immediately if it is running.
 
-        For a task's container that is being stopped this does nothing, because it leaves its
-        networks anyway. Tools that remove a network ask for it all the same.
+        This is a no-op for a task's container that is being stopped, because it leaves its
+        networks anyway. Tools that remove a network still request it.
 
         Raises:
-            PermissionDenied: it is not connected, or the network is one of its service.
+            PermissionDenied: it is not connected, or the network belongs to its service.
         """
         if container.record.owner and self._find(container.record, text) is None:
             assignments = self._networks.assignments()
@@ -221,7 +223,7 @@ class NetworkEndpoints:
                 raise InvalidArgument(CANNOT_LEAVE_HOST)
             _check_changeable(container)
             left = self._get(record, text)
-            rest = tuple(each for each in record.networks if each is not left)
+            rest = tuple(network for network in record.networks if network is not left)
             last = record.addresses_by_network
             container.change(network=_kind(record), joined=rest, last_addresses=last)
             endpoint = record.endpoint
@@ -236,35 +238,37 @@ class NetworkEndpoints:
         self._publish("disconnect", container, left)
 
     async def leave_cluster(self) -> None:
-        """Disconnect all containers from cluster networks when this host leaves the cluster.
+        """Disconnect all containers from cluster networks when the node leaves.
 
-        A stopped container looks for its network again at its next start.
+        A stopped container resolves its network again at its next start.
         """
         async with asyncio.TaskGroup() as group:
             for container in tuple(self._networks.containers):
-                if any(each.in_cluster for each in container.record.joined):
+                if any(network.in_cluster for network in container.record.joined):
                     group.create_task(self._leave_cluster(container))
 
     async def _leave_cluster(self, container: Container) -> None:
-        for each in container.record.joined:
-            if not each.in_cluster:
+        for joined in container.record.joined:
+            if not joined.in_cluster:
                 continue
             if container.state.running:
-                await self.disconnect(container, each.network)
+                await self.disconnect(container, joined.network)
                 continue
             async with container.lock:
-                unknown = replace(each, network="", task="", in_cluster=False)
+                unknown = replace(joined, network="", task="", in_cluster=False)
                 now = container.record.joined
-                container.change(joined=tuple(unknown if one == each else one for one in now))
-                await self.release_addresses((each,))
+                container.change(
+                    joined=tuple(unknown if other == joined else other for other in now)
+                )
+                await self.release_addresses((joined,))
 
     def _find(self, record: Record, text: str) -> JoinedNetwork | None:
-        """Return the network with this name, id or start of an id, if a user asked for it."""
+        """Find a user-requested network by name, id or id prefix."""
         wanted = {text, *(self._networks.find(text) or ())}
         for each in record.networks:
             if each.name in wanted or each.network in wanted:
                 return each
-        matches = [each for each in record.networks if each.network.startswith(text)]
+        matches = [network for network in record.networks if network.network.startswith(text)]
         return matches[0] if len(matches) == 1 else None
 
     def _get(self, record: Record, text: str) -> JoinedNetwork:
@@ -281,7 +285,7 @@ class NetworkEndpoints:
         container.change(endpoint=endpoint)
 
     async def _update_gateway(self, container: Container) -> None:
-        """Connect to the gateway network if nothing else leads outside, else disconnect."""
+        """Use the gateway network only if no other network has external access."""
         endpoint = container.record.endpoint
         if endpoint is None or container.record.owner:  # a task's networks are its service's
             return
@@ -296,7 +300,7 @@ class NetworkEndpoints:
         container.change(endpoint=endpoint)
 
     async def _publish_ports(self, container: Container) -> None:
-        """Publish the container's ports if no network before could receive them."""
+        """Publish the container's ports if no earlier network could carry them."""
         record = container.record
         if record.endpoint is not None and not record.endpoint.ports:
             address = self.default_port_address(record)
@@ -304,11 +308,15 @@ class NetworkEndpoints:
             container.change(endpoint=await self._networking.publish(container.id, wanted))
 
     def default_port_address(self, record: Record) -> str:
-        """Return the host address for published ports that name none. A network can set it."""
+        """Return the default host IP for published ports. A network can set it."""
         if record.owner:
             return ANY_ADDRESS
-        networks = (self._networks.get(each.network) for each in by_priority(record.networks))
-        leading = next((each for each in networks if each and not each.spec.internal), None)
+        networks = (
+            self._networks.get(joined.network) for joined in by_priority(record.networks)
+        )
+        leading = next(
+            (network for network in networks if network and not network.spec.internal), None
+        )
         options = leading.spec.options if leading is not None else {}
         return options.get(HOST_BINDING, ANY_ADDRESS)
 
@@ -384,25 +392,25 @@ class NetworkEndpoints:
         return await cluster.attach(network, container, name, tuple(aliases), wanted)
 
     def _leading_outside(self) -> set[str]:
-        networks = (each.network for each in self._networks)
-        return {BRIDGE, *(each.id for each in networks if not each.internal)}
+        networks = (user_network.network for user_network in self._networks)
+        return {BRIDGE, *(network.id for network in networks if not network.internal)}
 
     # -- names and events ----------------------------------------------------------------
 
     def views(self) -> dict[str, NetworkView]:
         """Return the DNS names on this host's networks, and each container's link aliases."""
         own = {
-            each.id: NetworkView(zone=alias_zone(aliases))
-            for each in self._networks.containers
-            if (aliases := link_aliases(each))
+            container.id: NetworkView(zone=alias_zone(aliases))
+            for container in self._networks.containers
+            if (aliases := link_aliases(container))
         }
         return own | {
             user_network.id: local_view(
                 user_network.name,
                 [
                     host
-                    for each in self._networks.users_of(user_network.id)
-                    if (host := named_container(each, user_network.id)) is not None
+                    for container in self._networks.users_of(user_network.id)
+                    if (host := named_container(container, user_network.id)) is not None
                 ],
                 [pool.subnet for pool in user_network.network.pools],
             )
@@ -410,8 +418,12 @@ class NetworkEndpoints:
         }
 
     def tasks(self) -> set[str]:
-        """Return the ids of tasks that stand for this host's containers on cluster networks."""
-        return {task for each in self._networks.containers for task in _cluster_tasks(each)}
+        """Return the ids of the tasks that represent containers on cluster networks."""
+        return {
+            task
+            for container in self._networks.containers
+            for task in _cluster_tasks(container)
+        }
 
     async def update_dns(self) -> None:
         """Pass the current names on this host's networks to the DNS server."""
@@ -419,8 +431,8 @@ class NetworkEndpoints:
             await self.dns.set_local_views(self.views())
 
     def _publish_all(self, action: str, container: Container) -> None:
-        for each in container.record.networks:
-            self._publish(action, container, each)
+        for joined in container.record.networks:
+            self._publish(action, container, joined)
 
     def _publish(self, action: str, container: Container, joined: JoinedNetwork) -> None:
         user_network = self._networks.get(joined.network)
@@ -438,16 +450,16 @@ class NetworkEndpoints:
 
 
 def _cluster_tasks(container: Container) -> list[str]:
-    return [each.task for each in container.record.joined if each.task]
+    return [joined.task for joined in container.record.joined if joined.task]
 
 
 def _same_network(one: JoinedNetwork, other: JoinedNetwork) -> bool:
-    """Whether both are the same network. One that was not found yet has only a name."""
+    """Whether both are the same network. An unresolved network has only a name."""
     return one.network == other.network or (not one.network and one.name == other.name)
 
 
 def _change_settings(container: Container, joined: JoinedNetwork) -> None:
-    """Replace the settings of a stopped container's network: connecting again changes them."""
+    """Replace a stopped container's network settings when it is connected again."""
     record = container.record
     if record.state.running:
         raise PermissionDenied(
@@ -455,7 +467,9 @@ def _change_settings(container: Container, joined: JoinedNetwork) -> None:
             if joined.in_cluster
             else f"endpoint with name {record.name} already exists in network {joined.name}"
         )
-    joined_now = (joined if _same_network(each, joined) else each for each in record.networks)
+    joined_now = (
+        joined if _same_network(network, joined) else network for network in record.networks
+    )
     container.change_on_disk(network="joined", joined=tuple(joined_now))
 
 

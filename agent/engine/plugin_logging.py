@@ -18,7 +18,7 @@ _START_SECONDS = 5.0
 
 
 class PluginLogging:
-    """Makes the streams and forwarders; `log_forwarding` runs them."""
+    """Creates the streams and forwarders; `log_forwarding` runs them."""
 
     def __init__(self, registry: PluginRegistry, logs: LogReader) -> None:
         self._registry = registry
@@ -26,7 +26,10 @@ class PluginLogging:
         self._started: dict[str, LogStream] = {}
 
     async def start(self, container: Container) -> None:
-        """Let the plugin refuse the options. One that is away does not hold the start up."""
+        """Let the plugin validate the options.
+
+        An unavailable plugin does not block the start.
+        """
         stream = self._started[container.id] = self._stream(container)
         try:
             async with asyncio.timeout(_START_SECONDS):
@@ -34,7 +37,7 @@ class PluginLogging:
         except Refused as error:
             raise InvalidArgument(f"failed to initialize logging driver: {error}") from error
         except (Unavailable, OSError) as error:  # a timeout is an OSError
-            _log.warning("log plugin is away", container=container.id, reason=str(error))
+            _log.warning("log plugin is unavailable", container=container.id, reason=str(error))
 
     def forwarder(self, container: Container) -> PluginForwarder:
         stream = self._started.pop(container.id, None) or self._stream(container)

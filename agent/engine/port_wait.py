@@ -1,7 +1,7 @@
-"""Keeps a routed task from getting requests until its routed ports accept connections.
+"""Holds back requests to a routed task until its routed ports accept connections.
 
-The wait never stops a container: it reports why it lasts, and the deploy or the update decides.
-Outside an update there is no version to go back to, so the task runs anyway after some time.
+The wait never stops a container: it reports its reason, and the deploy or the update decides.
+Outside an update there is no version to roll back to, so the task runs anyway after a timeout.
 """
 
 import asyncio
@@ -33,15 +33,15 @@ _LIMITS = {
     ClosedPort.OTHER_PORT: 150.0,
     ClosedPort.OTHER_ADDRESS: 150.0,
 }
-"""Outside an update. They are longer than a deploy waits, so that a first deploy fails."""
+"""Timeouts outside an update. They exceed a deploy's timeout, so that a first deploy fails."""
 _MAX_NAMED = 8
 
 
 class PortWait:
-    """The wait of one start. `routed` returns the task's newest ports: a route may change.
+    """The port wait of one start. `routed` returns the task's current ports, which may change.
 
     Attributes:
-        reason: why it lasts; empty during its first seconds.
+        reason: why it is still waiting; empty during the first seconds.
     """
 
     def __init__(
@@ -62,9 +62,10 @@ class PortWait:
         await asyncio.sleep(min(max(age * _PAUSE_PER_AGE, _SHORTEST_PAUSE), _LONGEST_PAUSE))
 
     async def is_over(self, container: Container, addresses: Sequence[str]) -> bool:
-        """Check the ports once; the container runs, and is healthy if it has a check.
+        """Check the ports once. The container must be running, and healthy if it has a check.
 
-        `addresses` are those that the task reports. Without any, the ingress cannot reach it.
+        `addresses` are the IP addresses that the task reports. Without any, the ingress cannot
+        reach it.
         """
         routed = self._routed()
         if routed is None or not (address := routed.host_address or next(iter(addresses), "")):
@@ -72,7 +73,8 @@ class PortWait:
         ports = {_resolved(port, container) for port in routed.ports} - {0}
         age, health = self._now() - self._began, container.health
         is_checked = health is not None and not health.is_early
-        # Before connecting: a listener that appears in between would look unreachable.
+        # List them before connecting: a listener that appears in between would look
+        # unreachable.
         listeners = []
         if age >= _SILENT_SECONDS or is_checked:
             listeners = await asyncio.to_thread(tcp_listeners, container.state.pid)
@@ -95,7 +97,7 @@ class PortWait:
     def _gives_up(
         self, cause: ClosedPort, age: float, *, in_update: bool, is_checked: bool
     ) -> bool:
-        """A passed health check ends the wait, but it cannot tell 127.0.0.1 from 0.0.0.0."""
+        """A passed health check ends the wait, but cannot tell 127.0.0.1 from 0.0.0.0."""
         if in_update and cause is ClosedPort.OTHER_ADDRESS:
             return False
         if is_checked or self._now() >= self._first_open + _FURTHER_PORTS_SECONDS:

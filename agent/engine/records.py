@@ -1,10 +1,9 @@
 """The record of a container on disk, from which a restarted agent restores the container.
 
 Each container has a file `container.json`. Each change appends a line, and the last complete
-line counts: a start changes the record three times, and on some file systems a new file for
-each change took longer than all else that the agent does. Records hold no secrets of the
-cluster: those are mounted files. `container` writes records, `engine` reads them at the agent's
-start.
+line counts: a start changes the record three times, and on some file systems a new file per
+change took longer than all the agent's other work. Records hold no cluster secrets: those are
+mounted files. `container` writes records, `engine` reads them when the agent starts.
 """
 
 import errno
@@ -63,20 +62,20 @@ class MountPoint(EngineJSON, frozen=True, kw_only=True):
 
     @property
     def title(self) -> str:
-        """How messages name it."""
+        """Its description in messages."""
         owner = f" of plugin {self.driver}" if self.is_of_plugin else ""
         return f"volume {self.name}{owner}" if self.type == "volume" else self.source
 
 
 class JoinedNetwork(msgspec.Struct, frozen=True, kw_only=True):
-    """A network that a user's container is on, or will be on when it starts.
+    """A network that a standalone container is on, or will join when it starts.
 
     Attributes:
         network: `bridge`, or the id of a user-defined or cluster network. Empty if no network
-            had this name when the container was created: the start looks for it again.
+            had this name when the container was created; it is resolved again at start.
         settings: endpoint settings as requested.
-        task: on a cluster network, id of the task that stands for the container there.
-        internal: whether a cluster network is internal, so that nothing leads out of it.
+        task: on a cluster network, id of the task that represents the container.
+        internal: whether it is an internal cluster network, without external access.
     """
 
     network: str
@@ -125,19 +124,19 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):
-    """All that is kept of a container.
+    """The persistent state of a container.
 
     Attributes:
         config: the request's configuration merged with the image's.
-        owner: id of the task that it belongs to; empty for a user's container.
+        owner: id of the task that it belongs to; empty for a standalone container.
         stopped_by_hand: a user stopped or killed it, so its restart policy does not start it.
         populate: destinations of new volumes into which the image's content is to be copied.
         files: mounted secrets and configs of a task, which the API does not list as mounts.
-        network: how it is on networks: with those of its task (`mesh`), on `bridge` alone, in
-            the namespace of the host or of another container, or with those in `joined`.
-        joined: networks that a user asked for, in the order of its interfaces. A task's
-            container can have some besides those of its service.
-        attachments: a task's networks, in the order of its interfaces.
+        network: its network mode: its task's networks (`mesh`), `bridge` alone, the namespace
+            of the host or another container, or the networks in `joined`.
+        joined: user-requested networks, in interface order. A task's container can have some in
+            addition to its service's.
+        attachments: a task's networks, in interface order.
         links: links to containers on `bridge`.
         files_of: id of the container whose hosts, hostname and resolv.conf it uses, as of its
             last start; empty if it has its own.
@@ -177,28 +176,30 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     def addresses_by_network(self) -> dict[str, tuple[str, ...]]:
         """Its current IP addresses on each network, else the last ones."""
         interfaces = self.endpoint.interfaces if self.endpoint is not None else ()
-        return self.last_addresses | {each.network: each.addresses for each in interfaces}
+        return self.last_addresses | {
+            interface.network: interface.addresses for interface in interfaces
+        }
 
     @property
     def plugin_mounts(self) -> tuple[MountPoint, ...]:
-        return tuple(each for each in self.mounts if each.is_of_plugin)
+        return tuple(mount for mount in self.mounts if mount.is_of_plugin)
 
     @property
     def remote_mounts(self) -> tuple[str, ...]:
-        """Its mounts that may hang, as messages name them."""
-        return tuple(each.title for each in self.mounts if self.is_remote(each))
+        """The descriptions of its mounts that may hang."""
+        return tuple(mount.title for mount in self.mounts if self.is_remote(mount))
 
     def is_remote(self, mount: MountPoint) -> bool:
         return mount.is_of_plugin or mount.source in self.remote_sources
 
     @property
     def joins(self) -> bool:
-        """Whether it is on networks that a user asked for."""
+        """Whether it is on user-requested networks."""
         return self.network in ("bridge", "joined") or bool(self.joined)
 
     @property
     def networks(self) -> tuple[JoinedNetwork, ...]:
-        """The networks that a user asked for, whether it runs or not."""
+        """The user-requested networks, whether or not it is running."""
         if self.network == "bridge":
             return (JoinedNetwork(network=BRIDGE, name=BRIDGE),)
         return self.joined
@@ -211,12 +212,12 @@ def save(directory: Path, record: Record) -> None:
 
 def encode(record: Record) -> bytes:
     """Return the line to append for a record."""
-    # The first newline ends an incomplete line that may be there.
+    # The leading newline terminates any incomplete previous line.
     return b"\n" + msgspec.json.encode(record) + b"\n"
 
 
 def write(name: Path, line: bytes) -> None:
-    """Append a line to a record file, or start a new file if it has become long."""
+    """Append a line to a record file, or start a new file if it is too large."""
     with open(name, "ab", buffering=0, opener=_open_private) as file:
         size = file.tell()
         if size <= _MAX_FILE_SIZE:
@@ -239,21 +240,21 @@ def _append(file: FileIO, size: int, data: bytes) -> None:
 def load_all(
     directory: Path, content: Callable[[Path], bytes] = Path.read_bytes
 ) -> Iterator[tuple[Path, Record | None]]:
-    """Yield each container's directory and record, or None if the record cannot be read."""
+    """Yield each container's directory and record; None if it is unreadable."""
     if not directory.is_dir():
         return
-    for each in sorted(directory.iterdir()):
+    for path in sorted(directory.iterdir()):
         try:
-            yield each, read(content(each / FILE_NAME))
+            yield path, read(content(path / FILE_NAME))
         except (OSError, msgspec.DecodeError):
-            yield each, None
+            yield path, None
 
 
 def read(data: bytes) -> Record:
-    """Return the record in the last complete line. A power cut can leave an incomplete one.
+    """Parse the last complete line. A power cut can leave an incomplete one.
 
-    In old records the endpoint is its only interface; it is converted, so that the container
-    survives an upgrade.
+    In old records the endpoint itself is the only interface; it is converted, so that the
+    container survives an upgrade.
     """
     complete = data[: data.rfind(b"\n")].rstrip(b"\n") if b"\n" in data else data
     text = complete.rpartition(b"\n")[2]

@@ -1,6 +1,6 @@
 """The containers of this host by id and name.
 
-A name is reserved before the container is created, so that no two containers get the same.
+A name is reserved before the container is created, so that names stay unique.
 """
 
 import random
@@ -16,7 +16,7 @@ _NAME_ATTEMPTS = 6
 class Registry:
     """All containers of this host.
 
-    Like Docker, it finds them by id, name, or start of an id.
+    Like Docker, it finds them by id, name or id prefix.
     """
 
     def __init__(self, rng: random.Random) -> None:
@@ -44,18 +44,18 @@ class Registry:
         return self._containers.get(self._names.get(name.removeprefix("/"), ""))
 
     def _find_by_link(self, name_or_id: str) -> Container | None:
-        """Return the container that another one links to: `web/db`."""
+        """Return the target of a link name such as `web/db`."""
         parent, _, alias = name_or_id.removeprefix("/").partition("/")
         other = self.find_by_name(parent) if alias else None
         links = other.record.links if other is not None else ()
         return next((self.get(link.container) for link in links if link.alias == alias), None)
 
     def find(self, name_or_id: str) -> Container:
-        """Return the container with this id, name, link name, or start of an id.
+        """Return the container with this id, name, link name or id prefix.
 
         Raises:
             NotFound: no container matches.
-            InvalidArgument: several ids start like this.
+            InvalidArgument: the id prefix is ambiguous.
         """
         found = (
             self._containers.get(name_or_id)

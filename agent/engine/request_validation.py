@@ -1,8 +1,8 @@
-"""Check a request for a container before anything is created. Pure.
+"""Validate a container request before anything is created. Pure.
 
-Messages are Docker's where it has one. Checks that services share are in
-`shoal.model.validate.container_settings` and `mounts`. What depends on the host, such as
-devices and sources of binds, is checked later, in `container_create` and at the start.
+Messages are Docker's where it has one. Checks shared with services are in
+`shoal.model.validate.container_settings` and `mounts`. Host-dependent settings, such as devices
+and bind sources, are checked later, in `container_create` and at start.
 """
 
 import re
@@ -22,7 +22,7 @@ _MAC = re.compile(r"[0-9A-Fa-f]{2}(?:[:-][0-9A-Fa-f]{2}){5}")
 
 
 def check(config: ContainerConfig, host: HostConfig, machine: Machine, *, init: bool) -> None:
-    """Refuse an invalid request. `init` says whether the host has an init program."""
+    """Reject an invalid request. `init`: whether the host has an init program."""
     restart_policy.check(host.restart_policy)
     check_mounts(host.mounts, "HostConfig.Mounts", ENGINE_WORDING)
     _check_log_driver(host)
@@ -87,7 +87,7 @@ def _check_log_driver(host: HostConfig) -> None:
 
 
 def _check_kernel(host: HostConfig) -> None:
-    """Check settings that the kernel must know: capabilities, ulimits, sysctls, devices."""
+    """Validate kernel settings: capabilities, ulimits, sysctls, devices."""
     path = "HostConfig"
     container_settings.check_capabilities(host.cap_add or (), f"{path}.CapAdd", ENGINE_WORDING)
     container_settings.check_capabilities(
@@ -115,7 +115,7 @@ def _check_device(device: DeviceMapping, path: str) -> None:
             )
     if set(device.cgroup_permissions) - set("rwm"):
         raise InvalidArgument(
-            f"invalid device mode: {device.cgroup_permissions}: it is out of r, w and m",
+            f"invalid device mode: {device.cgroup_permissions}: only r, w and m are allowed",
             field=f"{path}.CgroupPermissions",
         )
 
@@ -137,7 +137,7 @@ def _check_dns(host: HostConfig) -> None:
 
 
 def _check_namespaces(host: HostConfig) -> None:
-    """Check which namespaces are the container's own."""
+    """Validate the namespace modes."""
     for name, mode, known in (
         ("PID", host.pid_mode, ("", "host", "private")),
         ("IPC", host.ipc_mode, ("", "none", "private", "shareable", "host")),

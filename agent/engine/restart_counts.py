@@ -1,4 +1,4 @@
-"""Counts, by service, the tasks that ended unasked and that their service will replace."""
+"""Counts, per service, the tasks that exited unexpectedly and will be replaced."""
 
 from collections.abc import Collection
 
@@ -22,7 +22,7 @@ class RestartCounts:
             self._counts[task.service_name] = count + 1, monotonic()
 
     def read(self, present: Collection[str]) -> dict[str, int]:
-        """Return the counts of the services on this host, and of those that left it lately."""
+        """Return the counts of services that are on this host or recently left it."""
         since = monotonic() - _KEPT_SECONDS
         self._counts = {
             name: (count, at)

@@ -1,4 +1,4 @@
-"""Whether an ended container starts again, and after which delay. Pure.
+"""Whether an exited container is restarted, and after what delay. Pure.
 
 Policies and delays are Docker's.
 """
@@ -19,7 +19,7 @@ _NAMES = ("", "no", "always", "unless-stopped", "on-failure")
 
 
 def check(policy: RestartPolicy) -> None:
-    """Refuse a policy that Docker does not have."""
+    """Reject a policy that Docker does not support."""
     if policy.name not in _NAMES:
         raise InvalidArgument(
             f"invalid restart policy: unknown policy '{policy.name}'; use one of 'no',"
@@ -41,7 +41,7 @@ def check(policy: RestartPolicy) -> None:
 def should_restart(
     policy: RestartPolicy, *, exit_code: int, restarts: int, stopped_by_hand: bool
 ) -> bool:
-    """Whether a container that has ended is to be restarted."""
+    """Whether an exited container should be restarted."""
     if stopped_by_hand:
         return False
     if policy.name in ("always", "unless-stopped"):
@@ -61,7 +61,7 @@ def should_start_at_boot(
 
 
 def next_retry_delay(previous: timedelta | None) -> timedelta:
-    """Return the delay after a start that failed because something was missing for now."""
+    """Return the delay after a start that failed for a temporary reason."""
     return FIRST_DELAY if previous is None else min(previous * FACTOR, MAX_RETRY_DELAY)
 
 

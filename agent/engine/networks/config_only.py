@@ -1,7 +1,7 @@
-"""Configuration-only networks (`--config-only`), and networks made from one. Pure.
+"""Configuration-only networks (`--config-only`), and networks based on them. Pure.
 
 A configuration has options and subnets, but no driver, and containers cannot join it. A network
-made from one keeps the configuration's name in `config_from`.
+based on one stores the configuration's name in `config_from`.
 """
 
 import msgspec
@@ -15,9 +15,9 @@ _OPERATOR_FIELDS = ("ingress", "internal", "attachable", "scope")
 
 
 def check_configuration(spec: NetworkSpec) -> None:
-    """Refuse a configuration from which no network could be made.
+    """Reject a configuration that no network could be based on.
 
-    Options are not checked here, because they depend on the driver of the network made from it.
+    Options are not checked here, because they depend on that network's driver.
 
     Raises:
         ClusterError: the message says why.

@@ -12,7 +12,7 @@ def link_aliases(container: Container) -> dict[str, tuple[str, ...]]:
     record = container.record
     if record.endpoint is None:
         return {}
-    return aliases({each.name: each.settings.links for each in record.joined})
+    return aliases({joined.name: joined.settings.links for joined in record.joined})
 
 
 def named_container(container: Container, network: str) -> NamedContainer | None:
@@ -21,9 +21,9 @@ def named_container(container: Container, network: str) -> NamedContainer | None
     interface = record.endpoint.on(network) if record.endpoint is not None else None
     if interface is None:
         return None
-    settings = next(each.settings for each in record.networks if each.network == network)
+    settings = next(joined.settings for joined in record.networks if joined.network == network)
     names = dict.fromkeys(
         (record.name, *settings.aliases, record.id[:SHORT_ID], record.config.hostname)
     )
-    addresses = tuple(each.partition("/")[0] for each in interface.addresses)
+    addresses = tuple(address.partition("/")[0] for address in interface.addresses)
     return NamedContainer(names=tuple(names), addresses=addresses)

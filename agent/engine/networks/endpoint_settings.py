@@ -1,4 +1,4 @@
-"""Which networks a user's container joins, and with which endpoint settings. Pure.
+"""Which networks a standalone container joins, and with which endpoint settings. Pure.
 
 Rules and messages are Docker's: `host`, `none` and another container's namespace cannot be
 combined with other networks; addresses and aliases are for user-defined networks.
@@ -50,7 +50,7 @@ _NO_SETTINGS = EndpointSettings()
 
 
 def network_kind_of(host: HostConfig, config: ContainerConfig) -> NetworkKind:
-    """Return how a user's container is on networks, by its network mode."""
+    """Return a standalone container's `NetworkKind`, from its network mode."""
     mode = host.network_mode
     if config.network_disabled or mode == "none":
         return "none"
@@ -62,7 +62,7 @@ def network_kind_of(host: HostConfig, config: ContainerConfig) -> NetworkKind:
 def requested_networks(
     kind: NetworkKind, host: HostConfig, config: ContainerConfig, networking: NetworkingConfig
 ) -> Mapping[str, EndpointSettings]:
-    """Return the settings of the requested networks by name, that of the network mode first.
+    """Return endpoint settings by network name; the network mode's comes first.
 
     Raises:
         InvalidArgument: the networks cannot be combined.
@@ -90,14 +90,14 @@ def requested_networks(
 
 
 def _with_mac(settings: EndpointSettings, config: ContainerConfig) -> EndpointSettings:
-    """Return the settings with the MAC address that old clients send outside of them."""
+    """Add the MAC address that old clients send in the container config."""
     return replace(settings, mac_address=settings.mac_address or config.mac_address)
 
 
 def check_shared_network(request: ContainerCreate) -> None:
-    """Refuse options that a container cannot have in another container's network namespace.
+    """Reject options that conflict with using another container's network.
 
-    Only options of the request count: ports that the image exposes are no error.
+    Only the request's options count: ports exposed by the image are allowed.
 
     Raises:
         InvalidArgument: the message names the option.
@@ -127,7 +127,7 @@ def check_shared_network(request: ContainerCreate) -> None:
 
 
 def check_settings(name: str, settings: EndpointSettings) -> None:
-    """Refuse endpoint settings that have no effect on the network `name`.
+    """Reject endpoint settings that have no effect on the network `name`.
 
     Raises:
         InvalidArgument, Unimplemented: the message names the field.
@@ -158,12 +158,12 @@ def check_settings(name: str, settings: EndpointSettings) -> None:
 
 
 def check_own_subnets(settings: EndpointSettings, network: NetworkSpec | None) -> None:
-    """Refuse a fixed address on a network whose subnet was chosen automatically.
+    """Reject a static IP address on a network with an automatic subnet.
 
     Raises:
         InvalidArgument: the subnet was not chosen by the user.
     """
-    chosen = network is None or any(each.subnet for each in network.ipam.config)
+    chosen = network is None or any(config.subnet for config in network.ipam.config)
     if not chosen and requested_addresses(settings):
         raise InvalidArgument(
             "invalid endpoint settings:\nuser specified IP address is supported only when"
@@ -175,10 +175,10 @@ def check_own_subnets(settings: EndpointSettings, network: NetworkSpec | None) -
 def _check_options(settings: EndpointSettings, field: str) -> None:
     for option in filter(is_docker_network_option, settings.driver_opts):
         if option not in _OPTIONS:
-            raise Unimplemented(f"{field}: {option!r}: a place has no such option")
+            raise Unimplemented(f"{field}: {option!r}: an endpoint has no such option")
     name = settings.driver_opts.get(INTERFACE, "eth0")
     if not _INTERFACE.fullmatch(name) or name in (".", ".."):
-        raise InvalidArgument(f"{field}: {name!r} is no name of an interface", field=field)
+        raise InvalidArgument(f"{field}: {name!r} is not a valid interface name", field=field)
     sysctls(settings)
 
 
@@ -186,7 +186,7 @@ def sysctls(settings: EndpointSettings) -> tuple[str, ...]:
     """Return the sysctls of the interface, such as `net.ipv4.conf.IFNAME.forwarding=1`.
 
     Raises:
-        InvalidArgument: one is not a sysctl of an interface.
+        InvalidArgument: an entry is not an interface sysctl.
     """
     requested = settings.driver_opts.get(_SYSCTLS, "")
     for each in filter(None, requested.split(",")):
@@ -197,13 +197,15 @@ def sysctls(settings: EndpointSettings) -> tuple[str, ...]:
                 " 'mpls'",
                 field="DriverOpts",
             )
-    return tuple(_SYSCTL.sub(r"\1IFNAME\2=\3", each) for each in requested.split(",") if each)
+    return tuple(
+        _SYSCTL.sub(r"\1IFNAME\2=\3", entry) for entry in requested.split(",") if entry
+    )
 
 
 def _check_predefined(
     name: str, settings: EndpointSettings, addresses: EndpointIPAMConfig
 ) -> None:
-    """Refuse settings that only user-defined networks support."""
+    """Reject settings that only user-defined networks support."""
     for value, key, message in (
         (
             addresses.ipv4_address or addresses.ipv6_address,
@@ -223,7 +225,7 @@ def _check_predefined(
         (
             settings.links,
             "Links",
-            "links there are made with the container, by HostConfig.Links",
+            "links on this network must be set at container creation, in HostConfig.Links",
         ),
     ):
         if value:
@@ -249,7 +251,9 @@ def _ip_version(text: str) -> int:
 def requested_addresses(settings: EndpointSettings) -> tuple[str, ...]:
     """Return the requested addresses, without prefix length."""
     requested = settings.ipam_config or EndpointIPAMConfig()
-    return tuple(each for each in (requested.ipv4_address, requested.ipv6_address) if each)
+    return tuple(
+        address for address in (requested.ipv4_address, requested.ipv6_address) if address
+    )
 
 
 def link_local_addresses(settings: EndpointSettings) -> tuple[str, ...]:
@@ -259,7 +263,7 @@ def link_local_addresses(settings: EndpointSettings) -> tuple[str, ...]:
 
 
 def with_container_settings(attachment: Attachment, record: Record) -> Attachment:
-    """Add the container's last addresses on the network, and whether it has turned IPv6 off."""
+    """Add the container's previous IP addresses and whether IPv6 is disabled."""
     own = dict(setting.split("=", 1) for setting in attachment.sysctls)
     disabled = (
         record.host_config.sysctls.get("net.ipv6.conf.all.disable_ipv6", "0"),
@@ -278,13 +282,13 @@ def by_priority(networks: Sequence[JoinedNetwork]) -> list[JoinedNetwork]:
 
 
 def needs_gateway(networks: Iterable[JoinedNetwork], leading_outside: Iterable[str]) -> bool:
-    """Whether the container needs the gateway network, as no other network leads outside.
+    """Whether the container needs the gateway network for external access.
 
-    `leading_outside` are the ids of this host's networks that lead outside. Only a container on
-    a cluster network that is not internal can need it.
+    `leading_outside` are the ids of the local networks with external access. Only a container
+    on a non-internal cluster network can need the gateway.
     """
     joined = list(networks)
     known = {*leading_outside}
-    if any(each.network in known for each in joined):
+    if any(network.network in known for network in joined):
         return False
-    return any(each.in_cluster and not each.internal for each in joined)
+    return any(network.in_cluster and not network.internal for network in joined)

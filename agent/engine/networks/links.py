@@ -1,10 +1,10 @@
 """Links from one container to another (`docker run --link db:alias`).
 
-On `bridge`, which has no DNS for containers, a link is an entry in the container's hosts file,
-which is updated when the other's address changes, and environment variables with the other's
-ports. The link is in the container's record; name and address of the other container are looked
-up each time. On networks with DNS a link is an alias that only this container can resolve, kept
-in its endpoint settings.
+On `bridge`, which has no DNS for containers, a link consists of an entry in the container's
+hosts file, updated when the target's address changes, and environment variables with the
+target's ports. The link is stored in the container's record; the target's name and address are
+looked up each time. On networks with DNS, a link is an alias that only this container can
+resolve, stored in its endpoint settings.
 """
 
 from collections import defaultdict
@@ -30,7 +30,7 @@ _ON_BRIDGE = ("", "default", "bridge", "nat", "none")
 
 
 def parse(text: str) -> tuple[str, str]:
-    """Return name and alias of `db:alias`, `db`, or `/db:/web/alias`, which `inspect` shows.
+    """Parse `db:alias`, `db` or inspect's `/db:/web/alias` into name and alias.
 
     Raises:
         InvalidArgument: the text has another format.
@@ -47,9 +47,9 @@ def parse(text: str) -> tuple[str, str]:
 
 
 def aliases(settings: Mapping[str, Sequence[str]]) -> dict[str, tuple[str, ...]]:
-    """Return the targets of each link alias, which also exists with its network appended.
+    """Return the targets of each link alias, plain and as `alias.network`.
 
-    A target is `container.network`, so a link resolves only on the network that it was made on.
+    A target is `container.network`, so a link resolves only on its own network.
     """
     found: dict[str, tuple[str, ...]] = {}
     for network, links in settings.items():
@@ -93,7 +93,7 @@ class Links:
             while (mode := target.record.host_config.network_mode).startswith("container:"):
                 name = mode.partition(":")[2]
                 target = self._registry.find(name)
-        except NotFound as error:  # not a 404, which clients take for a missing image
+        except NotFound as error:  # not a 404, which clients mistake for a missing image
             raise InvalidArgument(
                 f"could not get container for {name}: {error}", field="HostConfig.Links"
             ) from error
@@ -102,10 +102,10 @@ class Links:
         return target
 
     def check(self, container: Container) -> None:
-        """Check before a start that all linked containers run and are on `bridge`.
+        """Check before a start that all linked containers are running on `bridge`.
 
         Raises:
-            Unavailable: one does not run; it may still start after a reboot.
+            Unavailable: one is not running; it may still start after a reboot.
             Conflict: one is no longer on `bridge`.
         """
         for link in container.record.links:
@@ -161,7 +161,7 @@ class Links:
         )
 
     def all_link_names(self) -> Mapping[str, tuple[str, ...]]:
-        """Return the link names of all containers that others link to, by container id."""
+        """Return the link names of all link targets, by container id."""
         found: defaultdict[str, list[str]] = defaultdict(list)
         for other in self._registry:
             for link in other.record.links:
@@ -177,7 +177,7 @@ class Links:
         return [other for other, _ in self._links_to(container) if other.state.running]
 
     def remove(self, text: str) -> Container:
-        """Remove the link with a name such as `/web/db`; return the container that had it.
+        """Remove a link by name, such as `/web/db`; return the container that had it.
 
         Raises:
             Conflict: the name is a container's own name.
@@ -203,9 +203,9 @@ class Links:
                     yield other, link
 
     def _linked_container(self, link: Link) -> Container | None:
-        """Return the linked container, or the one that has its name now.
+        """Return the link's target, or the container that now has its name.
 
-        So a link survives when the other container is removed and created again.
+        This way a link survives when the target is recreated.
         """
         found = self._registry.get(link.container)
         return found if found is not None else self._registry.find_by_name(link.name)
@@ -227,14 +227,14 @@ def _bridge_interface(target: Container) -> Interface | None:
 
 def _host_names(link: Link, target: Record) -> Iterable[str]:
     return dict.fromkeys(
-        each for each in (link.alias, target.config.hostname, target.name) if each
+        name for name in (link.alias, target.config.hostname, target.name) if name
     )
 
 
 def _link_variables(
     alias: str, name: str, address: str, config: ContainerConfig
 ) -> Iterator[str]:
-    """Return Docker's link variables: ports, port ranges, and the other's environment."""
+    """Return Docker's link variables: ports, ranges and the target's environment."""
     prefix = alias.upper().replace("-", "_") + "_"
     exposed = sorted(
         (published_ports.parse_port(key) for key in config.exposed_ports),

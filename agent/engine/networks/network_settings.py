@@ -1,8 +1,8 @@
 """The networks of a container as the API shows them, by name like Docker. Pure.
 
-A task's container shows the networks of its service, and those that a user connected it to. The
+A task's container shows its service's networks, and those that a user connected it to. The
 gateway network, which all tasks have, is shown under a name that Swarm users know: `ingress` if
-the cluster's published ports lead to the task, `bridge` if the task is on no other network.
+the routing mesh forwards to the task, `bridge` if the task has no other network.
 """
 
 import hashlib
@@ -19,12 +19,12 @@ INGRESS = "ingress"
 
 
 class KnownNetworks(msgspec.Struct, frozen=True, kw_only=True):
-    """What is shown of networks but is not in a container's record.
+    """Network details that the API shows but a container's record lacks.
 
     Attributes:
         local: ids of this host's predefined networks, by name.
         names: names of the cluster's networks, by id.
-        published: whether ports published in the cluster lead to the container.
+        published: whether the routing mesh forwards published ports to the container.
     """
 
     local: Mapping[str, str]
@@ -37,7 +37,7 @@ class ShownNetwork(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         network_id: "" if unknown.
-        has_dns: whether containers are found by name on the network.
+        has_dns: whether container names resolve on the network.
         requested: the user's settings; None for a task's network, whose addresses managers
             chose.
     """
@@ -55,36 +55,43 @@ def shown_networks(record: Record, networks: KnownNetworks) -> list[ShownNetwork
     if record.network == "container":
         return []
     if record.network in ("bridge", "joined"):
-        return [_user_network(record, each, networks) for each in record.networks]
+        return [_user_network(record, joined, networks) for joined in record.networks]
     if not record.attachments:
         return [_predefined_network(record, record.network, networks, record.network)]
     shown = [
         ShownNetwork(
-            name=networks.names.get(each.network, each.network),
-            network_id=each.network,
-            interface=_interface(record, each.network),
-            aliases=each.aliases,
+            name=networks.names.get(attachment.network, attachment.network),
+            network_id=attachment.network,
+            interface=_interface(record, attachment.network),
+            aliases=attachment.aliases,
             has_dns=True,
         )
-        for each in record.attachments
-        if each.network != GWBRIDGE
+        for attachment in record.attachments
+        if attachment.network != GWBRIDGE
     ]
-    connected_by_user = [_user_network(record, each, networks) for each in record.joined]
+    connected_by_user = [_user_network(record, joined, networks) for joined in record.joined]
     if networks.published:
         shown.append(_predefined_network(record, INGRESS, networks, GWBRIDGE))
-    if not shown and all(each.name != BRIDGE for each in connected_by_user):
+    if not shown and all(network.name != BRIDGE for network in connected_by_user):
         shown.append(_predefined_network(record, BRIDGE, networks, GWBRIDGE))
     return shown + connected_by_user
 
 
 def networks_json(record: Record, networks: KnownNetworks) -> dict[str, Any]:
     """Return `NetworkSettings.Networks`."""
-    return {each.name: _network_json(record, each) for each in shown_networks(record, networks)}
+    return {
+        network.name: _network_json(record, network)
+        for network in shown_networks(record, networks)
+    }
 
 
 def bridge_interface(record: Record, networks: KnownNetworks) -> Interface:
-    """Return the interface on `bridge`, which `NetworkSettings` shows outside of `Networks`."""
-    on = (each.interface for each in shown_networks(record, networks) if each.name == BRIDGE)
+    """Return the `bridge` interface, shown at the top level of `NetworkSettings`."""
+    on = (
+        network.interface
+        for network in shown_networks(record, networks)
+        if network.name == BRIDGE
+    )
     return next(on, NO_INTERFACE)
 
 
@@ -157,14 +164,14 @@ def _ipam_json(ipam_config: EndpointIPAMConfig | None) -> dict[str, Any] | None:
 
 
 def _assigned_addresses(interface: Interface) -> dict[str, str]:
-    """Return the addresses that managers chose, shown like addresses that a user asked for."""
+    """Return manager-assigned IP addresses in the format of user-requested ones."""
     shown = {"IPv4Address": interface.ipv4, "IPv6Address": interface.ipv6}
     return {key: address for key, address in shown.items() if address}
 
 
 def _dns_names(record: Record, network: ShownNetwork) -> list[str]:
     names = (record.name, *network.aliases, record.id[:12], record.config.hostname)
-    return [each for each in dict.fromkeys(names) if each]
+    return [name for name in dict.fromkeys(names) if name]
 
 
 def _endpoint_id(record: Record, network: ShownNetwork) -> str:
@@ -174,5 +181,5 @@ def _endpoint_id(record: Record, network: ShownNetwork) -> str:
 
 
 def names_and_ids(shown: Iterable[ShownNetwork]) -> list[str]:
-    """Return the names and ids by which a list filter may name the networks."""
-    return [text for each in shown for text in (each.name, each.network_id) if text]
+    """Return the network names and ids that a list filter can match."""
+    return [text for network in shown for text in (network.name, network.network_id) if text]

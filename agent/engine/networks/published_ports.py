@@ -26,7 +26,7 @@ def port_bindings(
 
     With `-P` each exposed port gets a free host port.
 
-    `address` is the host address for bindings that name none.
+    `address` is the host IP for bindings that specify none.
     """
     found: list[PortBinding] = []
     for key, bindings in host.port_bindings.items():
@@ -64,7 +64,7 @@ def parse_port(key: str) -> tuple[Protocol, int]:
 
 
 def single_ports(exposed: Mapping[str, Mapping[str, str]]) -> Mapping[str, Mapping[str, str]]:
-    """Return exposed ports one by one. Images and clients also say `80-82`, `53/UDP` or `0`."""
+    """Normalize exposed ports to single ones; input may be `80-82`, `53/UDP` or `0`."""
     found: dict[str, Mapping[str, str]] = {}
     in_ranges = 0
     for key, value in exposed.items():
@@ -74,8 +74,8 @@ def single_ports(exposed: Mapping[str, Mapping[str, str]]) -> Mapping[str, Mappi
             in_ranges += last - first + 1
             if last < first or in_ranges > _MAX_EXPOSED:
                 raise InvalidArgument(
-                    f'invalid port specification: "{key}": a range goes upwards, and all'
-                    f" together have at most {_MAX_EXPOSED} ports"
+                    f'invalid port specification: "{key}": a range must be ascending, and'
+                    f" all ranges together may have at most {_MAX_EXPOSED} ports"
                 )
             found |= {f"{port}/{protocol or 'tcp'}": {} for port in range(first, last + 1)}
         elif span != "0":
@@ -117,14 +117,14 @@ def ports_json(config: ContainerConfig, endpoint: Endpoint | None) -> list[dict[
 
 
 def _addresses(port: PortBinding) -> tuple[str, ...]:
-    """Return the addresses to show; a binding to all addresses is shown for both families."""
+    """Return the IPs to show; a wildcard binding is shown for IPv4 and IPv6."""
     return (ANY_ADDRESS, ANY_ADDRESS6) if port.host_ip == ANY_ADDRESS else (port.host_ip,)
 
 
 def _host_ports(text: str) -> tuple[int, int]:
     """Return the host port, or the range to choose one from; 0, 0 for any free port."""
     found = _HOST_PORTS.fullmatch(text)
-    first, last = (int(each or 0) for each in found.groups()) if found else (-1, -1)
+    first, last = (int(group or 0) for group in found.groups()) if found else (-1, -1)
     if not 0 <= first <= 65535 or last > 65535 or 0 < last < first or (last and not first):
         raise InvalidArgument(
             f'invalid port specification: "{text}": a port, or a range such as 8000-8010',

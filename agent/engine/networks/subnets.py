@@ -1,7 +1,7 @@
 """Choose the subnets of a new network on this host: the requested ones, or free ones. Pure.
 
-The same network gets the same subnets again on the same host: IPv4 candidates are tried in a
-fixed order, and the IPv6 subnet is derived from the network's name.
+The choice is repeatable on the same host: IPv4 candidates are tried in a fixed order, and the
+IPv6 subnet is derived from the network's name.
 """
 
 import hashlib
@@ -25,23 +25,23 @@ def choose_pools(
     """Return the address pools of a new network, IPv4 first.
 
     Args:
-        spec: the requested network, already checked.
+        spec: the requested network, already validated.
         seed: the text from which an IPv6 subnet is derived, if none is requested.
         used: subnets of other networks, of this host and of the cluster.
-        routes: subnets that the host reaches by itself. They are used only if requested.
+        routes: subnets in the host's own routes. They are used only if requested.
 
     Raises:
         PermissionDenied: a requested subnet overlaps with another network's.
         ResourceExhausted: no subnet is free.
     """
-    used_subnets = [ip_network(each) for each in used]
+    used_subnets = [ip_network(subnet) for subnet in used]
     families = (4, 6) if spec.enable_ipv6 else (4,)
     pools = [
-        _requested_pool(each, used_subnets)
-        for each in spec.ipam.config
-        if each.subnet and ip_network(each.subnet).version in families
+        _requested_pool(config, used_subnets)
+        for config in spec.ipam.config
+        if config.subnet and ip_network(config.subnet).version in families
     ]
-    versions = {each.network.version for each in pools}
+    versions = {pool.network.version for pool in pools}
     if 4 not in versions:
         free = find_avoiding_routes(
             map(ip_network, routes), lambda met: _free_subnet([*used_subnets, *met])
@@ -71,13 +71,13 @@ def _requested_pool(config: IPAMConfig, used_subnets: Iterable[AnyNetwork]) -> P
 def _pool(subnet: AnyNetwork, config: IPAMConfig) -> Pool:
     reserved = tuple(config.auxiliary_addresses.values())
     gateway = config.gateway or next(
-        str(each) for each in _hosts(subnet) if str(each) not in reserved
+        str(address) for address in _hosts(subnet) if str(address) not in reserved
     )
     return Pool(
         subnet=str(subnet),
         gateway=str(ip_address(gateway)),
         within=config.ip_range,
-        reserved=tuple(str(ip_address(each)) for each in reserved),
+        reserved=tuple(str(ip_address(address)) for address in reserved),
     )
 
 
@@ -87,7 +87,9 @@ def _hosts(subnet: AnyNetwork) -> Iterator[object]:
 
 def _free_subnet(used_subnets: list[AnyNetwork]) -> IPv4Network | None:
     for candidate in (*_LARGE_SUBNETS, *_SMALL_SUBNETS):
-        if not any(each.version == 4 and candidate.overlaps(each) for each in used_subnets):
+        if not any(
+            subnet.version == 4 and candidate.overlaps(subnet) for subnet in used_subnets
+        ):
             return candidate
     return None
 

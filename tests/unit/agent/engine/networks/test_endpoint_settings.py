@@ -75,7 +75,7 @@ def test_a_namespace_of_others_goes_with_no_network(mode: str) -> None:
     [
         ("bridge", ALIASED, "only for containers in user defined networks"),
         ("red", EndpointSettings(links=("x:y:z",)), "bad format for links: x:y:z"),
-        ("bridge", EndpointSettings(links=("x:y",)), "links there are made with the container"),
+        ("bridge", EndpointSettings(links=("x:y",)), "must be set at container creation"),
         (
             "red",
             EndpointSettings(driver_opts={"com.docker.network.endpoint.expose": "b"}),
@@ -84,7 +84,7 @@ def test_a_namespace_of_others_goes_with_no_network(mode: str) -> None:
         (
             "red",
             EndpointSettings(driver_opts={"com.docker.network.endpoint.ifname": "a/b"}),
-            "no name of an interface",
+            "not a valid interface name",
         ),
         (
             "red",
