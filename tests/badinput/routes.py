@@ -249,7 +249,10 @@ _OF_AGENT = _VOLUME_ROUTES | {
     docker_routes.EXEC_CREATE: Example(target="victim", body={"Cmd": ["true"]}),
     docker_routes.EXEC_RESIZE: Example(query=("h", "w")),
     docker_routes.IMAGE_TAG: Example(target="busybox"),
-    docker_routes.IMAGE_PULL: Example(given={"fromImage": "Invalid"}, skip=("fromImage",)),
+    docker_routes.IMAGE_PULL: Example(
+        given={"fromImage": "127.0.0.1:1/nosuch"},
+        skip=("fromImage", "changes", "message", "repo"),
+    ),
     docker_routes.IMAGE_SEARCH: Example(skip=("term",)),
     docker_routes.REGISTRY_LOGIN: Example(skip=("body",)),
     docker_routes.DISTRIBUTION_INSPECT: Example(skip=("target",)),
