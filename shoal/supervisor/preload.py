@@ -55,6 +55,8 @@ SHARED_MODULES = (
     "shoal.model.api.host_usage",
     "shoal.model.api.metrics",
     "shoal.model.logs.search",
+    "shoal.model.apps.names",
+    "shoal.model.apps.versions",
     "shoal.model.assignment",
     "shoal.model.access.image_names",
     "shoal.model.access.privileges",

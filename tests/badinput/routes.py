@@ -19,7 +19,7 @@ from shoal.model.spec.cluster import InitRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
 from tests.badinput.routers import AGENT_HANDLERS, MANAGER_HANDLERS
-from tests.badinput.values import BAD_FILTERS, BAD_TEXTS
+from tests.badinput.values import BAD_FILTERS, BAD_NAMES, BAD_TEXTS
 from tests.upgrade.routes import inputs_of
 
 Model = type[msgspec.Struct]
@@ -31,8 +31,8 @@ class Example(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         target: the value of the path's first variable; all others are `nosuch`.
         given: valid parameters, so that the handler gets as far as the invalid one.
-        query: parameters that the handler reads under a computed name.
-        skip: parameters, or "body", whose values would reach another host or never end.
+        query: the parameters to try, instead of those found in the handler's source.
+        skip: parameters, "target" or "body", if a value would reach another host or wait.
     """
 
     target: str = "nosuch"
@@ -59,9 +59,10 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     def bad_paths(self) -> Iterator[str]:
         """Yield paths with their query, each with one bad variable, parameter or filter."""
         target = self.example.target
+        if "{" in self.route.pattern and "target" not in self.example.skip:
+            for name in BAD_NAMES:
+                yield self._target(quote(name, safe="").replace(".", "%2E"), {})
         for text in BAD_TEXTS:
-            if "{" in self.route.pattern and "target" not in self.example.skip:
-                yield self._target(quote(text, safe="").replace(".", "%2E"), {})
             yield from (self._target(target, {name: text}) for name in sorted(self.query))
         if self.filters:
             yield from (self._target(target, {"filters": text}) for text in BAD_FILTERS)
@@ -91,7 +92,7 @@ def _entries(
             yield Entry(
                 route=route,
                 example=example,
-                query=frozenset({*names, *example.query} - {"filters", *example.skip}),
+                query=frozenset(set(example.query or names) - {"filters", *example.skip}),
                 filters=any(how == "filters" for how, _ in inputs),
                 model=None if "body" in example.skip else model,
             )
@@ -255,9 +256,11 @@ _OF_AGENT = _VOLUME_ROUTES | {
     ),
     docker_routes.IMAGE_SEARCH: Example(skip=("term",)),
     docker_routes.REGISTRY_LOGIN: Example(skip=("body",)),
+    docker_routes.MANIFEST_GET: Example(skip=("target",)),
+    docker_routes.MANIFEST_HEAD: Example(skip=("target",)),
     docker_routes.DISTRIBUTION_INSPECT: Example(skip=("target",)),
     docker_routes.BUILD: Example(
-        query=("buildargs", "labels", "ulimits", "cachefrom"), skip=("remote", "session")
+        query=("buildargs", "labels", "ulimits", "cachefrom", "memory", "platform", "t")
     ),
     docker_routes.BUILD_PRUNE: Example(
         given={"keep-storage": "1"},
@@ -272,9 +275,9 @@ _OF_AGENT = _VOLUME_ROUTES | {
     docker_routes.PLUGIN_PULL: _NO_REMOTE,
     docker_routes.SWARM_JOIN: Example(skip=("body",)),
     shoal_routes.PLUGIN_COPY_INSTALL: Example(skip=("body",)),
-    shoal_routes.VOLUME_SEED_STATE: Example(query=("recorded",)),
+    shoal_routes.VOLUME_SEED_STATE: Example(query=("name", "recorded")),
     shoal_routes.IMAGE_ALLOW: Example(given={"node": "a", "image": "nosuch"}),
-    shoal_routes.IMAGE_ALLOW_RELAY: Example(given={"node": "a"}, query=("holder",)),
+    shoal_routes.IMAGE_ALLOW_RELAY: Example(given={"node": "a"}, query=("node", "holder")),
 }
 
 CLUSTER = tuple(_entries(MANAGER_HANDLERS, _OF_MANAGER))
