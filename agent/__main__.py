@@ -83,7 +83,6 @@ from shoal.common.host.supervisor_messages import (
 from shoal.common.linux.mountinfo import filesystem_at, mounts
 from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.common.random_values import new_hex_id
-from shoal.model.audit import HOST_AUDIT_PATH
 from shoal.model.errors import ClusterError
 from shoal.model.resources import parse_generic_resources
 
@@ -243,7 +242,7 @@ async def _api_server(
         lambda name_or_id: engine.find(name_or_id).record.name,
         SystemClock(),
     )
-    router.add("GET", HOST_AUDIT_PATH, recorder.list_entries, stream=True)
+    router.bind_all(recorder)
     server = EngineServer(router, identify=peers.identify, run_handler=recorder.run)
     await stack.enter_async_context(server)
     await stack.enter_async_context(

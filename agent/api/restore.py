@@ -13,7 +13,7 @@ from agent.volumes.local_driver import Volumes
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_headers
-from shoal.common.engine_http.router import Router, handles
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient
 from shoal.model.api import shoal_routes
 from shoal.model.backup import HostState
@@ -37,9 +37,6 @@ class RestoreHandlers:
         self._commands = commands
         self._volumes = volumes
         self._manager = UnixClient(LOCAL_MANAGER, manager_socket, caller_headers, max_idle=0)
-
-    def add_routes(self, router: Router) -> None:
-        router.bind_all(self)
 
     @handles(shoal_routes.HOST_STATE)
     async def host_state(self, call: Call) -> web.StreamResponse:

@@ -11,10 +11,6 @@ from typing_extensions import override
 
 from shoal.model.formats.json_names import SwarmJSON, always
 
-AUDIT_PATH = "/shoal/v1/audit"
-TIMELINE_PATH = "/shoal/v1/timeline"
-HOST_AUDIT_PATH = "/shoal/v1/host/audit"
-
 KEPT_ENTRIES = 10_000
 _MAX_TEXT_BYTES = 300
 
