@@ -4,12 +4,10 @@ import sys
 
 __version__ = "0.3.0"
 
-if not (
-    sys.flags.isolated and sys.flags.no_site
-):  # see `isolated_python`: those use no asyncio
+if not (sys.flags.isolated and sys.flags.no_site):  # `isolated_python` scripts use no asyncio
     from shoal import asyncio_timeout_fix
 
-    asyncio_timeout_fix.patch_asyncio_timeout()  # before anything of Shoal waits
+    asyncio_timeout_fix.patch_asyncio_timeout()  # before any Shoal code awaits
 
 if sys.argv[:1] == ["-c"] and sys.argv[-2:] == ["agent.__main__", "manager.__main__"]:
     from shoal import upgrade_check

@@ -1,9 +1,9 @@
 """Fix `asyncio.timeout` of Python before 3.11.4; Debian 12 has 3.11.2.
 
-There, if a task was ever cancelled before, `asyncio.timeout` takes its own timeout for another
-cancellation and raises CancelledError instead of TimeoutError: the task ends silently. A
-`TaskGroup` leaves its parent task in this state if a child fails while the parent waits for the
-others. See gh-102780 of CPython. The class itself is patched, because libraries use it too.
+In those versions, if a task was ever cancelled, `asyncio.timeout` mistakes its own timeout for
+another cancellation and raises CancelledError instead of TimeoutError: the task exits silently.
+A `TaskGroup` leaves its parent task in this state if a child fails while the parent waits for
+the others. See gh-102780 of CPython. The class itself is patched, because libraries use it too.
 """
 
 import asyncio
@@ -11,12 +11,12 @@ import sys
 from asyncio import timeouts
 from types import TracebackType
 
-_MENDED = (3, 11, 4)
+_FIXED_IN = (3, 11, 4)
 
 
 def patch_asyncio_timeout() -> None:
     """Replace two methods of `asyncio.Timeout` if this Python has the bug."""
-    if sys.version_info >= _MENDED:
+    if sys.version_info >= _FIXED_IN:
         return
     enter, leave = timeouts.Timeout.__aenter__, timeouts.Timeout.__aexit__
 

@@ -1,1 +1,1 @@
-"""Runs and configures Traefik on an ingress host. See docs/design/ingress.md."""
+"""Runs and configures Traefik on an ingress node. See docs/design/ingress.md."""

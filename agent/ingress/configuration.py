@@ -28,21 +28,21 @@ FLAGS = (
     "--api.dashboard=false",
     "--global.checknewversion=false",
     "--log.nocolor=true",
-    # A request for a task on a lost host soon tries another task.
+    # A request to a task on a failed node is soon retried on another task.
     f"--serverstransport.forwardingtimeouts.dialtimeout={_DIAL}",
-    # A stopping task waits for idle connections too. And Traefik closes them before common
-    # servers do, which would fail a request that is just being sent.
+    # A stopping task also waits for idle connections. Traefik must close them before common
+    # servers do, or a request in flight would fail.
     f"--serverstransport.forwardingtimeouts.idleconntimeout={_IDLE}",
 )
 _TIMEOUTS = "transport.respondingtimeouts"
 LONG_UPLOAD_FLAGS = tuple(
     f"--entrypoints.{name}.{_TIMEOUTS}.readtimeout=6h" for name in (HTTP, HTTPS)
 )
-"""With these, `stalled_clients` does the job of Traefik's 60 s."""
+"""With these flags, `stalled_clients` replaces Traefik's 60 s read timeout."""
 _METRICS = "--metrics.prometheus"
 _METRICS_FLAGS = (
     f"{_METRICS}.entrypoint={LOCAL_ENTRY_POINT}",
-    # Routers count each request once, also one that is retried or that a middleware refuses.
+    # Router metrics count each request once, even if it is retried or a middleware rejects it.
     f"{_METRICS}.addrouterslabels=true",
     f"{_METRICS}.addserviceslabels=false",
     f"{_METRICS}.addentrypointslabels=false",
@@ -53,24 +53,24 @@ _NOT_PLAIN = re.compile(r"[^ -~]|\{(?=\{)")
 
 
 class Configuration(msgspec.Struct, frozen=True):
-    """A file for Traefik; once that is loaded, the local entry point has a route to `probe`."""
+    """Traefik's dynamic configuration; once loaded, the local entry point serves `probe`."""
 
     content: bytes
     probe: str
 
 
 def flags_with(arguments: Sequence[str]) -> tuple[str, ...]:
-    """Return all flags; the user's replace those of the same name, and whole groups.
+    """Merge the user's flags into the defaults, overriding by name or by group.
 
-    The groups are the flags for metrics, and the timeouts for clients.
+    The groups are the metrics flags and the client timeouts.
     """
-    given = {each.partition("=")[0].lower() for each in arguments}
+    given = {argument.partition("=")[0].lower() for argument in arguments}
     flags: tuple[str, ...] = FLAGS
     if not any(_METRICS in name for name in given):
         flags += _METRICS_FLAGS
     if not any(_TIMEOUTS in name for name in given):
         flags += LONG_UPLOAD_FLAGS
-    return (*(each for each in flags if each.partition("=")[0] not in given), *arguments)
+    return (*(flag for flag in flags if flag.partition("=")[0] not in given), *arguments)
 
 
 def configuration_of(
@@ -80,7 +80,7 @@ def configuration_of(
     *,
     stopping: bool = False,
 ) -> Configuration:
-    """Return the file. If `stopping`, each response tells the client to connect anew."""
+    """Build Traefik's file. If `stopping`, responses get `Connection: close`."""
     routers, services, middlewares = (
         dict(routing.http.get(section, {}))
         for section in ("routers", "services", "middlewares")
@@ -104,7 +104,7 @@ def configuration_of(
     if routing.default_certificate is not None:
         default = certificates[routing.default_certificate]
     first, *pairs = (
-        {"certFile": one.chain, "keyFile": one.key} for one in (default, *certificates)
+        {"certFile": pair.chain, "keyFile": pair.key} for pair in (default, *certificates)
     )
     file["tls"] = {"stores": {"default": {"defaultCertificate": first}}}
     if pairs:
@@ -115,9 +115,9 @@ def configuration_of(
 
 
 def _own_tls_transports(services: Options) -> Options:
-    """Return the transports to tasks with a certificate of their own, which is not verified.
+    """Return transports to tasks that serve their own, unverified certificate.
 
-    The managers name the tasks' addresses, as they do for plain HTTP.
+    The tasks' IP addresses come from the managers, as for plain HTTP.
     """
     names = (
         service.get("loadBalancer", {}).get("serversTransport") for service in services.values()
@@ -133,7 +133,7 @@ def _own_tls_transports(services: Options) -> Options:
 
 
 def hold_addresses(backends: Iterable[str]) -> dict[str, str]:
-    """Return the backends' loopback addresses, which stay the same after an agent's restart.
+    """Return each backend's loopback address, stable across agent restarts.
 
     Backends whose addresses collide get none: a request must never reach another backend.
     """
@@ -148,7 +148,7 @@ def _hold_address(backend: str) -> str:
 
 
 def _held_backends(routing: Routing) -> Options:
-    """Return the held backends with the agent as their server; it answers no health check."""
+    """Return the held backends, pointed at the agent and without health checks."""
     services = routing.http.get("services", {})
     found: Options = {}
     for name, address in hold_addresses(services if routing.held else ()).items():
@@ -161,7 +161,7 @@ def _held_backends(routing: Routing) -> Options:
 
 
 def with_servers_of(newer: Routing, older: Routing) -> Routing:
-    """Return the older routes, leading to the tasks of the newer ones."""
+    """Return the older routes with the backend servers of the newer ones."""
     services, present = dict(older.http.get("services", {})), newer.http.get("services", {})
     for name, service in services.items():
         if "loadBalancer" in service:

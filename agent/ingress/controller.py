@@ -1,8 +1,8 @@
-"""Runs the task of Traefik: as any other task, with these differences.
+"""The task controller for Traefik, which differs from other tasks as follows.
 
-The agent chooses the program and its flags. The task runs, and so gets connections, only once
-Traefik has loaded its routes. It fails if Traefik stops loading them. When it is to stop, it
-serves its clients until the last has left, because their websockets lead to tasks that go on.
+The agent chooses the binary and its flags. The task is running, and receives connections, only
+after Traefik has loaded its routes. It fails if Traefik stops loading them. On shutdown it
+waits for the last client to disconnect, because websockets connect to tasks that keep running.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from shoal.model.ingress.traefik_source import OLDEST_VERSION, PROXY_SERVICE, SO
 
 START_SECONDS = 120.0
 _PROGRAM = "/traefik"
-_OLD_MANAGER = "this host's manager sends no routes: upgrade all managers"
+_OLD_MANAGER = "this node's manager sends no routes: upgrade all managers"
 _STUCK = f"Traefik did not load its new routes within {STUCK_SECONDS} s and was killed"
 
 
@@ -94,7 +94,7 @@ class ProxyController:
             config=ContainerConfig(),
             tag=f"localhost/{PROXY_SERVICE}:empty",
             platform=self._images.platform(""),
-            created="1970-01-01T00:00:00Z",  # so that it is the same image each time
+            created="1970-01-01T00:00:00Z",  # fixed, for a stable image ID
         )
         await self._images.make(draft, no_files())
         return draft.tag
@@ -125,7 +125,7 @@ class ProxyController:
     async def wait(self) -> bool:
         proxy = self._proxy
         ended = await self._until(lambda: proxy.abandoned or proxy.is_stuck, self._engine.wait)
-        if ended is None:  # without this task, the mesh leads to hosts that have the routes
+        if ended is None:  # failing makes the routing mesh use nodes with current routes
             await self._fail(_STUCK if proxy.is_stuck else _OLD_MANAGER)
         return bool(ended)
 
@@ -152,7 +152,7 @@ class ProxyController:
         return self._engine.state()
 
     async def _stop(self) -> None:
-        if self._proxy.is_stuck:  # leaving tasks wait until it is gone
+        if self._proxy.is_stuck:  # stopping tasks wait for it to exit
             await self._engine.kill()
         await self._engine.shutdown()
         self._proxy.follow(None)
@@ -187,8 +187,8 @@ def _bind(source: Path, target: str) -> Mount:
 
 
 def _host_files() -> list[Mount]:
-    """Return what the host's program needs: the CAs, and for some builds loader and libc."""
-    files = {each: each for each in ("/lib", "/lib64", "/usr/lib", "/usr/lib64")}
+    """Return the mounts that the host's binary needs: CAs, loader and libc."""
+    files = {path: path for path in ("/lib", "/lib64", "/usr/lib", "/usr/lib64")}
     if authorities := ssl.get_default_verify_paths().cafile:
         files["/etc/ssl/certs/ca-certificates.crt"] = authorities
     found = {target: Path(source).resolve() for target, source in files.items()}

@@ -1,7 +1,7 @@
-"""The certificate for clients that ask for an unknown host name.
+"""The certificate served to clients that request an unknown domain.
 
-Without one, Traefik generates an RSA key each time it loads its file, which takes much longer
-than all the rest. An app's certificate would tell its name to anybody who connects.
+Without one, Traefik generates an RSA key on every reload, which dominates the reload time. An
+app's certificate would reveal its domain to any client.
 """
 
 from datetime import UTC, datetime

@@ -28,7 +28,7 @@ _log = structlog.get_logger(__name__)
 MAX_HELD = 1000
 _CHECK_SECONDS, _CONNECT_SECONDS, _RETRY_SECONDS, _REFUSE_SECONDS = 1.0, 2.0, 0.1, 5.0
 _TURNS, _TURN_SECONDS = 4, 0.1
-"""So many released connections may be unanswered for this long: listen queues are short."""
+"""At most this many released connections await a response for this long: backlogs are short."""
 _UNAVAILABLE = (
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain; charset=utf-8\r\n"
     b"Content-Length: 20\r\nConnection: close\r\n\r\nno available server\n"
@@ -40,7 +40,7 @@ NewSocket = Callable[[socket.AddressFamily], socket.socket]
 
 
 class HeldConnections:
-    """The connections that wait for a task, on one Traefik's host."""
+    """The connections of one Traefik that are waiting for a backend task."""
 
     def __init__(self, seconds: float = HOLD_SECONDS, limit: int = MAX_HELD) -> None:
         self._seconds = seconds
@@ -52,7 +52,7 @@ class HeldConnections:
         self.count = 0
 
     def update(self, routing: Routing) -> None:
-        """Take new routes; the firewall must be open for their tasks."""
+        """Apply new routes; the firewall must already be open for their tasks."""
         self._routing, self._backends = routing, None
         self._changed.set()
         self._changed = asyncio.Event()
@@ -66,7 +66,7 @@ class HeldConnections:
                 try:
                     client, _ = await asyncio.get_running_loop().sock_accept(listener)
                 except OSError as error:
-                    _log.warning("request not held", reason=str(error))
+                    _log.warning("failed to hold request", reason=str(error))
                     await asyncio.sleep(_CHECK_SECONDS)
                 else:
                     group.create_task(self._handle(client, new_socket), name="held request")
@@ -88,9 +88,9 @@ class HeldConnections:
     async def _hold(
         self, client: socket.socket, new_socket: NewSocket, turn: contextlib.ExitStack
     ) -> socket.socket | None:
-        """Return a connection to a task; None if none comes, or if the visitor has left.
+        """Connect to a task; None if none appears or the client has disconnected.
 
-        Closing `turn` lets the backend's next connection go on.
+        Closing `turn` releases the backend's next connection.
         """
         address = client.getsockname()[0]
         deadline = monotonic() + self._seconds
@@ -126,7 +126,7 @@ class HeldConnections:
 
     def _state_of(self, address: str) -> tuple[list[tuple[str, int]], bool]:
         """Return the tasks of the backend with this address, and whether to wait for one."""
-        if self._routing is None:  # the agent has restarted, and no manager has spoken yet
+        if self._routing is None:  # the agent restarted and has no routes yet
             return [], True
         services = self._routing.http.get("services", {})
         if self._backends is None:
@@ -138,7 +138,7 @@ class HeldConnections:
 
 
 def _task_at(text: str) -> tuple[str, int] | None:
-    """Return None for a URL from a label that names a host, or that leads back here."""
+    """Return a URL's IP address and port; None for a host name or a loop to here."""
     try:
         url = URL(text)
         address = ip_address(url.host or "")
@@ -168,7 +168,7 @@ async def _connect(server: tuple[str, int], new_socket: NewSocket) -> socket.soc
 
 
 async def _refuse(client: socket.socket) -> None:
-    """Answer 503, and read the rest of the request: closing earlier would lose the answer."""
+    """Respond with 503 and drain the request; an early close would lose the 503."""
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(_REFUSE_SECONDS):
         start = await loop.sock_recv(client, 4096)

@@ -1,8 +1,7 @@
 """The agent's end of the loopback interface in Traefik's network namespace.
 
-There it asks Traefik what it has loaded and counted, holds requests, and serves the responses
-to HTTP-01 challenges, which Traefik cannot do from a file. No host or container can reach these
-ports.
+The agent uses it to query Traefik's state and metrics, hold requests, and respond to HTTP-01
+challenges, which Traefik cannot do from a file. No host or container can reach these ports.
 """
 
 import asyncio
@@ -27,16 +26,16 @@ _TIMEOUT = aiohttp.ClientTimeout(total=5.0)
 
 
 class TraefikClient:
-    """Asks a running Traefik."""
+    """An HTTP client for a running Traefik."""
 
     def __init__(self, session: aiohttp.ClientSession) -> None:
         self._session = session
 
     async def has_loaded(self, probe: str) -> bool:
-        """Whether it has the route of a configuration's probe; False if it does not answer."""
+        """Whether Traefik serves the probe route; False if it does not respond."""
         try:
             async with self._session.get(probe) as response:
-                return response.status == HTTPStatus.IM_A_TEAPOT  # as `noop@internal` answers
+                return response.status == HTTPStatus.IM_A_TEAPOT  # sent by `noop@internal`
         except (aiohttp.ClientError, TimeoutError):
             return False
 

@@ -1,4 +1,4 @@
-"""Finds Traefik's program on this host, for the sources other than an image. Blocking."""
+"""Finds the Traefik binary on this host, for sources other than an image. Blocking."""
 
 import os
 import shutil
@@ -14,10 +14,10 @@ PACKAGE_DIRECTORY = "/usr/local/lib/shoal-traefik"
 
 
 def find_program(source: str) -> Path | None:
-    """Return the program to run; None if Traefik comes from an image.
+    """Return the binary to run; None if Traefik comes from an image.
 
     Raises:
-        FailedPrecondition: the source names a program that this host does not have.
+        FailedPrecondition: the source names a binary that this host does not have.
     """
     if source == AUTO:
         return _of_package() or _on_path()
@@ -39,7 +39,7 @@ def find_program(source: str) -> Path | None:
 def _how_to_install_package() -> str:
     if find_spec("pip") is not None:
         return f"run `{sys.executable} -m pip install {_PACKAGE}`"
-    # As in the Debian package, whose files an upgrade replaces anyway.
+    # For example in the Debian package, whose files an upgrade would replace.
     return f"run `pip install --target {PACKAGE_DIRECTORY} {_PACKAGE}` (Debian: python3-pip)"
 
 
@@ -50,13 +50,13 @@ def _on_path() -> Path | None:
 
 
 def _of_package() -> Path | None:
-    from importlib import metadata  # not at the top: only ingress hosts pay for its memory
+    from importlib import metadata  # imported late: only ingress nodes spend the memory
 
     try:
-        files = [Path(str(each.locate())) for each in metadata.files(_PACKAGE) or ()]
+        files = [Path(str(file.locate())) for file in metadata.files(_PACKAGE) or ()]
     except metadata.PackageNotFoundError:
         files = sorted(Path(PACKAGE_DIRECTORY).rglob("traefik*"))
-    named = (str(each) for each in files if each.name.startswith("traefik"))
+    named = (str(file) for file in files if file.name.startswith("traefik"))
     return next(filter(None, map(_executable, named)), None)
 
 

@@ -1,4 +1,4 @@
-"""All Traefik tasks of this host: none or one, and two while one replaces the other.
+"""This node's Traefik tasks: at most one, or two during a replacement.
 
 Implements `Controllers` and `Ingress` of `agent.cluster.worker`.
 """
@@ -24,7 +24,7 @@ from shoal.model.states import TaskState
 
 
 class Proxies:
-    """Gives Traefik's tasks their routes and their controllers; other tasks get the usual."""
+    """Provides routes and controllers for Traefik's tasks, and delegates other tasks."""
 
     def __init__(
         self,
@@ -74,11 +74,10 @@ class Proxies:
                 self._proxy(task.id).want(None)
             return
         routing = msgspec.json.decode(secrets[ROUTING_ID].data, type=Routing)
-        if not all(each in secrets for each in routing.certificates):
-            return  # they did not fit into the message, and come with the next
+        if not all(key in secrets for key in routing.certificates):
+            return  # they did not fit in this message and arrive with the next
         certificates = tuple(
-            msgspec.json.decode(secrets[each].data, type=KeyPair)
-            for each in routing.certificates
+            msgspec.json.decode(secrets[key].data, type=KeyPair) for key in routing.certificates
         )
         for task in _proxy_tasks(assignments):
             stopping = task.desired_state >= TaskState.SHUTDOWN

@@ -1,7 +1,7 @@
-"""Keeps one task's Traefik, and the firewall in front of it, as the managers want them.
+"""Reconciles one task's Traefik and its firewall rules with the managers' routes.
 
-The task's directory in memory has the configuration, and a copy of the firewall's part. Both
-outlive the agent, and a restarted agent changes neither until a manager has spoken.
+The task's in-memory directory holds the configuration and a copy of the firewall state. Both
+outlive the agent; a restarted agent changes neither until a manager sends routes.
 """
 
 import asyncio
@@ -33,19 +33,19 @@ _log = structlog.get_logger(__name__)
 
 USER = "65534"
 MOUNTED = "traefik"
-"""The directory, within the task's, that Traefik sees."""
+"""The subdirectory of the task's directory that is mounted into Traefik."""
 _ACCESS = "access.json"
 _FOR_TRAEFIK = ReferenceFile(uid=USER, gid=USER, mode=0o400)
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.01, 1.0
 _SLOW_SECONDS = 8.0
 STUCK_SECONDS = 20
-"""A Traefik that loads nothing for so long is killed, while leaving tasks still wait."""
+"""Traefik is killed if it loads nothing for this long, while stopping tasks still wait."""
 _CLOSE_AFTER_SECONDS = 3.0
-"""A backend stays reachable so long after its route is gone, for requests under way."""
+"""How long a backend stays reachable after its route is removed, for requests in flight."""
 
 
 class Wanted(msgspec.Struct, frozen=True):
-    """What a Traefik is to serve."""
+    """The desired configuration of a Traefik."""
 
     routing: Routing
     certificates: tuple[KeyPair, ...]
@@ -57,8 +57,8 @@ class Proxy:
 
     Attributes:
         wanted: None until a manager has sent it.
-        abandoned: this host's manager sends nothing for it, so its routes would become stale.
-        is_starting: the mesh sends it no connections yet, so its routes do not matter.
+        abandoned: this node's manager sends no routes for it, so they would become stale.
+        is_starting: the routing mesh sends it no connections yet, so its routes do not matter.
         is_stuck: it has been behind for `STUCK_SECONDS` without loading anything.
         version: Traefik's, known once it has loaded a configuration.
     """
@@ -68,7 +68,7 @@ class Proxy:
         self._network = network
         self._container: Container | None = None
         self._loaded: tuple[int, Wanted] | None = None
-        # The file differs from `_loaded`, even if that is wanted again.
+        # The file differs from `_loaded`, even if that is the desired state again.
         self._is_loading = False
         self._accepted: Wanted | None = None
         self._held = HeldConnections()
@@ -89,28 +89,28 @@ class Proxy:
 
     @property
     def is_behind(self) -> bool:
-        """Whether Traefik runs and has not loaded what is wanted."""
+        """Whether Traefik is running but has not loaded the desired configuration."""
         differs = self._is_loading or self._loaded != (self._pid, self.wanted)
         return bool(self._pid and self.wanted) and differs
 
     @property
     def serves_old_routes(self) -> bool:
-        """Whether it may still send requests to a task that is leaving."""
+        """Whether Traefik may still send requests to a stopping task."""
         return self.is_behind and not self.is_starting
 
     @property
     def is_ready(self) -> bool:
-        """Whether the running Traefik has loaded routes, be they the newest or not."""
+        """Whether the running Traefik has loaded any routes, current or not."""
         return self._loaded is not None and self._loaded[0] == self._pid
 
     def want(self, wanted: Wanted | None) -> None:
-        """Take what the manager has sent; None if that is nothing."""
+        """Set the desired configuration; None if the manager sent none."""
         if wanted is None or wanted != self.wanted:
             self.wanted, self.abandoned = wanted, wanted is None
             self._notify()
 
     def follow(self, container: Container | None) -> None:
-        """Note that the task's container may have started or ended."""
+        """Record that the task's container may have started or exited."""
         self._container = container
         self._notify()
 
@@ -123,7 +123,7 @@ class Proxy:
         self._changed = asyncio.Event()
 
     async def restore(self) -> None:
-        """Keep the firewall open as it was; before the network adopts the containers."""
+        """Restore the firewall rules. Call before the network adopts containers."""
         try:
             content = await asyncio.to_thread((self._directory / _ACCESS).read_bytes)
         except FileNotFoundError:
@@ -132,7 +132,7 @@ class Proxy:
         await self._network.set_proxy_access(container, self._open)
 
     async def run(self, on_change: Callable[[], None]) -> None:
-        """Configure each process that the container has, until cancelled."""
+        """Configure Traefik each time its container starts, until cancelled."""
         self._on_change = on_change
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_progress(), name="Traefik's progress")
@@ -142,14 +142,14 @@ class Proxy:
             await self._configure()
 
     def _without_timeout(self) -> tuple[int, Routing] | None:
-        """Return pid and routes of a running Traefik that does not drop stalled clients."""
+        """Return the pid and routes of a running Traefik with the long read timeout."""
         if self._container is None or self.wanted is None or not self._pid:
             return None
         has_long_timeout = LONG_UPLOAD_FLAGS[0] in self._container.record.command
         return (self._pid, self.wanted.routing) if has_long_timeout else None
 
     async def _watch_progress(self) -> None:
-        """Count seconds one by one: a pause of the agent or the host is not Traefik's fault."""
+        """Detect a stuck Traefik; count ticks so that a host pause does not count."""
         seconds = 0
         while seconds <= STUCK_SECONDS:
             loaded = self._loaded
@@ -167,7 +167,7 @@ class Proxy:
                 await self._serve(self._container, pid)
             except* (OSError, ClusterError, aiohttp.ClientError) as errors:
                 await asyncio.sleep(_LAST_POLL_SECONDS)
-                if pid == self._pid:  # else the reason is that it has ended
+                if pid == self._pid:  # otherwise the error only means that it exited
                     _log.warning("Traefik not configured yet", reason=str(errors.exceptions[0]))
 
     async def _serve(self, container: Container, pid: int) -> None:
@@ -191,10 +191,10 @@ class Proxy:
     async def _load(
         self, container: str, pid: int, traefik: TraefikClient, wanted: Wanted
     ) -> None:
-        """Write the file and wait until it is loaded; only a slow one yields to a newer one.
+        """Write the file and wait for it to load; only a slow load can be superseded.
 
-        Traefik does not say that it rejects a file. If it takes its last routes with the new
-        tasks instead, it is not stuck, and its replacement would not even start.
+        Traefik does not report a rejected file. If it accepts its last routes with the new
+        tasks instead, it is not stuck, and a replacement would not even start.
         """
         await self._update_firewall(container, wanted.routing.backends)
         self._held.update(wanted.routing)
@@ -217,7 +217,7 @@ class Proxy:
         self._accepted = written
         if written != wanted:
             _log.warning("Traefik may reject its new routes: see its log", container=container)
-            await asyncio.to_thread(self._write, wanted)  # in case that it was only slow
+            await asyncio.to_thread(self._write, wanted)  # in case it was only slow
         if not self.is_ready:
             self.version = await traefik.version()
         deadline = monotonic() + _CLOSE_AFTER_SECONDS
@@ -230,13 +230,13 @@ class Proxy:
         file = configuration_of(
             wanted.routing, wanted.certificates, self_signed(), stopping=wanted.stopping
         )
-        # Traefik reads everything again for each event in its directory; a move is only one.
+        # Traefik reloads on every event in its directory; a rename is a single event.
         write_file(self._directory / "next", file.content, _FOR_TRAEFIK)
         os.replace(self._directory / "next", self._directory / MOUNTED / "ingress.yml")
         return file.probe
 
     async def _update_firewall(self, container: str, needed: Backends) -> None:
-        """Open it for these backends, and close it for those whose time is over."""
+        """Open the firewall for these backends and close it for expired ones."""
         now = monotonic()
         over = {backend for backend, deadline in self._closing.items() if deadline <= now}
         backends = (self._open - over) | needed

@@ -1,9 +1,8 @@
 """Drops clients of Traefik that have stopped in the middle of a request.
 
-Traefik has only one timeout for reading a whole request, which cuts slow uploads too. So that
-timeout is hours, and the agent resets connections that are silent while no task can be working
-on them. Traefik does not say which client a connection to a task belongs to: in doubt, a client
-stays.
+Traefik's only timeout covers reading the whole request, so it also aborts slow uploads. It is
+therefore set to hours, and the agent resets idle connections that no task can be serving.
+Traefik does not map task connections to clients, so in doubt the client is kept.
 """
 
 import asyncio
@@ -19,7 +18,7 @@ _log = structlog.get_logger(__name__)
 
 STALLED_SECONDS = 60.0
 _KEEP_ALIVE_SECONDS = 200.0
-"""Traefik itself closes a connection that has had no further request for 180 s."""
+"""Traefik itself closes a keep-alive connection after 180 s without a request."""
 _FORWARDING_SECONDS = 15.0
 """Traefik forwards what it has read within this time, with all its retries."""
 _POLL_SECONDS = 15.0
@@ -28,7 +27,7 @@ _POLL_SECONDS = 15.0
 def stalled_clients(
     connections: Sequence[Connection], multiplexed: Collection[tuple[str, int]]
 ) -> list[Connection]:
-    """Return the clients to drop. A connection to a `multiplexed` task may serve any client."""
+    """Return the clients to drop. `multiplexed` tasks may be serving any client."""
     to_tasks = [connection for connection in connections if not connection.is_inbound]
     if any((str(task.peer), task.peer_port) in multiplexed for task in to_tasks):
         longest_wait = float("inf")
@@ -59,7 +58,7 @@ def multiplexed_servers(routing: Routing) -> set[tuple[str, int]]:
 
 
 async def drop_stalled_clients(traefik: Callable[[], tuple[int, Routing] | None]) -> None:
-    """Check until cancelled. `traefik` returns its pid and routes, or None to skip a check."""
+    """Poll until cancelled. `traefik` returns pid and routes, or None to skip."""
     last_error = ""
     while True:
         await asyncio.sleep(_POLL_SECONDS)
@@ -69,7 +68,7 @@ async def drop_stalled_clients(traefik: Callable[[], tuple[int, Routing] | None]
             await asyncio.to_thread(_drop, *running)
         except OSError as error:
             if str(error) != last_error and traefik() is not None:
-                _log.warning("stalled clients of Traefik not dropped", reason=str(error))
+                _log.warning("failed to drop Traefik's stalled clients", reason=str(error))
             last_error = str(error)
 
 

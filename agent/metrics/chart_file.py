@@ -1,7 +1,7 @@
 """A day of usage in one file of 10 MB, with a slot for each minute of the day. Blocking.
 
-A slot has a checksum, its minute, and a row for each service: a hash of its name and its
-`Usage`. So what a power cut has torn, or an earlier day has left, reads as a gap.
+A slot has a checksum, its minute, and a row per service: a hash of its name and its `Usage`. A
+slot torn by a power failure, or left from an earlier day, reads as a gap.
 """
 
 import hashlib
@@ -27,19 +27,19 @@ MAX_SERVICES = 200
 
 
 class ChartFile:
-    """The file at a path; it is created again if somebody deletes it."""
+    """The chart file at a path; it is recreated if deleted."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def reserve(self) -> None:
-        """Take the disk space now, so that the charts go on when the disk is full."""
+        """Preallocate the file, so that recording continues on a full disk."""
         with self._open() as file:
-            if shutil.disk_usage(self._path).free > 2 * FILE_BYTES:  # never the last of it
+            if shutil.disk_usage(self._path).free > 2 * FILE_BYTES:  # never fill the disk
                 os.posix_fallocate(file.fileno(), 0, FILE_BYTES)
 
     def write(self, minute: int, used: Mapping[str, Usage]) -> None:
-        """Store a minute, counted from 1970; of too many services, the busiest."""
+        """Store a minute (since 1970), keeping only the busiest services if too many."""
 
         def rank(name: str) -> tuple[float, ...]:
             return name == HOST, used[name].restarts, used[name].requests, used[name].cpu

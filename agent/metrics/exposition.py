@@ -14,7 +14,7 @@ _ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
 def content_type_for(accept: str) -> str:
-    """Return OpenMetrics if the header `Accept` names it, and does not prefer plain text."""
+    """Return OpenMetrics if `Accept` lists it and does not prefer plain text."""
     quality = defaultdict[str, float](float)
     for entry in accept.lower().split(","):
         kind, found = entry.partition(";")[0].strip(), _QUALITY.search(entry)
@@ -36,7 +36,7 @@ def exposition(samples: Iterable[Sample], content_type: str) -> bytes:
         lines += [f"# HELP {family} {metric.help}\n", f"# TYPE {family} {metric.type}\n"]
         if is_open and (unit := family.rpartition("_")[2]) in ("bytes", "seconds"):
             lines.append(f"# UNIT {family} {unit}\n")
-        lines += [_line(each, (*metric.labels, "le")) for each in by_metric[name]]
+        lines += [_line(sample, (*metric.labels, "le")) for sample in by_metric[name]]
     return ("".join(lines) + "# EOF\n" * is_open).encode(errors="replace")
 
 

@@ -1,4 +1,4 @@
-"""Counts the requests to this host's ingress, from the metrics of its Traefik."""
+"""Counts requests to this node's ingress from Traefik's metrics."""
 
 import asyncio
 import re
@@ -16,7 +16,7 @@ from shoal.model.ingress.traefik_source import PROXY_SERVICE, SOURCE_LABEL
 _log = structlog.get_logger(__name__)
 
 _SECONDS = 2.0
-# Managers call the routers of clients' requests `SCHEME-NAME.SERVICE`.
+# Managers name the routers for client requests `SCHEME-NAME.SERVICE`.
 _SERIES = re.compile(
     r'(?P<series>traefik_router_requests_total\{code="(?P<code>\d+)",.*'
     r'router="(?:https?|redirect)-[^@]*\.(?P<service>[\w-]+)@file".*\}) (?P<value>\S+)'
@@ -24,11 +24,11 @@ _SERIES = re.compile(
 _ROUTER = re.compile(r'router="https?-([^@]*)\.[\w-]+@file"')
 
 Series = Mapping[tuple[str, str, str], int]
-"""Traefik's counters by service, status and their whole name."""
+"""Traefik's counters by service, status and full series name."""
 
 
 class IngressRequests:
-    """Counters that go on when Traefik is replaced, or forgets a router that has changed."""
+    """Request counters that survive a Traefik replacement or a changed router."""
 
     def __init__(self) -> None:
         self._last: Mapping[int, Series] = {}
@@ -39,7 +39,7 @@ class IngressRequests:
         return self.add(await read_series(running, self._last))
 
     def add(self, by_process: Mapping[int, Series]) -> dict[tuple[str, str], int]:
-        """Add what is new in the counters; forget the services that no Traefik knows."""
+        """Add the counters' increases; drop services that no Traefik reports."""
         totals = Counter[tuple[str, str]]()
         for key, count in _increases(self._last, by_process):
             totals[key[:2]] += count
@@ -51,11 +51,12 @@ class IngressRequests:
 async def read_series(
     running: Iterable[Container], last: Mapping[int, Series]
 ) -> dict[int, Series]:
-    """Return the counters of each Traefik by pid; the `last` ones if it does not answer."""
+    """Return each Traefik's counters by pid; the `last` ones if it is unreachable."""
     pids = [
-        each.state.pid
-        for each in running
-        if each.service_name == PROXY_SERVICE and SOURCE_LABEL in each.record.config.labels
+        container.state.pid
+        for container in running
+        if container.service_name == PROXY_SERVICE
+        and SOURCE_LABEL in container.record.config.labels
     ]
     found: dict[int, Series] = {}
     for pid in pids:
@@ -63,7 +64,7 @@ async def read_series(
             async with asyncio.timeout(_SECONDS):
                 text = await read_metrics(f"/proc/{pid}/ns/net")
         except (OSError, aiohttp.ClientError) as error:
-            _log.debug("no metrics of Traefik", reason=str(error))
+            _log.debug("failed to read Traefik's metrics", reason=str(error))
             found[pid] = last.get(pid, {})
         else:
             found[pid] = await asyncio.to_thread(parse_requests, text)

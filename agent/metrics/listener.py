@@ -15,7 +15,7 @@ _RETRY_SECONDS = 5.0
 
 
 async def serve_metrics(address: str, api: Router) -> None:
-    """Serve until cancelled. A missing address or a taken port must not stop the agent."""
+    """Serve until cancelled, retrying if the address is missing or in use."""
     host, router, last_reason = parse_metrics_address(address), Router(), ""
     for route in api:
         if route.pattern == docker_routes.METRICS.pattern:
@@ -27,6 +27,6 @@ async def serve_metrics(address: str, api: Router) -> None:
                     await asyncio.Event().wait()
             except OSError as error:
                 if str(error) != last_reason:
-                    _log.warning("metrics_address is not served yet", reason=str(error))
+                    _log.warning("cannot listen on metrics_address yet", reason=str(error))
                 last_reason = str(error)
             await asyncio.sleep(_RETRY_SECONDS)

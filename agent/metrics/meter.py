@@ -21,7 +21,7 @@ _FRESH_SECONDS = 1.0
 
 
 class Meter:
-    """Reads when it is asked, but at most once a second."""
+    """Reads the counters on demand, at most once a second."""
 
     def __init__(self, engine: Engine, config: AgentConfig, clock: Clock) -> None:
         self._engine = engine
@@ -29,7 +29,7 @@ class Meter:
         self._clock = clock
         self._ingress = IngressRequests()
         self._last: Reading | None = None
-        self._reading = asyncio.Lock()  # callers at the same time share one reading
+        self._reading = asyncio.Lock()  # concurrent callers share one reading
 
     async def read(self) -> Reading:
         async with self._reading:
@@ -40,11 +40,15 @@ class Meter:
 
     async def _read(self, now: float) -> Reading:
         containers = list(self._engine.registry)
-        running = [each for each in containers if each.state.running]
-        services = {each.service_name for each in containers if each.service_name}
-        # With another's network, the traffic is not their own.
+        running = [container for container in containers if container.state.running]
+        services = {
+            container.service_name for container in containers if container.service_name
+        }
+        # Containers that share a network namespace have no traffic of their own.
         pids = [
-            one.state.pid for one in running if one.record.network not in ("host", "container")
+            container.state.pid
+            for container in running
+            if container.record.network not in ("host", "container")
         ]
         traffic = await asyncio.to_thread(
             lambda: {pid: _traffic(interface_counters(pid).values()) for pid in pids}
@@ -53,11 +57,11 @@ class Meter:
             at=now,
             host=await asyncio.to_thread(_read_host, self._config),
             containers={
-                each.id: reading
-                for each in running
-                if (reading := await self._read_container(each, traffic)) is not None
+                container.id: reading
+                for container in running
+                if (reading := await self._read_container(container, traffic)) is not None
             },
-            states=Counter[str](each.state.status for each in containers),
+            states=Counter[str](container.state.status for container in containers),
             restarts=self._engine.restarts.read(services),
             requests=await self._ingress.read(running),
             archived_logs=self._engine.log_archive.size,
@@ -66,7 +70,7 @@ class Meter:
     async def _read_container(
         self, container: Container, traffic: Mapping[int, tuple[int, int]]
     ) -> ContainerReading | None:
-        """Return None if it has ended meanwhile."""
+        """Read a container's counters; None if it has exited meanwhile."""
         record, health = container.record, container.health
         try:
             stats = await self._engine.runtime.stats(container.id)
@@ -87,7 +91,7 @@ class Meter:
 
 
 def cpu_seconds() -> float:
-    """Return how long all cores together have been busy since the boot."""
+    """Return the busy time of all cores since boot."""
     ticks = map(int, Path("/proc/stat").read_text().split(maxsplit=8)[1:8])
     user, nice, system, _idle, _waiting, interrupts, soft_interrupts = ticks
     busy = user + nice + system + interrupts + soft_interrupts
@@ -116,6 +120,6 @@ def _read_host(config: AgentConfig) -> HostReading:
 
 
 def _traffic(interfaces: Collection[Mapping[str, int]]) -> tuple[int, int]:
-    return sum(each["rx_bytes"] for each in interfaces), sum(
-        each["tx_bytes"] for each in interfaces
+    return sum(nic["rx_bytes"] for nic in interfaces), sum(
+        nic["tx_bytes"] for nic in interfaces
     )

@@ -1,4 +1,4 @@
-"""The counters of a host at one moment, and what was used between two such moments. Pure."""
+"""A snapshot of a host's counters, and the usage between two snapshots. Pure."""
 
 from collections import defaultdict
 from collections.abc import Mapping
@@ -9,7 +9,7 @@ from agent.runtime.runtime import Stats
 from shoal.model.api.charts import Usage
 
 HOST = ""
-"""Stands for the whole host among the names of services."""
+"""The pseudo service name for the whole host."""
 
 
 class HostReading(msgspec.Struct, frozen=True, kw_only=True):
@@ -26,7 +26,7 @@ class HostReading(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ContainerReading(msgspec.Struct, frozen=True, kw_only=True):
-    """A running container; `service` is empty for one of `docker run`."""
+    """A running container's counters; `service` is empty for a standalone container."""
 
     name: str
     service: str
@@ -47,7 +47,7 @@ class ContainerReading(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Reading(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything at the Unix time `at`.
+    """All counters at the Unix time `at`.
 
     Attributes:
         containers: by id.
@@ -66,15 +66,15 @@ class Reading(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def increase(before: float, now: float) -> float:
-    """Return how much a counter has grown; one that has fallen has started again at zero."""
+    """Return a counter's increase, treating a decrease as a reset to zero."""
     return now - before if now >= before else now
 
 
 def usage_between(before: Reading, now: Reading) -> dict[str, Usage]:
-    """Return what each service and the `HOST` have used; `now` must be the later reading."""
+    """Return the usage of each service and of `HOST` between two readings."""
     seconds = now.at - before.at
     used = defaultdict[str, Usage](Usage)
-    # Traffic is a sum over interfaces: it falls, without starting again, when one is removed.
+    # Traffic is a sum over interfaces: removing one lowers it, which is not a reset.
     used[HOST] = Usage(
         cpu=max(0, now.host.cpu_seconds - before.host.cpu_seconds) / seconds,
         memory=now.host.memory - now.host.memory_available,

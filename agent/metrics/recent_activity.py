@@ -1,4 +1,4 @@
-"""Measures what needs two readings: the host's CPU use, and the errors of routes."""
+"""Measures the host's recent CPU usage and the error rates of routes."""
 
 import asyncio
 import os
@@ -16,7 +16,7 @@ _FRESH_SECONDS = 1.0
 
 
 class RecentActivity:
-    """Reads every few seconds, and more often while a manager asks.
+    """Takes a reading every few seconds, and more often while a manager polls.
 
     Attributes:
         cpu_percent: of all cores, between the last two readings; None before the second.
@@ -27,10 +27,8 @@ class RecentActivity:
         self._clock = clock
         self._routes = RouteErrors()
         self._series: dict[int, Series] = {}
-        self._last: tuple[float, float] | None = (
-            None  # the time, and the CPU seconds until then
-        )
-        self._reading = asyncio.Lock()  # older counters after newer ones would count twice
+        self._last: tuple[float, float] | None = None  # (time, CPU seconds)
+        self._reading = asyncio.Lock()  # out-of-order readings would count twice
         self.cpu_percent: int | None = None
 
     @property

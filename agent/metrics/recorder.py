@@ -1,4 +1,4 @@
-"""Writes what was used into the chart file, at the end of each minute."""
+"""Writes resource usage to the chart file at the end of each minute."""
 
 import asyncio
 from collections.abc import Callable
@@ -22,13 +22,14 @@ class Counters(Protocol):
 
 
 class ChartRecorder:
-    """The charts of this host."""
+    """Records and serves this host's chart data."""
 
     def __init__(self, meter: Counters, file: ChartFile, clock: Clock) -> None:
         self.meter = meter
         self._file = file
         self._clock = clock
-        self._open: tuple[int, Reading] | None = None  # the present minute, and its start
+        # the current minute and its first reading
+        self._open: tuple[int, Reading] | None = None
         self._failure = ""
 
     async def run(self) -> None:
@@ -41,7 +42,7 @@ class ChartRecorder:
             await asyncio.sleep(STEP_SECONDS - self._clock.now().timestamp() % STEP_SECONDS)
 
     async def minutes(self, query: ChartQuery) -> Minutes:
-        """Return recorded minutes, and the present one so far."""
+        """Return the recorded minutes, and the current one so far."""
         minutes = await asyncio.to_thread(self._file.read, query)
         now = await self.meter.read()
         if self._open is not None:
@@ -64,7 +65,7 @@ class ChartRecorder:
             await asyncio.to_thread(change)
         except OSError as error:
             if str(error) != self._failure:
-                _log.warning("charts are not recorded", reason=str(error))
+                _log.warning("failed to record chart data", reason=str(error))
             self._failure = str(error)
         else:
             self._failure = ""

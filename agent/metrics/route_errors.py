@@ -1,4 +1,4 @@
-"""Finds the routes of this host's ingress that answer mostly with server errors. Pure.
+"""Finds the ingress routes on this node that mostly return server errors. Pure.
 
 Traefik only counts, so the order of requests within an interval is unknown. An interval with
 errors and successes may be the start or the end of an outage; only several show a partial one.
@@ -14,7 +14,7 @@ from shoal.model.api.host_usage import FailingRoute
 
 MIN_ERRORS = 5
 KEPT = timedelta(minutes=10)
-"""Errors are forgotten after this time, also if no later request shows that they are over."""
+"""Errors expire after this time, even if no later request shows a recovery."""
 _PARTIAL_WINDOW = timedelta(minutes=2)
 _PARTIAL_REQUESTS, _PARTIAL_INTERVALS = 20, 4
 

@@ -1,4 +1,4 @@
-"""Names the values of a reading as metrics. Pure."""
+"""Converts a reading to metric samples. Pure."""
 
 from collections.abc import Iterator
 from typing import get_args
@@ -34,7 +34,7 @@ def host_samples(reading: Reading, hostname: str) -> Iterator[Sample]:
 def _container_samples(container: ContainerReading) -> Iterator[Sample]:
     stats = container.stats
     read, written = (
-        sum(each.bytes for each in stats.blocks if each.op == op) for op in ("read", "write")
+        sum(block.bytes for block in stats.blocks if block.op == op) for op in ("read", "write")
     )
     values = {
         "container_start_time_seconds": container.started_at,

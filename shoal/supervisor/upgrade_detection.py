@@ -23,7 +23,7 @@ class LoadedModules:
         self._stamp = self._current_stamp()
 
     def is_replaced(self) -> bool:
-        """Whether one of the files has changed since."""
+        """Whether any of the files has changed since this object was created."""
         return self._current_stamp() != self._stamp
 
     def _current_stamp(self) -> int:

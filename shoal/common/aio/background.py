@@ -37,17 +37,17 @@ class TaskOwner:
         _ = self._new_task(work, name)
 
     def _new_task(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
-        """As `_start_task`, for a caller who may cancel the task earlier."""
+        """Like `_start_task`, but return the task so the caller can cancel it."""
         task = self._group.create_task(work, name=name)
         self._started.add(task)
         task.add_done_callback(self._started.discard)
         return task
 
     async def _shielded(self, work: Coroutine[Any, Any, T], name: str) -> T:
-        """Run work in the background and return its result; go on if the caller is cancelled.
+        """Run work in the background and await it, shielded from cancellation.
 
-        A client may disconnect at any time, but what it asked for must not be left half done.
-        Unlike `shoal.common.aio.uninterrupted`, the caller is cancelled at once.
+        A client may disconnect at any time, but its operation must not be left half done.
+        Unlike with `shoal.common.aio.uninterrupted`, the caller is cancelled at once.
         """
         result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 

@@ -1,7 +1,7 @@
 """Keep background loops running.
 
-`LoopSupervisor` restarts a loop that failed or ended, with growing delays. `StoppableGroup` is
-a TaskGroup that can be stopped (Python 3.11 has no `TaskGroup.cancel`).
+`LoopSupervisor` restarts a loop that failed or returned, with backoff. `StoppableGroup` is a
+TaskGroup that can be stopped (Python 3.11 has no `TaskGroup.cancel`).
 """
 
 import asyncio
@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 
 class LoopFailure(Struct, frozen=True, kw_only=True):
-    """One failed run of a supervised loop. `error` is None if the loop simply ended."""
+    """One failed run of a supervised loop. `error` is None if the loop returned."""
 
     name: str
     error: Exception | None
@@ -38,9 +38,9 @@ ReportFailure = Callable[[LoopFailure], None]
 class RestartPolicy(Struct, frozen=True, kw_only=True):
     """How a loop is restarted.
 
-    After `healthy_after` seconds of running, delays and the count of failures start over. After
-    `give_up_after` failures in a row `Unavailable` is raised, by which a leader gives up
-    leadership; None: never.
+    After running for `healthy_after` seconds, the backoff and failure count reset. After
+    `give_up_after` consecutive failures (None: never), `Unavailable` is raised, which makes a
+    leader step down.
     """
 
     backoff: Backoff = Backoff(first=0.2, cap=30.0)
@@ -52,7 +52,7 @@ DEFAULT_RESTART_POLICY = RestartPolicy()
 
 
 class LoopSupervisor:
-    """Restarts loops that fail or end."""
+    """Restarts loops that fail or return."""
 
     def __init__(self, rng: random.Random, report: ReportFailure | None = None) -> None:
         self._rng = rng
@@ -64,10 +64,9 @@ class LoopSupervisor:
         run: Callable[[], Awaitable[None]],
         policy: RestartPolicy = DEFAULT_RESTART_POLICY,
     ) -> NoReturn:
-        """Run a loop for ever. Call this inside a TaskGroup, and cancel it to stop.
+        """Run a loop forever. Call this inside a TaskGroup, and cancel it to stop.
 
-        A loop that ends without an error is restarted too, because these loops should never
-        end.
+        A loop that returns without an error is restarted too: these loops should never exit.
         """
         delays = policy.backoff.delays(self._rng)
         in_a_row = 0
@@ -103,10 +102,10 @@ class LoopSupervisor:
 
 
 async def in_own_task(run: Callable[[], Awaitable[T]]) -> T:
-    """Await `run` so that a cancellation of the caller wins over an error of the same moment.
+    """Await `run` so that cancellation wins over a simultaneous error.
 
-    Before Python 3.13 a TaskGroup raises only the error then, and a loop that catches it and
-    tries again would never stop.
+    Before Python 3.13 a TaskGroup raises only the error in that case, so a retry loop that
+    catches it would never stop.
     """
     async with asyncio.TaskGroup() as group:
         task = group.create_task(outcome_of(run))
@@ -138,7 +137,6 @@ class StoppableGroup:
         self.body_has_ended = False
 
     def start(self, work: Coroutine[Any, Any, object], *, name: str) -> None:
-        """Start a task in this group."""
         task = self._group.create_task(work, name=name)
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
@@ -155,7 +153,7 @@ class StoppableGroup:
             self._group.create_task(self._stop(), name="stop")
 
     async def _stop(self) -> None:
-        # Before Python 3.13 a group that ends by an error swallows a cancellation from outside.
+        # Before Python 3.13 a group that exits with an error swallows an outside cancellation.
         if not self.body_has_ended:
             raise _Stop
         for task in list(self._tasks):
@@ -164,7 +162,7 @@ class StoppableGroup:
 
 @asynccontextmanager
 async def stoppable_group() -> AsyncIterator[StoppableGroup]:
-    """Open a group that `stop` ends without an error; other failures are raised as usual."""
+    """Open a group that `stop` exits cleanly; other failures are raised as usual."""
     try:
         async with asyncio.TaskGroup() as group:
             stoppable = StoppableGroup(group)

@@ -1,4 +1,4 @@
-"""Growing delays between retries. Pure: the caller does the waiting."""
+"""Exponential backoff between retries. Pure: the caller does the waiting."""
 
 from collections.abc import Iterator
 from typing import Protocol
@@ -15,7 +15,7 @@ class RandomSource(Protocol):
 
 
 class Backoff(Struct, frozen=True, kw_only=True):
-    """Delays that begin with `first` seconds and grow by `factor` up to `cap`.
+    """Delays that start at `first` seconds and grow by `factor` up to `cap`.
 
     `jitter` is the random part of each delay: 0.2 makes it up to a fifth shorter, never longer
     than the cap.
@@ -27,12 +27,12 @@ class Backoff(Struct, frozen=True, kw_only=True):
     jitter: float = 0.2
 
     def delays(self, rng: RandomSource) -> Iterator[float]:
-        """Yield delays without end; ask for a new iterator to start over."""
+        """Yield delays forever; call again to reset the backoff."""
         for delay in self.without_jitter():
             yield delay * (1 - self.jitter * rng.random())
 
     def without_jitter(self) -> Iterator[float]:
-        """Yield the same delays without the random part: each at its longest."""
+        """Yield the maximum delays, without jitter."""
         delay = min(self.first, self.cap)
         while True:
             yield delay

@@ -1,9 +1,8 @@
-"""Send each item of one writer to many readers, each with a queue of limited length.
+"""Fan out one writer's items to many readers, each with a bounded queue.
 
-The writer never waits. A reader that is too slow loses its queue and gets a `Relist` instead:
-it must list everything again and go on from there, as after a compacted watch in etcd or
-Kubernetes. Used by the manager's feed of store changes and by the event streams of agent and
-manager.
+The writer never blocks. A slow reader's queue is dropped and replaced by a `Relist`: it must
+list everything again and continue, as after a compacted watch in etcd or Kubernetes. Used by
+the manager's store change feed and by the event streams of agent and manager.
 """
 
 import asyncio
@@ -19,13 +18,13 @@ T = TypeVar("T")
 
 
 class Relist(Struct, frozen=True):
-    """Replaces `lost` items that a slow reader missed. It must list again, then go on."""
+    """Replaces `lost` items that a slow reader missed. The reader must list again."""
 
     lost: int
 
 
 class Reader(Generic[T]):
-    """One reader's queue: an async iterator, and a context manager that ends the subscription.
+    """One reader's queue: an async iterator, and a context manager that unsubscribes.
 
     Items published after a `Relist` follow it, so a reader that lists again at that point
     misses nothing; it may see an item twice.
@@ -87,7 +86,7 @@ class Broadcast(Generic[T]):
         self._closed = False
 
     def publish(self, item: T) -> None:
-        """Give an item to every present reader, without waiting."""
+        """Queue an item for every current reader, without blocking."""
         for reader in self._readers:
             reader.offer(item)
 
@@ -103,12 +102,12 @@ class Broadcast(Generic[T]):
         return reader
 
     def remove(self, reader: Reader[T]) -> None:
-        """End a subscription; the reader still gets what is in its queue."""
+        """End a subscription; the reader can still drain its queue."""
         self._readers.discard(reader)
         reader.close()
 
     def close(self) -> None:
-        """End all subscriptions; readers still get what is in their queues."""
+        """End all subscriptions; readers can still drain their queues."""
         self._closed = True
         for reader in tuple(self._readers):
             self.remove(reader)

@@ -12,7 +12,7 @@ from typing import Any
 
 import shoal
 
-# Python would compile a script at each start, which is a fifth of a short one's time.
+# Python would recompile a script on every start, a fifth of a short script's run time.
 _RUN_FROM_BYTECODE = (
     "import sys; from importlib.machinery import SourceFileLoader; del sys.argv[0];"
     " sys.path.append(sys.argv.pop(0));"
@@ -21,7 +21,7 @@ _RUN_FROM_BYTECODE = (
 
 
 def isolated_python(script: Path) -> tuple[str, ...]:
-    """Return the command for a script that starts fast; it can import no dependency."""
+    """Return a fast-starting command for a script that imports no dependencies."""
     python = sys.executable, "-I", "-S", "-X", "utf8"
     return *python, "-c", _RUN_FROM_BYTECODE, str(Path(shoal.__file__).parents[1]), str(script)
 
@@ -30,19 +30,18 @@ def isolated_python(script: Path) -> tuple[str, ...]:
 async def child_process(
     *command: str, kill_seconds: float | None = None, **options: Any
 ) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Run a program for the length of an `async with` block, in a session of its own.
+    """Run a program in its own session for the duration of an `async with` block.
 
-    At the end of the block it is killed, together with everything that it started in its
-    session. `kill_seconds` limits the wait for its end then: no signal ends a process whose
-    request a file server never answers. `options` are those of
-    `asyncio.create_subprocess_exec`.
+    On exit the program is killed, with all other processes of its session. `kill_seconds`
+    limits the wait for that: no signal can kill a process blocked on an unresponsive file
+    server. `options` are passed to `asyncio.create_subprocess_exec`.
     """
     process = await asyncio.create_subprocess_exec(*command, start_new_session=True, **options)
     try:
         yield process
     finally:
         if process.returncode is None:
-            # macOS answers with EPERM for a group whose processes have just ended.
+            # macOS returns EPERM for a group whose processes have just exited.
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(process.pid, signal.SIGKILL)
             with contextlib.suppress(TimeoutError):

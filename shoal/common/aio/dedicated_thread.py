@@ -15,13 +15,13 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-_MAX_LOOKUPS = 32  # at the same time
+_MAX_LOOKUPS = 32  # concurrent lookups
 
 
 async def run_in_dedicated_thread(work: Callable[[], T]) -> T:
     """Run blocking work in a new thread and return its result.
 
-    Neither the thread pool nor the end of the program waits for it.
+    It occupies no pool thread and does not delay the program's exit.
     """
     result: Future[T] = Future()
     result.set_running_or_notify_cancel()  # a caller can be cancelled, a running thread cannot
@@ -39,7 +39,7 @@ async def run_in_dedicated_thread(work: Callable[[], T]) -> T:
 def resolve_names_in_dedicated_threads(loop: asyncio.AbstractEventLoop) -> None:
     """Make the event loop resolve host names in dedicated threads, for libraries too.
 
-    A name server that does not answer blocks a lookup for half a minute.
+    An unresponsive name server blocks a lookup for half a minute.
     """
     slots = asyncio.Semaphore(_MAX_LOOKUPS)
 

@@ -1,7 +1,7 @@
-"""Hedged requests: repeat a request while the first one is still unanswered.
+"""Hedged requests: repeat a request while the first one is still pending.
 
 TCP resends a lost SYN after 1 s, and other segments after 0.2 s, doubling each time. A check
-with a short deadline cannot wait for that. Only for requests that are safe to repeat.
+with a short deadline cannot wait for that. Only for idempotent requests.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 async def hedged(request: Callable[[], Coroutine[Any, Any, T]], interval: float) -> T:
-    """Start `request` every `interval` seconds; return or raise the first outcome.
+    """Start `request` every `interval` seconds; the first outcome wins.
 
     The other requests are cancelled. The caller sets the time limit.
     """
