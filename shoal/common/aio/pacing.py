@@ -1,4 +1,4 @@
-"""Keeps long work from holding the event loop."""
+"""Keeps long-running work from blocking the event loop."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -9,17 +9,17 @@ from shoal.common.clock import monotonic
 T = TypeVar("T")
 _TURN_SECONDS = 0.005
 LARGE_BYTES = 32 << 10
-"""JSON of this size can take several turns to check."""
+"""Validating JSON of this size can take several time slices."""
 
 
 class Pace:
-    """The turns of one piece of work."""
+    """Divides one piece of work into time slices."""
 
     def __init__(self) -> None:
         self._turn_ends = monotonic() + _TURN_SECONDS
 
     async def pause(self) -> None:
-        """Let other tasks run if this one has had its turn."""
+        """Yield to other tasks if the current time slice is used up."""
         if monotonic() > self._turn_ends:
             await asyncio.sleep(0)
             self._turn_ends = monotonic() + _TURN_SECONDS
@@ -34,5 +34,5 @@ async def paced(items: Iterable[T]) -> AsyncIterator[T]:
 
 
 async def in_thread_if_large(size: int, work: Callable[[], T]) -> T:
-    """Do work whose time grows with `size` bytes of JSON."""
+    """Run `work` in a thread if its JSON input of `size` bytes is large."""
     return await asyncio.to_thread(work) if size > LARGE_BYTES else work()

@@ -1,8 +1,7 @@
 """Limit the rate of requests per caller with token buckets. Pure: the time is an argument.
 
-The manager's listener for joining hosts uses it per IP address. Memory is limited: beyond
-`max_callers`, the caller seen longest ago is forgotten and would start with a full bucket
-again.
+The manager's join listener uses it per IP address. Memory is bounded: beyond `max_callers`, the
+least recently seen caller is evicted and starts again with a full bucket.
 """
 
 from collections import OrderedDict
@@ -26,7 +25,7 @@ class RateLimit:
         self._tokens: OrderedDict[str, tuple[float, float]] = OrderedDict()
 
     def take(self, caller: str, now: float) -> float:
-        """Take a token; return 0, or the seconds until there is one if the bucket is empty."""
+        """Take a token and return 0, or return the seconds until one is available."""
         rate = self._rate
         tokens, seen = self._tokens.pop(caller, (rate.burst, now))
         tokens = min(rate.burst, tokens + max(0.0, now - seen) * rate.per_second)

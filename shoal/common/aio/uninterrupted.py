@@ -1,7 +1,7 @@
 """Finish work even if its caller is cancelled, for clean-up that must be complete.
 
-A client may disconnect at any time, also while the result of its request is being removed.
-Otherwise a cancellation would drop work that a thread has not begun yet, and every later step.
+A client may disconnect at any time, even during the cleanup of its request. The cancellation
+would otherwise drop work that a thread has not started yet, and every later step.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ C = TypeVar("C", bound=_Closable)
 
 
 async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
-    """Return the result of `work`. A cancellation is raised only after the work has ended."""
+    """Await `work`, deferring any cancellation until it has finished."""
     task = asyncio.create_task(work)  # noqa: TID251 - this function waits for it
     cancelled: asyncio.CancelledError | None = None
     while not task.done():
@@ -36,8 +36,8 @@ async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
 async def open_in_thread(open_file: Callable[[], C]) -> C:
     """Open a file in a thread. If the caller is cancelled meanwhile, the file is closed.
 
-    With `asyncio.to_thread` it would be opened all the same, perhaps after the caller has
-    cleaned up, and nobody would close it.
+    With `asyncio.to_thread` it would still be opened, perhaps after the caller's cleanup, and
+    leak.
     """
     opened: list[C] = []
     try:

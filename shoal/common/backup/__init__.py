@@ -1,1 +1,1 @@
-"""Backup files: their encryption, and the places where they are kept."""
+"""Backup files: encryption and storage backends."""

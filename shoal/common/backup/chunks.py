@@ -1,4 +1,4 @@
-"""Reads pieces of a wanted size from a stream whose chunks have any size."""
+"""Reads exact byte counts from a stream of arbitrarily sized chunks."""
 
 from collections.abc import AsyncIterable, AsyncIterator
 
@@ -11,7 +11,7 @@ class ChunkReader:
         self._buffer = bytearray()
 
     async def peek(self, size: int) -> bytes:
-        """Return the next `size` bytes, fewer only at the end, and leave them in the stream."""
+        """Return the next `size` bytes (fewer at EOF) without consuming them."""
         while len(self._buffer) < size:
             if (chunk := await anext(self._chunks, None)) is None:
                 break

@@ -1,7 +1,7 @@
 """Encrypts a stream with a passphrase, in the format of age (age-encryption.org/v1).
 
-So `age --decrypt` opens every backup without Shoal. Each chunk is authenticated with its
-position and with whether it is the last one: a changed or shortened file is noticed.
+`age --decrypt` can therefore open any backup without Shoal. Each chunk is authenticated with
+its position and a last-chunk flag, so a modified or truncated file is detected.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ _HEADER = re.compile(
 )
 _HEADER_BYTES = 150
 _COST = 16
-"""scrypt takes 2 ** 16 KiB for a moment, which a small manager has to spare."""
+"""scrypt briefly uses 2 ** 16 KiB, which a small manager can afford."""
 _CHUNK_BYTES = 64 << 10
 _TAG_BYTES = _KEY_BYTES = 16
 
@@ -47,7 +47,7 @@ async def encrypt(plain: AsyncIterable[bytes], passphrase: str) -> AsyncIterator
 async def decrypt(
     file: AsyncIterable[bytes], passphrase: str, name: str
 ) -> AsyncIterator[bytes]:
-    """Yield the content of the file called `name`; InvalidArgument says what is wrong."""
+    """Yield the decrypted content of file `name`, or raise InvalidArgument."""
     reader = ChunkReader(file)
     file_key = await _file_key(await reader.read(_HEADER_BYTES), passphrase, name)
     cipher = ChaCha20Poly1305(_derive(file_key, await reader.read(_KEY_BYTES), b"payload"))
@@ -79,7 +79,7 @@ async def _file_key(head: bytes, passphrase: str, name: str) -> bytes:
 
 
 async def _numbered(reader: ChunkReader, size: int) -> AsyncIterator[tuple[bytes, bytes]]:
-    """Yield at least one chunk, each after its nonce."""
+    """Yield (nonce, chunk) pairs, at least one."""
     number, chunk = 0, await reader.read(size)
     while following := await reader.read(size):
         yield number.to_bytes(11) + b"\0", chunk
@@ -88,7 +88,7 @@ async def _numbered(reader: ChunkReader, size: int) -> AsyncIterator[tuple[bytes
 
 
 def _passphrase_cipher(passphrase: str, salt: bytes, cost: int) -> ChaCha20Poly1305:
-    # Keyboards differ in whether an accent is a character of its own.
+    # Keyboards differ in whether they produce composed or decomposed accents.
     secret = unicodedata.normalize("NFC", passphrase).encode()
     salt = _VERSION + b"/scrypt" + salt
     return ChaCha20Poly1305(

@@ -44,7 +44,7 @@ from shoal.model.errors import (
 TIMEOUT = aiohttp.ClientTimeout(sock_connect=15, sock_read=120)
 PART_BYTES = 8 << 20
 MAX_PARTS = 10_000
-_MAX_PART_BYTES = 84 << 20  # 880 GB in all
+_MAX_PART_BYTES = 84 << 20  # 880 GB in total
 _TAIL_BYTES = 64
 _REQUEST_SECONDS = 900  # for each PART_BYTES of its body
 _ABORT_SECONDS = 10
@@ -61,7 +61,7 @@ def is_url(location: str) -> bool:
 
 
 def check_settings(destination: Destination, credentials: Credentials) -> None:
-    """Refuse what cannot work, before any request."""
+    """Validate the S3 settings before sending any request."""
     _bucket_and_prefix(destination.location)
     _endpoint(destination.endpoint)
     if not re.fullmatch(r"[\w-]*", destination.region, re.ASCII):
@@ -83,8 +83,8 @@ def _bucket_and_prefix(location: str) -> tuple[str, str]:
 
 def _endpoint(text: str) -> str:
     refusal = InvalidArgument(
-        "an S3 store needs its address without a login, such as"
-        " --s3-endpoint https://s3.example.com"
+        "an S3 store needs a URL without credentials, such as --s3-endpoint"
+        " https://s3.example.com"
     )
     if not _ENDPOINT.fullmatch(text):
         raise refusal
@@ -122,10 +122,10 @@ def signed_headers(
 
 
 def part_size(expected_bytes: int | None) -> int:
-    """Return the size of all parts of an upload, with room for twice the expected size.
+    """Return an upload's part size, with room for twice the expected size.
 
-    Cloudflare R2 requires parts of one size, so it is chosen in advance. A part is held in
-    memory. None: the size is unknown.
+    Cloudflare R2 requires equally sized parts, so the size is chosen in advance. A part is held
+    in memory. None: the size is unknown.
     """
     if expected_bytes is None:
         return _MAX_PART_BYTES
@@ -196,7 +196,7 @@ class Bucket:
                 raise
 
     async def _ends_with(self, key: str, size: int, tail: bytes) -> bool:
-        """Whether an object has this size and end. Encrypted files never share their end."""
+        """Whether an object has this size and tail. Encrypted tails are unique."""
         found = b""
         try:
             async with aclosing(self._download(key, size - len(tail))) as chunks:
@@ -210,7 +210,7 @@ class Bucket:
         return self._download(self._prefix + name, 0)
 
     async def _download(self, key: str, offset: int) -> AsyncGenerator[bytes, None]:
-        """Yield an object from an offset on; after a failure, resume where it stopped."""
+        """Yield an object's bytes from `offset`, resuming after a failure."""
         failures, first_tag = 0, ""
         while True:
             headers = {"Range": f"bytes={offset}-"} if offset else {}
@@ -239,7 +239,7 @@ class Bucket:
         found: list[str] = []
         while True:
             page = await self._document("GET", "", query)
-            keys = (each.text or "" for each in page.iterfind("{*}Contents/{*}Key"))
+            keys = (node.text or "" for node in page.iterfind("{*}Contents/{*}Key"))
             found += (key.removeprefix(self._prefix) for key in keys)
             if not (token := page.findtext("{*}NextContinuationToken")):
                 return found
@@ -275,7 +275,7 @@ class Bucket:
                 failures += 1
 
     async def _wait_or_raise(self, error: Unavailable, failures: int) -> None:
-        """Wait before the next attempt, or raise the error if there is none."""
+        """Wait before the next attempt, or raise the error if retries are exhausted."""
         delays = list(self._retries.delays(has_answered=self._has_answered))
         if failures >= len(delays) or isinstance(error.__cause__, aiohttp.ClientSSLError):
             raise error
@@ -326,7 +326,9 @@ class Bucket:
     ) -> ClusterError:
         code = error.findtext("{*}Code", "")
         said = ": ".join(filter(None, (code, error.findtext("{*}Message"))))
-        reason = shortened(printable(said)) or f"HTTP status {status} without an answer of S3"
+        reason = (
+            shortened(printable(said)) or f"HTTP status {status} without an S3 error response"
+        )
         text = f"{self._url_of(key)}: {reason}"
         if is_temporary(status, code):
             return Unavailable(text, retry_after=wait)
@@ -341,7 +343,7 @@ class _NoSuchUpload(FailedPrecondition):
 
 
 def _range_start(answer: aiohttp.ClientResponse) -> int:
-    """Return the offset of a response's body. Some stores send a range with the status 200."""
+    """Return the body's offset. Some stores send a range with status 200."""
     found = re.match(r"bytes (\d{1,19})-", answer.headers.get("Content-Range", ""))
     return int(found[1]) if found else 0
 

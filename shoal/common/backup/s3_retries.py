@@ -1,4 +1,4 @@
-"""Which errors of an S3 store are temporary, and how long a request is repeated. Pure."""
+"""Which S3 errors are temporary, and how long to retry a request. Pure."""
 
 from collections.abc import Iterator
 
@@ -8,7 +8,8 @@ from shoal.common.aio.backoff import Backoff
 
 _TEMPORARY_CODES = frozenset(
     {
-        *("RequestTimeout", "IncompleteBody", "BadDigest"),  # the upload was disturbed
+        # the upload was interrupted or corrupted
+        *("RequestTimeout", "IncompleteBody", "BadDigest"),
         *("InternalError", "ServiceUnavailable", "SlowDown", "OperationAborted"),
     }
 )
@@ -24,12 +25,12 @@ def is_temporary(status: int, code: str) -> bool:
 
 
 class RetryPolicy(Struct, frozen=True, kw_only=True):
-    """The pauses between the attempts of one request.
+    """The delays between retries of one request.
 
     Attributes:
-        seconds: the pauses add up to at least this.
-        first_contact_seconds: the same while the store has never answered, because the endpoint
-            is then probably wrong.
+        seconds: the delays add up to at least this.
+        first_contact_seconds: the same before the store's first response, when the endpoint is
+            probably wrong.
     """
 
     backoff: Backoff = Backoff(first=0.25, cap=10.0)

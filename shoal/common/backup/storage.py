@@ -1,4 +1,4 @@
-"""The places where backup files are kept: a directory, or a prefix in an S3 bucket."""
+"""Storage backends for backup files: a directory, or a prefix in an S3 bucket."""
 
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
 from contextlib import asynccontextmanager
@@ -16,7 +16,7 @@ class Storage(Protocol):
     """Files by name. Raises only `shoal.model.errors`."""
 
     async def write(self, name: str, content: AsyncIterable[bytes]) -> None:
-        """Create or replace a file, completely or not at all."""
+        """Create or replace a file atomically."""
         ...
 
     def read(self, name: str) -> AsyncGenerator[bytes, None]: ...
@@ -35,7 +35,7 @@ async def open_storage(
     clock: Clock,
     expected_bytes: int | None = 0,
 ) -> AsyncIterator[Storage]:
-    """`expected_bytes` is an upper estimate for files to write; None if there is none."""
+    """Open a backend. `expected_bytes` is an upper estimate of file size, or None."""
     if not s3.is_url(destination.location):
         yield Directory(Path(destination.location))
         return

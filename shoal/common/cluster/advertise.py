@@ -1,4 +1,4 @@
-"""The addresses that a host chose with `docker swarm init` or `join`, kept on disk.
+"""The addresses chosen with `docker swarm init` or `join`, stored on disk.
 
 `--advertise-addr`, `--data-path-addr` and `--listen-addr` may name another address or port than
 the host's configuration. From then on every program of the host uses the chosen ones, until the
@@ -29,7 +29,7 @@ from shoal.model.errors import InvalidArgument, Unavailable
 
 _FILE = "advertise.json"
 DEFAULT_LISTEN = "0.0.0.0:2377"
-"""Docker's clients send this if the user gave no `--listen-addr`: all addresses, own port."""
+"""What Docker clients send without `--listen-addr`: all addresses, the host's own port."""
 _LAST_PORT = 65535
 _ZERO_ADDRESS_ERRORS = {
     "AdvertiseAddr": "advertise address must be a non-zero IP address",
@@ -40,12 +40,12 @@ _ZERO_ADDRESS_ERRORS = {
 class Advertised(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses chosen at init or join, as stored in `advertise.json`.
 
-    An empty text or 0 means: use the host's configuration.
+    An empty string or 0 means: use the host's configuration.
 
     Attributes:
         local_address: the host's own address, if `address` is a public one behind 1:1 NAT.
         interface: the network interface that has the host's own address.
-        other_addresses: of that interface; none of them ever replaces the host's own address.
+        other_addresses: that interface's other addresses, which never replace the host's own.
         configured: the setting `address` when the address was chosen; None before version 0.3.
         beside_swarm: the ports of `swarm_ports` replace the default ones.
     """
@@ -91,16 +91,16 @@ def is_beside_swarm(config: HostConfig) -> bool:
 
 
 def follow_agent_port(config: HostConfig, port: int) -> HostConfig:
-    """Take the ports of a cluster whose agents have this one (0: unknown), or refuse it."""
+    """Adopt the cluster's ports given its agent port (0: unknown), or refuse."""
     if config.agent_port == USUAL.agent_port:
         if port == BESIDE_SWARM.agent_port:
             chosen = load_choice(config) or Advertised()
             save_choice(config, msgspec.structs.replace(chosen, beside_swarm=True))
         elif is_beside_swarm(config):
             raise Unavailable(
-                f"a Docker Swarm has port {USUAL.agent_port}/tcp here, and the cluster was not"
-                " founded beside one: run `docker swarm init` for Shoal on a host of the Swarm,"
-                " or join when this host has left the Swarm"
+                f"a Docker Swarm uses port {USUAL.agent_port}/tcp on this host, and the"
+                " cluster was not created beside one: run `docker swarm init` for Shoal on"
+                " a host of the Swarm, or join after this host has left the Swarm"
             )
     return with_advertised_addresses(config)
 
@@ -116,7 +116,7 @@ def load_choice(config: HostConfig) -> Advertised | None:
 
 @lru_cache(maxsize=1)
 def _read_cached(path: Path, _inode: int, _written: int) -> Advertised:
-    """Read the file once per version of it, because every API request needs it."""
+    """Read the file, cached by inode and mtime: every API request needs it."""
     return msgspec.json.decode(path.read_bytes(), type=Advertised)
 
 
@@ -159,7 +159,7 @@ def choose_addresses(config: HostConfig, wanted: RequestedAddresses) -> HostConf
 def with_interface(
     chosen: Advertised, config: HostConfig, interfaces: Mapping[str, tuple[str, ...]]
 ) -> Advertised:
-    """Record where the host's address is now, to tell a replacement from another address."""
+    """Record the address's interface, so that a replacement can be recognized."""
     own = chosen.own_address
     if chosen.configured is None:
         configured = "" if config.address_guessed else config.address
@@ -212,7 +212,7 @@ def _check_request(config: HostConfig, wanted: RequestedAddresses) -> Advertised
 
 
 def _check_public_address(address: str, manager: str) -> None:
-    """Refuse an advertised address that cannot be this host's public one behind 1:1 NAT."""
+    """Reject an advertised address that cannot be a public one behind 1:1 NAT."""
     parsed = ipaddress.ip_address(address)
     is_manager = manager and split_address(manager, DEFAULT_MANAGER_PORT)[0] == address
     if is_manager or parsed.version == 6 or parsed.is_multicast or parsed.is_link_local:
@@ -220,7 +220,7 @@ def _check_public_address(address: str, manager: str) -> None:
 
 
 def _address_behind_nat(config: HostConfig, manager: str) -> str:
-    """Return the address of this host that its public address is translated to."""
+    """Return the private IP address that this host's public address maps to."""
     if config.local_address:
         return config.local_address
     if manager:

@@ -24,7 +24,7 @@ from shoal.model.errors import ClusterError, NotFound
 EARLIEST_FRACTION = 0.5
 LATEST_FRACTION = 0.8
 LONGEST_WAIT_SECONDS = 3600.0
-"""Check the time again after this: a suspended machine's monotonic clock stands still."""
+"""Recheck the time after this long: the monotonic clock stops while a machine is suspended."""
 
 FOLLOW_SECONDS = 1.0
 """The longest time until another process of the node uses a renewed certificate."""
@@ -42,7 +42,7 @@ class IssuedCertificate(Struct, frozen=True, kw_only=True):
 
 
 RequestCertificate = Callable[[bytes], Awaitable[IssuedCertificate]]
-"""Sends a signing request with the present identity; raises only `ClusterError`."""
+"""Sends a signing request with the current identity; raises only `ClusterError`."""
 
 
 def choose_renewal_time(identity: Identity, rng: random.Random) -> datetime:
@@ -80,13 +80,13 @@ class RenewalLoop:
         self._forced.set()
 
     async def run(self) -> None:
-        """Renew for ever. Run it in a task group of the caller."""
+        """Renew forever. Run it in the caller's task group."""
         while True:
             await self._wait_until_due()
             await self._renew_with_retries()
 
     async def renew(self) -> Identity:
-        """Create a key, get a certificate for it, save both and use them from now on."""
+        """Create a key, get a certificate for it, then save and activate both."""
         key_pem = new_key_pem()
         answer = await self._request_certificate(new_csr_pem(key_pem))
         identity = identity_of(
@@ -135,7 +135,7 @@ class RenewalLoop:
 
 
 async def follow_identity(store: IdentityStore, current: CurrentIdentity) -> None:
-    """Load, for ever, each identity that another process of this node saves."""
+    """Watch for identities that another process of this node saves, and load them."""
     with Inotify().watch(store.directory, MOVED_TO) as changed:
         while True:
             changed.clear()

@@ -16,7 +16,7 @@ _CONTAINER_INTERFACES = ("docker", "br-", "veth", "virbr", "podman", "cni", "lxc
 
 
 class Interface(msgspec.Struct, frozen=True):
-    """A network interface that is up, and those of its addresses that other hosts can reach."""
+    """A network interface that is up, with its addresses that other hosts can reach."""
 
     name: str
     addresses: tuple[str, ...]
@@ -40,12 +40,12 @@ def only_address(found: Sequence[Interface]) -> str:
     Raises:
         InvalidArgument: there is none or more than one; the messages are Swarm's.
     """
-    for each in found:
-        if len(each.addresses) > 1:
+    for interface in found:
+        if len(interface.addresses) > 1:
             raise InvalidArgument(
                 f"could not choose an IP address to advertise since this system has multiple "
-                f"addresses on interface {each.name} ({each.addresses[0]} and "
-                f"{each.addresses[1]})",
+                f"addresses on interface {interface.name} ({interface.addresses[0]} and "
+                f"{interface.addresses[1]})",
                 field="AdvertiseAddr",
             )
     if len(found) > 1:
@@ -65,12 +65,12 @@ def only_address(found: Sequence[Interface]) -> str:
 
 
 def list_interfaces(instance: str) -> list[Interface]:
-    """Return the interfaces of this host that are up and lead to other hosts."""
+    """Return this host's interfaces that are up and can reach other hosts."""
     return parse_interfaces(_ip_address_show(), instance)
 
 
 def addresses_by_interface() -> Mapping[str, tuple[str, ...]]:
-    """Return the lasting global addresses of every interface that is up."""
+    """Return the permanent global addresses of every interface that is up."""
     return _parse_addresses(_ip_address_show())
 
 
@@ -92,10 +92,10 @@ def _parse_addresses(listed: bytes) -> Mapping[str, tuple[str, ...]]:
 
 
 def parse_interfaces(listed: bytes, instance: str) -> list[Interface]:
-    """Parse the output of `ip -json`; IPv6 addresses count only where there is no IPv4 one.
+    """Parse `ip -json` output, using IPv6 only on interfaces without IPv4.
 
-    Bridges and veth pairs of containers, Shoal's and other engines', are left out: they lead to
-    this host only.
+    Container bridges and veth pairs, of Shoal or other engines, are skipped: they are local to
+    this host.
     """
     return [
         Interface(name, tuple(a for a in addresses if ":" not in a) or addresses)
@@ -116,7 +116,7 @@ def address_towards(manager: str) -> str:
             return str(probe.getsockname()[0])
     except OSError as error:
         raise InvalidArgument(
-            f"RemoteAddrs: there is no way from this host to {manager}: {error.strerror}",
+            f"RemoteAddrs: there is no route from this host to {manager}: {error.strerror}",
             field="RemoteAddrs",
         ) from error
 

@@ -1,10 +1,9 @@
-"""How a host joins a cluster: get the root certificate, check it, request a node certificate.
+"""Joins a cluster: fetch and verify the root certificate, then request a node certificate.
 
-The first connection is not verified and transfers only the root, whose digest must be the one
-in the join token. The second connection sends the token; there the manager must prove with a
-certificate of that root that it is one. A node whose certificate expired while it was off gets
-a new one in the same way (`renew_expired`). The agent calls both functions and does the
-retries.
+The first connection is unverified and transfers only the root, whose digest must match the join
+token. The second sends the token, and requires a manager certificate signed by that root. A
+node whose certificate expired while it was offline gets a new one the same way
+(`renew_expired`). The agent calls both functions and handles retries.
 """
 
 import asyncio
@@ -47,7 +46,7 @@ Answer = TypeVar("Answer")
 class JoiningHost(Struct, frozen=True, kw_only=True):
     """Information that a joining host sends to the manager.
 
-    If `address` is empty, the manager uses the one that the connection comes from.
+    If `address` is empty, the manager uses the connection's source address.
     """
 
     hostname: str
@@ -78,8 +77,8 @@ async def join(
     Raises:
         InvalidArgument: the token is malformed.
         Unauthenticated: the token or the root's digest is wrong.
-        Unavailable, ResourceExhausted: worth a retry.
-        ClusterError: any other refusal, in the manager's words.
+        Unavailable, ResourceExhausted: temporary; retry.
+        ClusterError: any other rejection, with the manager's message.
     """
     parsed = parse_token(token)
     root, agent_port = await _fetch_root(manager, parsed)
@@ -114,7 +113,7 @@ async def request_certificate(
     host_info: JoiningHost,
     key_pem: bytes,
 ) -> Joined:
-    """Send a signing request and the token to a manager that has a certificate of the root."""
+    """Send a signing request and the token to a manager verified against `root`."""
     body = CertificateRequest(
         csr=new_csr_pem(key_pem).decode(),
         token=str(token),
@@ -144,7 +143,7 @@ async def renew_expired(manager: str, identity: Identity) -> Identity:
     Raises:
         NotFound: the node was removed from the cluster.
         PermissionDenied: the cluster has this node with a newer certificate.
-        Unavailable, Unauthenticated: this manager cannot help yet.
+        Unavailable, Unauthenticated: this manager cannot renew it yet.
     """
     body = RenewalRequest(
         csr=new_csr_pem(identity.key_pem).decode(),
@@ -184,8 +183,8 @@ async def _call(
         raise Unauthenticated(_certificate_error(authority, error)) from error
     except ssl.SSLError as error:
         raise Unavailable(
-            f"no TLS with the manager at {authority}: {error}; "
-            "it must be the port after the manager's own (2378 for 2377)"
+            f"TLS handshake with the manager at {authority} failed: {error}; it must be the"
+            " port after the manager's own (2378 for 2377)"
         ) from error
     except TimeoutError as error:
         raise Unavailable(
@@ -200,7 +199,9 @@ async def _call(
     try:
         return msgspec.json.decode(content, type=answer_type)
     except msgspec.MsgspecError as error:
-        raise Internal(f"the manager at {authority} answered in an unknown form") from error
+        raise Internal(
+            f"the manager at {authority} sent a response in an unknown format"
+        ) from error
 
 
 async def _connect(host: str, port: int, context: ssl.SSLContext) -> Streams:
@@ -212,6 +213,6 @@ async def _connect(host: str, port: int, context: ssl.SSLContext) -> Streams:
 def _certificate_error(authority: str, error: Exception) -> str:
     reason = error.verify_message if isinstance(error, ssl.SSLCertVerificationError) else error
     return (
-        f"the manager at {authority} cannot prove to be one of the cluster's: {reason}. "
-        "Check both hosts' clocks, and that nobody else holds that address"
+        f"the manager at {authority} cannot prove that it belongs to the cluster: {reason}."
+        " Check both hosts' clocks, and that no other host has that address"
     )

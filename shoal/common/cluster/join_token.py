@@ -62,7 +62,7 @@ def make_token(root: x509.Certificate, random_bytes: bytes) -> JoinToken:
 
 
 def parse_token(text: str) -> JoinToken:
-    """Parse a token; InvalidArgument says what is wrong without repeating the secret."""
+    """Parse a token, or raise InvalidArgument without revealing the secret."""
     stripped = text.strip()
     found = _FORM.fullmatch(stripped)
     if found is not None:

@@ -24,7 +24,7 @@ MAX_ANSWER_BYTES = 256 * 1024
 class Roots(Struct, frozen=True, kw_only=True):
     """Response of `ROOTS_PATH`: the root certificates in PEM.
 
-    `agent_port` is where managers look for agents; earlier versions do not say it.
+    `agent_port` is the port on which managers contact agents; older versions omit it.
     """
 
     roots: str
@@ -32,10 +32,10 @@ class Roots(Struct, frozen=True, kw_only=True):
 
 
 class CertificateRequest(Struct, frozen=True, kw_only=True):
-    """Request to `CERTIFICATES_PATH`: a joining host asks for its certificate.
+    """Request to `CERTIFICATES_PATH`: a joining host requests its certificate.
 
-    `address` is where other hosts reach the node; if it is empty, the manager uses the one that
-    the connection comes from. `availability` is the new node's: active, pause or drain.
+    `address` is where other hosts reach the node; if empty, the manager uses the connection's
+    source address. `availability` is the new node's: active, pause or drain.
     """
 
     csr: str
@@ -46,7 +46,7 @@ class CertificateRequest(Struct, frozen=True, kw_only=True):
 
 
 class RenewalRequest(Struct, frozen=True, kw_only=True):
-    """Request to `RENEWALS_PATH`: a node asks for a new certificate after its old one expired.
+    """Request to `RENEWALS_PATH`: a node requests a replacement for an expired certificate.
 
     `certificate` is the expired one, and its key signed `csr`.
     """
@@ -107,7 +107,8 @@ def decode_error(status: int, body: bytes) -> ClusterError:
         refusal = msgspec.json.decode(body, type=Refusal)
     except msgspec.MsgspecError:
         return errors.Internal(
-            f"the manager answered {status} in an unknown form: is this the joining port?"
+            f"the manager responded with {status} in an unknown format: is this the joining"
+            " port?"
         )
     kind = _CLASS_OF.get(refusal.kind, errors.Internal)
     if kind is InvalidArgument:
@@ -141,7 +142,7 @@ def split_address(
 
 
 def joining_address(manager: str) -> tuple[str, int]:
-    """Return host and port for joining, given the manager's gRPC address that the user typed.
+    """Return the join host and port for a manager's gRPC address.
 
     It is the port after the gRPC port.
     """

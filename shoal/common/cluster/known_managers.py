@@ -1,7 +1,7 @@
-"""The managers' addresses on disk, through which a host reaches its cluster after a restart.
+"""The managers' addresses on disk, used to reconnect to the cluster after a restart.
 
-The agent writes them when it founds or joins a cluster and while its host has a manager. That
-manager reads them, and so does an agent that has not had a newer list from a manager.
+The agent writes them when it creates or joins a cluster and while its host runs a manager. That
+manager reads them, as does an agent that has not received a newer list from a manager.
 """
 
 from collections.abc import Sequence

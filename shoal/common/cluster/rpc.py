@@ -1,4 +1,4 @@
-"""gRPC servers and channels with mutual TLS, and errors as status codes and back.
+"""gRPC servers and channels with mutual TLS, and mapping of errors to status codes.
 
 A server accepts a call only if its access table allows the method for the caller's role;
 methods that are not in the table are refused. Servicers raise errors of `shoal.model.errors`
@@ -105,7 +105,7 @@ _SERVER_OPTIONS = (
     ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
     ("grpc.server_handshake_timeout_ms", 5_000),
     ("grpc.max_concurrent_streams", 256),
-    ("grpc.so_reuseport", 0),  # a second manager on this port must fail instead of sharing it
+    ("grpc.so_reuseport", 0),  # a second manager must fail, not share the port
 )
 _CHANNEL_OPTIONS = (
     *_OPTIONS,
@@ -166,7 +166,7 @@ class UnaryMethod(Protocol[Request_contra, Response_co]):
 async def unary(
     method: UnaryMethod[Request, Response], request: Request, *, seconds: float
 ) -> Response:
-    """Make one call with a deadline, which the server sees too; raise only `ClusterError`."""
+    """Make one call with a propagated deadline; raises only `ClusterError`."""
     try:
         return await method(request, timeout=seconds)
     except grpc.aio.AioRpcError as failure:
@@ -217,7 +217,7 @@ def bind(on: grpc.aio.Server, address: str, current: CurrentIdentity) -> int:
 
 
 class _AccessInterceptor(grpc.aio.ServerInterceptor):
-    """Checks for each call who the caller is and whether it may call, and converts errors."""
+    """Authenticates and authorizes each call, and converts errors to status codes."""
 
     def __init__(
         self,
@@ -334,7 +334,8 @@ async def _abort(method: str, context: Any, error: Exception) -> None:
     if isinstance(error, grpc.aio.AbortError):
         raise error
     error = _single_error(error)
-    if isinstance(error, grpc.aio.InternalError):  # of a write to a client that has just gone
+    # from a write to a client that just disconnected
+    if isinstance(error, grpc.aio.InternalError):
         error = Unavailable(f"the connection broke: {error}")
     if isinstance(error, ClusterError):
         known = error
@@ -342,6 +343,6 @@ async def _abort(method: str, context: Any, error: Exception) -> None:
         _log.info("call refused", method=method, kind=kind, reason=str(error))
     else:
         _log.error("call failed", method=method, exc_info=error)
-        known = Internal(f"{method} failed inside the manager; its log says why")
+        known = Internal(f"{method} failed inside the manager; see its log")
     code, message, details = to_status(known)
     await context.abort(code, message, tuple(details))

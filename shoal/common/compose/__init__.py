@@ -1,1 +1,1 @@
-"""Makes one document of Compose files: for deploys from disk, for edits from the store."""
+"""Merges Compose files into one document: from disk for deploys, from the store for edits."""

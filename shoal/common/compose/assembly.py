@@ -1,7 +1,7 @@
-"""Makes one document of a project's files, following `include` and `extends`.
+"""Merges a project's files into one document, following `include` and `extends`.
 
-Each document is interpolated and put into long form on its own, while its lines are known, and
-merged afterwards.
+Each document is interpolated and expanded to long syntax separately, while its line numbers are
+known, and then merged.
 """
 
 import copy
@@ -35,8 +35,8 @@ class _Scope(msgspec.Struct, frozen=True, kw_only=True):
     """The main project or an included one.
 
     Attributes:
-        including: the files whose `include` leads here.
-        extended: the files that its `extends` have named, in long form.
+        including: the chain of files that include this project.
+        extended: the files that its `extends` reference, in long syntax.
     """
 
     directory: Path
@@ -90,7 +90,7 @@ class Assembler:
             written = self._reader.interpolator.tree(document.content, scope.variables)
             content = convert_tree(written, LONG_FORM, warn)
             content = convert_tree(content, directories.rules(), warn)
-        # `command: null` goes back to the image's command; any other null changes nothing.
+        # `command: null` resets to the image's command; any other null changes nothing.
         cleared = [
             ("services", name, key)
             for name, service in (written.get("services") or {}).items()
@@ -107,12 +107,12 @@ class Assembler:
             with self._reader.with_positions(document), errors_at("include", at):
                 files, inner = self._included_scope(entry, (*scope.including, file), scope)
             project = self._project(files, inner)
-            # What two files both include is there once, not with each of its lists doubled.
+            # A resource included by two files appears once, without duplicated list entries.
             new = {
                 kind: {
-                    name: each
-                    for name, each in project[kind].items()
-                    if included.get(kind, {}).get(name) != each
+                    name: resource
+                    for name, resource in project[kind].items()
+                    if included.get(kind, {}).get(name) != resource
                 }
                 for kind in _INCLUDED_KINDS
                 if kind in project
@@ -124,17 +124,17 @@ class Assembler:
         self, entry: Mapping[str, Any], including: tuple[Path, ...], outer: _Scope
     ) -> tuple[list[Path], _Scope]:
         check_keys(entry, ("path", "project_directory", "env_file"))
-        files = [Path(each) for each in entry["path"]]
+        files = [Path(path) for path in entry["path"]]
         if not files:
             raise ValueError("needs a value for `path`")
         self._includes += 1
         if self._includes > _MAX_INCLUDES:
             raise ValueError(f"the project has more than {_MAX_INCLUDES} includes")
         for file in files:
-            _check_chain([self._reader.name(each) for each in (*including, file)])
+            _check_chain([self._reader.name(path) for path in (*including, file)])
             self._reader.text(file)  # so that a missing file is reported with this line
         directory = Path(entry.get("project_directory", files[0].parent))
-        env_files = [Path(each) for each in entry.get("env_file", ())]
+        env_files = [Path(path) for path in entry.get("env_file", ())]
         variables = self._reader.add_variables(
             outer.variables, env_files or self._reader.default_env_files(directory)
         )
@@ -158,7 +158,7 @@ class Assembler:
             if extends["service"] not in other.content.get("services", ()):
                 raise WrongValue(path, f"{other.file} has no service {extends['service']}")
         base = copy.deepcopy(self._service(other, extends["service"], scope, chain))
-        replaced = [each for each in document.replaced if each[:2] == path[:2] and each[2:]]
+        replaced = [keys for keys in document.replaced if keys[:2] == path[:2] and keys[2:]]
         merged = merge_documents(
             {"services": {name: base}}, {"services": {name: service}}, replaced
         )
@@ -183,7 +183,7 @@ def _check_chain(names: Sequence[str]) -> None:
 
 
 def _bind_to_scope(document: dict[str, Any], scope: _Scope) -> None:
-    """Fill in what an included project takes from its own directory and variables, too."""
+    """Resolve an included project's defaults against its directory and variables."""
     for service in document.get("services", {}).values():
         if "build" in service:
             service["build"].setdefault("context", str(scope.directory))
@@ -194,6 +194,6 @@ def _bind_to_scope(document: dict[str, Any], scope: _Scope) -> None:
             for name, value in entries.items():
                 entries[name] = scope.variables.get(name) if value is None else value
     for kind in ("secrets", "configs"):
-        for each in document.get(kind, {}).values():
-            if each.get("environment") in scope.variables and "content" not in each:
-                each["content"] = scope.variables[each.pop("environment")]
+        for resource in document.get(kind, {}).values():
+            if resource.get("environment") in scope.variables and "content" not in resource:
+                resource["content"] = scope.variables[resource.pop("environment")]

@@ -1,4 +1,4 @@
-"""Spells out what a merged document implies: networks, dependencies, names. Pure."""
+"""Fills in a merged document's implicit networks, dependencies and names. Pure."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -15,14 +15,16 @@ def with_defaults(written: Mapping[str, Any]) -> dict[str, Any]:
     if not any(service.get(key) for key in ("networks", "network_mode", "provider")):
         service["networks"] = {"default": None}
     if needed := dict(_implied_dependencies(service)) | service.get("depends_on", {}):
-        service["depends_on"] = {name: dependency() | each for name, each in needed.items()}
+        service["depends_on"] = {
+            name: dependency() | options for name, options in needed.items()
+        }
     if "build" in service:
         build = service["build"] = dict(service["build"])
         if "dockerfile_inline" not in build:
             build.setdefault("dockerfile", "Dockerfile")
-        if "args" in build:  # one without a value leaves the Dockerfile's default
+        if "args" in build:  # an arg without a value keeps the Dockerfile's default
             build["args"] = {
-                key: each for key, each in build["args"].items() if each is not None
+                key: value for key, value in build["args"].items() if value is not None
             }
     return service
 
@@ -42,13 +44,13 @@ def used_resources(document: Mapping[str, Any], kind: str) -> dict[str, Any]:
     """Return the networks, volumes, secrets or configs that services use, with full names."""
     defined = ({"default": {}} if kind == "networks" else {}) | document.get(kind, {})
     used = {
-        each if kind == "networks" else each.get("source")
+        reference if kind == "networks" else reference.get("source")
         for service in document["services"].values()
-        for each in service.get(kind, ())
+        for reference in service.get(kind, ())
     }
     found = {}
-    for key, each in defined.items():
+    for key, resource in defined.items():
         if key in used:
-            default = key if each.get("external") else f"{document['name']}_{key}"
-            found[key] = each | {"name": each.get("name") or default}
+            default = key if resource.get("external") else f"{document['name']}_{key}"
+            found[key] = resource | {"name": resource.get("name") or default}
     return found

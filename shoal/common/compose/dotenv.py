@@ -24,7 +24,7 @@ def parse_dotenv(
     variables: Mapping[str, str],
     earlier: Mapping[str, str],
 ) -> dict[str, str]:
-    """Return the values of `earlier` files with those of this one.
+    """Parse a file and merge its values over those of `earlier` files.
 
     In references, `variables` take precedence over the files' own values.
 
@@ -61,7 +61,7 @@ def parse_raw(text: str, file: str, variables: Mapping[str, str]) -> dict[str, s
 
 
 def _entry(text: str, at: int, expand: Callable[[str], str]) -> tuple[str, str | None, int]:
-    """Return a name, its value if it has one, and the position behind them."""
+    """Parse one entry; return its name, its value if any, and its end position."""
     key = _KEY.match(text, at)
     if key is None:
         raise ValueError("write NAME=value, with only letters, digits and _ . - in the name")

@@ -120,7 +120,7 @@ async def test_an_impostor_that_passes_the_true_root_on_learns_nothing(
     fake = FakeBackend(Trust())
     fake.roots += door.backend.roots
     async with running_listener(fake) as impostor:
-        with pytest.raises(Unauthenticated, match="cannot prove to be one of the cluster's"):
+        with pytest.raises(Unauthenticated, match="cannot prove that it belongs to the"):
             await join(impostor.manager, token, NEWCOMER, new_key_pem())
         assert not impostor.backend.told
 
@@ -179,14 +179,14 @@ async def test_nobody_there_and_nobody_of_ours(door: RunningListener) -> None:
 
     async with await asyncio.start_server(plain, "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
-        with pytest.raises(Unavailable, match=r"no TLS|cannot reach"):
+        with pytest.raises(Unavailable, match=r"TLS handshake|cannot reach"):
             await join(f"127.0.0.1:{port - 1}", token, NEWCOMER, new_key_pem())
 
 
 @pytest.mark.parametrize(
     ("answer", "kind", "sentence"),
     [
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", Internal, "unknown form"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", Internal, "unknown format"),
         (b"HTTP/1.1 404 No\r\nContent-Length: 2\r\n\r\nno", Internal, "the joining port"),
         (
             b'HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{"roots":"x"}',
