@@ -1,6 +1,6 @@
-"""Namespaces that a container shares with another one, and /dev/shm with the IPC namespace.
+"""Namespaces shared between containers, and the /dev/shm of a shared IPC namespace.
 
-The other container must run, because its namespaces are found by its process. Used by
+The other container must be running, because its namespaces are found through its pid. Used by
 `bundle_preparation`.
 """
 
@@ -20,11 +20,11 @@ _SHM = "shm"
 
 
 def with_container_ids(host: HostConfig, find: Callable[[str], Container]) -> HostConfig:
-    """Replace names of other containers by their ids, which stay the same after a rename.
+    """Replace other containers' names with their ids, which survive a rename.
 
     Raises:
-        InvalidArgument: a container does not exist. Only the one whose network namespace is
-            used may be created later.
+        InvalidArgument: a container does not exist. Only the network namespace's owner may be
+            created later.
     """
 
     def by_id(mode: str, *, may_be_missing: bool = False) -> str:
@@ -82,7 +82,7 @@ class SharedNamespaces:
         """Return the path of a shared /dev/shm, or "" if the container has its own.
 
         Raises:
-            InvalidArgument: the other container does not share its own.
+            InvalidArgument: the other container's IPC namespace is not shareable.
         """
         host = container.record.host_config
         if host.ipc_mode == "shareable":
@@ -101,7 +101,7 @@ class SharedNamespaces:
     def _running_container(self, namespace: str, mode: str) -> Container:
         """Return the other container.
 
-        Like Docker, report it as an internal error if it does not run.
+        Like Docker, raise an internal error if it is not running.
         """
         try:
             other = self._find(mode.removeprefix(_CONTAINER))
@@ -115,7 +115,7 @@ class SharedNamespaces:
 
 
 def unmount_shm(container: Container) -> None:
-    """Unmount the container's shared /dev/shm. Containers that use it keep it."""
+    """Unmount the shared /dev/shm. Containers that use it are not affected."""
     rootfs.unmount_shm(_shm_directory(container))
 
 

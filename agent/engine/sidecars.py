@@ -1,7 +1,7 @@
-"""Ties the container of a sidecar's task to the containers whose namespaces it joins.
+"""Ties a sidecar's container to its owners, whose namespaces it joins.
 
-The manager names the owners' tasks. A sidecar starts after their containers and stops before
-them. If one ends or is restarted, its namespaces are dead, and the sidecar's task ends too.
+The manager assigns the owner tasks. A sidecar starts after their containers and stops before
+them. If an owner exits or restarts, its namespaces are gone, so the sidecar's task ends too.
 Used by `controller`.
 """
 
@@ -41,7 +41,7 @@ class Owners:
         self._registry = engine.registry
 
     async def resolve(self, task: AssignedTask, request: ContainerCreate) -> ContainerCreate:
-        """Return the request with containers in the place of services, once those exist."""
+        """Replace services in namespace modes with containers, once they exist."""
         host = request.host_config
         for field in _MODES:
             if not (mode := getattr(host, field)).startswith(SERVICE_MODE):
@@ -55,14 +55,14 @@ class Owners:
                 )
             with delayed_by(_waits(name, "it is being prepared")):
                 owner = await self._container_of(task.namespace_owners[name])
-            # /dev/shm belongs to the container that has the namespace as its own.
+            # /dev/shm belongs to the container that created the namespace.
             further = owner.record.host_config.ipc_mode if field == "ipc_mode" else ""
             is_borrowed = further == "host" or further.startswith(_CONTAINER)
             host = replace(host, **{field: further if is_borrowed else _CONTAINER + owner.id})
         return replace(request, host_config=host)
 
     async def wait_until_joinable(self, task: AssignedTask, container: Container) -> None:
-        """Wait until the owners' containers run, and are healthy if the task asks for that."""
+        """Wait until the owners are running, and healthy if the task requires it."""
         after_healthy = task.run_options.get(AFTER_HEALTHY, "").split(",")
         for owner in self._of(container).values():
             if owner is None:
@@ -75,7 +75,7 @@ class Owners:
                     await _next_change_of_living(owner)
 
     def why_gone(self, container: Container) -> str:
-        """Say which owner has lost, or is closing, the namespaces that the container joined."""
+        """Return why an owner's namespaces are gone or closing, or "" if intact."""
         for owner in self._of(container).values():
             if owner is None or owner.stops_sidecars or not _has_namespaces(owner):
                 return _reason(owner)
@@ -92,7 +92,7 @@ class Owners:
     async def wait_for_requests(
         self, container: Container, assignments: Callable[[], Assignments]
     ) -> None:
-        """Let a sidecar that is to stop answer the requests that reach it through its owner."""
+        """Drain the requests that reach a stopping sidecar through its owner."""
         for owner in filter(None, self._of(container).values()):
             task = assignments().tasks.get(TaskID(owner.record.owner))
             if task is None or task.desired_state < TaskState.SHUTDOWN:
@@ -121,9 +121,9 @@ class Owners:
 
 
 async def stop_sidecars(registry: Registry, owner: Container) -> None:
-    """Have the sidecars' controllers stop them, and wait for that.
+    """Signal the sidecars' controllers to stop them, and wait until they exit.
 
-    The end of the owner would cut their connections, or kill their processes.
+    The owner's exit would cut their connections or kill their processes.
     """
     owner.stops_sidecars = True
     owner.notify_change()
@@ -133,7 +133,7 @@ async def stop_sidecars(registry: Registry, owner: Container) -> None:
         if container.record.owner and owner.id in _joined_ids(container.record.host_config)
     ]
     longest = max(map(grace_period, sidecars), default=0) * (2 + DRAIN_FRACTION)
-    with suppress(TimeoutError):  # the owner's end will stop them
+    with suppress(TimeoutError):  # the owner's exit will stop them
         async with asyncio.timeout(longest + _STOP_MARGIN_SECONDS):
             for sidecar in sidecars:
                 while sidecar.state.running:
@@ -141,7 +141,7 @@ async def stop_sidecars(registry: Registry, owner: Container) -> None:
 
 
 def network_holder(registry: Registry, container: Container) -> Container:
-    """Return the container that has this one's network namespace as its own."""
+    """Return the container that created this container's network namespace."""
     while (mode := container.record.host_config.network_mode).startswith(_CONTAINER):
         if (owner := registry.get(mode.removeprefix(_CONTAINER))) is None:
             break
@@ -155,7 +155,7 @@ def _joined_ids(host: HostConfig) -> list[str]:
 
 
 def _has_namespaces(container: Container) -> bool:
-    """The end of a PID namespace kills a sidecar before its owner is recorded as ended."""
+    """Check /proc too: a sidecar can die before its owner's exit is recorded."""
     return container.state.running and Path(f"/proc/{container.state.pid}/ns/net").exists()
 
 

@@ -1,9 +1,8 @@
 """How long a starting task may be unhealthy before it is stopped. Pure.
 
-A database that recovers from a crash can need longer than its health check allows, and would be
-killed at every start. So each start that never became healthy gives the next one in its slot
-twice the time that it had. A changed spec starts with the health check's own time again, so a
-bad update fails as soon as before.
+A database recovering from a crash can need longer than its health check allows, and would be
+killed at every start. So each start that never becomes healthy doubles the time for the next
+one in its slot. A changed spec resets the time, so a bad update still fails quickly.
 """
 
 import hashlib
@@ -22,12 +21,12 @@ class SlowStarts:
         self._seconds: dict[tuple[str, int], tuple[bytes, float]] = {}
 
     def allowed_seconds(self, task: AssignedTask) -> float:
-        """Return how long after its start the task is kept although it is unhealthy."""
+        """Return how long after its start the task may stay unhealthy."""
         spec, seconds = self._seconds.get((task.service_id, task.slot), (b"", 0.0))
         return 2 * seconds if seconds and spec == _digest(task) else 0.0
 
     def failed(self, task: AssignedTask, seconds: float) -> None:
-        """Record that the task is stopped after this time, without ever being healthy."""
+        """Record that the task was stopped after `seconds` without becoming healthy."""
         self.forget(task)
         self._seconds[task.service_id, task.slot] = _digest(task), seconds
         if len(self._seconds) > _MAX_SLOTS:
@@ -38,6 +37,6 @@ class SlowStarts:
 
 
 def _digest(task: AssignedTask) -> bytes:
-    """Placeholders can put the task's own id into its spec."""
+    """Hash the spec without the task's id, which templates can insert."""
     spec = msgspec.json.encode(task.container).replace(task.id.encode(), b"")
     return hashlib.sha256(spec).digest()

@@ -23,7 +23,7 @@ _NO_CPU: dict[str, Any] = {
 
 
 def empty_stats(container: Container) -> dict[str, Any]:
-    """Return the stats of a container that does not run: all values are zero."""
+    """Return the stats of a stopped container: all values are zero."""
     return {
         "name": f"/{container.record.name}",
         "id": container.id,
@@ -115,7 +115,7 @@ def _block_io(stats: Stats) -> dict[str, Any]:
 
 
 def interface_counters(pid: int) -> dict[str, dict[str, int]]:
-    """Return the counters of each interface that a process has, except loopback."""
+    """Return the counters of a process's network interfaces, except loopback."""
     names = ("rx_bytes", "rx_packets", "rx_errors", "rx_dropped")
     try:
         lines = Path(f"/proc/{pid}/net/dev").read_text().splitlines()[2:]
@@ -138,7 +138,7 @@ def _total_memory() -> int:
 
 
 async def top(runtime: Runtime, container: Container, arguments: str) -> dict[str, Any]:
-    """Return the answer to `docker top`, made with the host's `ps`."""
+    """Build the `docker top` response from the host's `ps`."""
     if not container.state.running:
         raise Conflict(f"container {container.id} is not running")
     ps_arguments = arguments.split() or ["-ef"]

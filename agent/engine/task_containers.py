@@ -1,8 +1,8 @@
-"""What users may not do to a task's container, because its service decides when it runs.
+"""Operations forbidden on a task's container, whose lifecycle its service controls.
 
-A task's successor may already run. A restarted old container would run beside it, uncounted,
-with an address that belongs to another task by now. All else is allowed as for any container:
-signals, pause, new limits, another name, removal, more networks.
+The task's replacement may already be running. A restarted old container would run beside it,
+uncounted, with an IP address that now belongs to another task. Everything else is allowed:
+signals, pause, new limits, rename, removal, extra networks.
 """
 
 import shlex
@@ -17,7 +17,7 @@ from shoal.model.task_labels import SERVICE_NAME_LABEL
 
 
 def check_start(container: Container) -> None:
-    """Refuse to start a task's container that has ended: a task runs only once.
+    """Refuse to start a task's exited container: a task runs only once.
 
     Raises:
         Conflict: the container belongs to a task.
@@ -27,16 +27,16 @@ def check_start(container: Container) -> None:
 
 
 def start_refused(container: Container) -> Conflict:
-    """Return an error that says why a task's container is not started, and what to do."""
+    """Build the error for a manual start of a task's container."""
     owner, service = _owner(container)
     return Conflict(
-        f"{owner}, which starts each of its containers itself, and once: to have new ones now,"
-        f" use `docker service update --force {service}`"
+        f"{owner} and cannot be started manually: to replace the service's containers, use"
+        f" `docker service update --force {service}`"
     )
 
 
 def check_restart_policy(container: Container, policy: RestartPolicy) -> None:
-    """Refuse a restart policy for a task's container: it would run beside its successor.
+    """Reject a restart policy: the container would run beside its replacement.
 
     Raises:
         Conflict: the container belongs to a task.
@@ -45,16 +45,16 @@ def check_restart_policy(container: Container, policy: RestartPolicy) -> None:
         owner, service = _owner(container)
         condition = "on-failure" if policy.name == "on-failure" else "any"
         raise Conflict(
-            f"{owner}, whose restart policy counts: change it with"
-            f" `docker service update --restart-condition {condition} {service}`"
+            f"{owner}, whose restart policy applies: change it with `docker service update"
+            f" --restart-condition {condition} {service}`"
         )
 
 
 def check_connect(container: Container, assignments: Assignments, network: str) -> None:
-    """Refuse to connect a task to its service's network again, or after it has ended.
+    """Refuse to connect an ended task, or to reconnect a service network.
 
     Raises:
-        PermissionDenied: it is refused.
+        PermissionDenied: the connection is not allowed.
     """
     record = container.record
     if not record.owner:
@@ -69,29 +69,29 @@ def check_connect(container: Container, assignments: Assignments, network: str) 
 def check_disconnect(container: Container, assignments: Assignments, network: str) -> None:
     """Refuse to disconnect a task from a network of its service.
 
-    The service's names and ports there would still lead to it.
+    The service's DNS names and ports on that network would still route to it.
 
     Raises:
-        PermissionDenied: it is refused.
+        PermissionDenied: the network belongs to the service.
     """
     if _is_of_service(container, assignments, network):
         owner, service = _owner(container)
         raise PermissionDenied(
-            f"{owner}, whose names and ports would still lead to it on network {network}: take"
-            f" the service off it by"
-            f" `docker service update --network-rm {shlex.quote(network)} {service}`"
+            f"{owner}, whose names and ports would still route to it on network {network}:"
+            " disconnect the service with `docker service update --network-rm"
+            f" {shlex.quote(network)} {service}`"
         )
 
 
 def _is_of_service(container: Container, assignments: Assignments, text: str) -> bool:
-    """Whether a network, given by name or start of its id, is one of the service's."""
-    attached = {each.network for each in container.record.attachments}
-    networks = (each for each in assignments.networks.values() if each.id in attached)
-    return any(text == each.name or each.id.startswith(text) for each in networks)
+    """Whether the network with this name or id prefix belongs to the service."""
+    attached = {attachment.network for attachment in container.record.attachments}
+    networks = (network for network in assignments.networks.values() if network.id in attached)
+    return any(text == network.name or network.id.startswith(text) for network in networks)
 
 
 def is_ending(container: Container, assignments: Assignments) -> bool:
-    """Whether the container's task has ended, or managers want it to end."""
+    """Whether the container's task has ended or is being shut down."""
     task = assignments.tasks.get(TaskID(container.record.owner))
     if task is None or not container.state.running:
         return True

@@ -1,4 +1,4 @@
-"""Brings a task's images to this host: its own, those it mounts, and the seeds of volumes."""
+"""Fetches a task's images: its own, mounted images and volume seeds."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -17,7 +17,7 @@ from shoal.model.formats.registry_auth import RegistryAuth
 
 
 class ImagePuller(TrustPolicy, Protocol):
-    """Checks images of this host, and pulls those that are missing."""
+    """Verifies local images and pulls missing ones."""
 
     async def pull(
         self,
@@ -33,7 +33,7 @@ class ImagePuller(TrustPolicy, Protocol):
 
 
 class TaskImages:
-    """The images of one task. `auth` returns the login for the registry of its own image."""
+    """The images of one task. `auth` returns the credentials for its main image."""
 
     def __init__(self, images: ImagePuller, auth: Callable[[], RegistryAuth | None]) -> None:
         self._images = images
@@ -41,7 +41,7 @@ class TaskImages:
         self.progress = PullProgress()
 
     async def fetch(self, request: ContainerCreate) -> None:
-        """Get the container's image and those that it mounts, and check the trust policy."""
+        """Fetch the container's image and mounted images; check the trust policy."""
         mounts = request.host_config.mounts
         mounted = dict.fromkeys(mount.source for mount in mounts if mount.type == "image")
         await run_concurrently(
@@ -53,7 +53,7 @@ class TaskImages:
         await check_images(self._images, request)
 
     async def fetch_files(self, name: str) -> None:
-        """Get an uploaded image, unless this host has it.
+        """Fetch an uploaded image if it is missing on this host.
 
         Raises:
             FilesMissing: no node has it.
@@ -70,7 +70,7 @@ class TaskImages:
                 " folder to upload them again"
             ) from error
         except ClusterError as error:
-            raise RuntimeFailure(f"cannot get the project's files: {error}") from error
+            raise RuntimeFailure(f"cannot fetch the project's files: {error}") from error
 
     @asynccontextmanager
     async def unpacked(self, name: str) -> AsyncIterator[Path]:
@@ -84,7 +84,7 @@ class TaskImages:
             await self.fetch_files(name)
             return
 
-        def auth() -> RegistryAuth | None:  # another registry must not get the login
+        def auth() -> RegistryAuth | None:  # other registries must not get the credentials
             login = self._auth()
             return login if login and _registry(name) == _registry(own_image) else None
 
@@ -96,7 +96,7 @@ class TaskImages:
         check: Callable[[str], Awaitable[None]],
         auth: Callable[[], RegistryAuth | None],
     ) -> None:
-        """Pull the image if this host does not have it, or not the signatures that it needs."""
+        """Pull the image if it, or a required signature, is missing on this host."""
         refusal = None
         try:
             await check(name)

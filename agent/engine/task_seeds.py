@@ -1,4 +1,4 @@
-"""Seeds the volumes of a task that stand for binds of the project's folder."""
+"""Seeds the volumes that replace a task's bind mounts of the project directory."""
 
 import posixpath
 from collections.abc import Iterable, Iterator
@@ -16,7 +16,7 @@ from shoal.model.container import Mount
 
 
 class TaskSeeds:
-    """The seedings of one task. Each method may be called again."""
+    """Seeds the volumes of one task. Every method is safe to retry."""
 
     def __init__(self, engine: Engine, images: SeedImages, task: AssignedTask) -> None:
         self._engine = engine
@@ -34,7 +34,7 @@ class TaskSeeds:
         self._task_id = task.id
 
     async def fetch(self) -> None:
-        """Before the container and its volumes are created."""
+        """Fetch the seeds, before the container and its volumes are created."""
         for name, seeding in self._seedings.items():
             if self._engine.plugins.records.get(name) is None:
                 await seeding.fetch()
@@ -44,12 +44,12 @@ class TaskSeeds:
             await seeding.prepare()
 
     async def apply(self, container: Container) -> None:
-        """Just before the container starts."""
+        """Apply the seeds, just before the container starts."""
         for seeding in () if container.state.running else self._of_local_volumes(container):
             await seeding.apply()
 
     def progress(self) -> str:
-        """Describe the copy that the task makes or waits for; empty if there is none."""
+        """Describe the copy the task is running or waiting for; empty if none."""
         return "; ".join(filter(None, map(self._engine.seeder.progress, self._seedings)))
 
     def _of_local_volumes(self, container: Container) -> Iterator[VolumeSeeding]:
@@ -99,12 +99,12 @@ def _mounts_of(container: Container, volume: str) -> Iterable[MountPoint]:
 
 
 def _path(mount: MountPoint, below: str = "") -> str:
-    """Return a path of a mount as a path of its volume."""
+    """Convert a path in a mount to a path in its volume."""
     return posixpath.normpath(f"/{mount.subpath}/{below}").lstrip("/")
 
 
 def _mount_points(container: Container, volume: str) -> Iterator[str]:
-    """Yield the paths in a volume that the runtime creates for mounts inside its mounts."""
+    """Yield the paths in a volume that the runtime creates for nested mounts."""
     record = container.record
     targets = [mount.destination for mount in (*record.mounts, *record.files)]
     targets += (mount.destination for mount in record.tmpfs)

@@ -1,4 +1,4 @@
-"""The volumes of tasks: what managers are told about them, and when a task may use them."""
+"""Reports task volumes to managers, and checks when a task may use them."""
 
 import asyncio
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ from shoal.model.volumes.locations import HostVolumes, TaskVolumes, VolumeDetail
 
 
 async def assign(engine: Engine, assigned: AssignedVolumes) -> None:
-    """Apply what the managers know about this host's volumes."""
+    """Apply the managers' volume assignments for this host."""
     if assigned != engine.volumes.assigned:
         await asyncio.to_thread(engine.volumes.assign, assigned)
 
@@ -28,7 +28,7 @@ def report(engine: Engine) -> HostVolumes:
 
 
 def check_not_outdated(engine: Engine, task: AssignedTask) -> None:
-    """Reject a task whose volume is marked; a restored store may not know the mark."""
+    """Reject a task with an outdated volume; a restored store may lack the mark."""
     for mount in task.container.mounts:
         if mount.type == "volume" and (mark := engine.volumes.outdated.get(mount.source)):
             raise RuntimeFailure(
@@ -41,7 +41,7 @@ def check_not_outdated(engine: Engine, task: AssignedTask) -> None:
 async def wait_for_adopted(engine: Engine, container: Container) -> None:
     """Wait until no other task uses a volume that this one has adopted.
 
-    The leader sees to that, unless its version knows no adoption.
+    The leader ensures this, unless its version predates adoption.
     """
     names = set(_anonymous(engine, container).values())
     for other in list(engine.registry) if names else ():
@@ -63,7 +63,7 @@ def _tasks(engine: Engine) -> Iterator[TaskVolumes]:
 
 
 def _anonymous(engine: Engine, container: Container) -> dict[str, str]:
-    """Return the plain local volumes that the container's spec does not name, by path."""
+    """Return the container's anonymous plain local volumes, by mount path."""
     record = container.record
     return {
         mount.destination: mount.name

@@ -1,7 +1,7 @@
-"""Refuses containers whose images the host's trust policy does not accept.
+"""Rejects containers whose images fail the host's trust policy.
 
-Called for containers of users and tasks. A build checks its base images itself; its containers
-use images that it has made.
+Applies to standalone containers and tasks. A build checks its base images itself; its
+containers run images that it built.
 """
 
 import contextlib
@@ -15,7 +15,7 @@ class TrustPolicy(Protocol):
     """Implemented by `agent.images.trust.image_trust.ImageTrust`."""
 
     async def check(self, text: str) -> None:
-        """Refuse an image of this host that is about to be used by this name or id.
+        """Check a local image, given by name or id, before it is used.
 
         Raises:
             PermissionDenied: the policy does not accept it.
@@ -33,5 +33,5 @@ async def check_images(policy: TrustPolicy, request: ContainerCreate) -> None:
     await policy.check(request.image)
     for mount in request.host_config.mounts:
         if mount.type == "image":
-            with contextlib.suppress(NotFound):  # the container's creation says where it lacks
+            with contextlib.suppress(NotFound):  # container creation reports the missing image
                 await policy.check_mounted(mount.source)

@@ -1,7 +1,7 @@
-"""Leave out those defaults of an image that no container can have. Pure.
+"""Drop image defaults that are invalid for a container. Pure.
 
-Docker checks a request, but not the image: one that exposes `80/http` or has a label without a
-name runs there. Its users cannot change it, so it runs here too, with a warning.
+Docker validates the request but not the image, so it runs images that expose `80/http` or have
+an unnamed label. Users cannot change the image, so Shoal runs it too, with a warning.
 """
 
 from collections.abc import Callable
@@ -18,7 +18,7 @@ _MAX_WARNINGS, _MAX_LENGTH = 10, 200
 
 
 def usable_defaults(image: ContainerConfig) -> tuple[ContainerConfig, list[str]]:
-    """Return an image's defaults without the invalid ones, and a warning for each of those."""
+    """Return an image's valid defaults, and a warning for each invalid one."""
     faults: list[str] = []
 
     def passes(check: Callable[..., object], *arguments: object) -> bool:
@@ -36,7 +36,9 @@ def usable_defaults(image: ContainerConfig) -> tuple[ContainerConfig, list[str]]
     usable = replace(
         image,
         env=tuple(
-            one for one in image.env or () if is_valid(settings.check_environment, [one], "Env")
+            variable
+            for variable in image.env or ()
+            if is_valid(settings.check_environment, [variable], "Env")
         ),
         labels={
             name: value
@@ -52,12 +54,12 @@ def usable_defaults(image: ContainerConfig) -> tuple[ContainerConfig, list[str]]
         stop_signal=signal if is_valid(settings.check_signal, signal, "StopSignal") else "",
     )
     return usable, [
-        f"A setting of the image is left out: {one}" for one in faults[:_MAX_WARNINGS]
+        f"Ignoring an invalid image setting: {fault}" for fault in faults[:_MAX_WARNINGS]
     ]
 
 
 def _check_port(key: str) -> None:
-    """Check a port, or the ends of a range, without making the range's ports."""
+    """Validate a port or the bounds of a range, without expanding the range."""
     span, slash, protocol = key.partition("/")
     for end in span.split("-", 1):
         parse_port(end + slash + protocol)

@@ -1,9 +1,9 @@
-"""Waits for the advertised address if the host does not have it when it starts.
+"""Waits for the advertised IP address if the host lacks it at startup.
 
-A VPN or a private network may come up after Shoal. The daemons start anyway, since the VPN may
-run in a container, and they keep the address: any other one, such as the public address, would
-carry the containers' traffic unencrypted. The address is replaced only by a new one of the same
-interface (DHCP), or by a changed setting `address`.
+A VPN or private network may come up after Shoal. The daemons start anyway, since the VPN may
+run in a container, and they keep the address: another one, such as the public address, would
+carry container traffic unencrypted. Only a new address on the same interface (DHCP) or a
+changed `address` setting replaces it.
 """
 
 from collections.abc import Mapping
@@ -34,7 +34,7 @@ class AddressWatch:
         self._check()
 
     def tick(self) -> bool:
-        """Check if it is time; return whether the address changed, so daemons must restart."""
+        """Check if due; return whether the address changed (daemons must restart)."""
         is_due = self.deadline is not None and monotonic() >= self.deadline
         return is_due and self._check()
 
@@ -74,7 +74,7 @@ class AddressWatch:
 def replacement_address(
     config: HostConfig, lost: Advertised, interfaces: Mapping[str, tuple[str, ...]]
 ) -> str:
-    """Return the address that replaces a missing one; "" if the host must go on waiting."""
+    """Return the replacement for a missing address; "" means keep waiting."""
     is_new_setting = (
         not lost.interface if lost.configured is None else lost.configured != config.address
     )
@@ -91,7 +91,7 @@ def replacement_address(
 
 
 def _moved(chosen: Advertised, address: str) -> Advertised:
-    """Put a new address of this host wherever the old one was; "" changes nothing."""
+    """Replace the host's old address in all fields; "" changes nothing."""
     if not address:
         return chosen
 

@@ -1,7 +1,7 @@
 """Start, watch, restart and stop one child process.
 
-Nothing here waits: the supervisor's loop calls `handle_exit` when `pidfd` is readable and
-`tick` when `deadline` has come.
+Nothing here blocks: the supervisor's loop calls `handle_exit` when `pidfd` is readable and
+`tick` at `deadline`.
 """
 
 import os
@@ -14,7 +14,7 @@ from shoal.common.clock import monotonic
 
 _log = structlog.get_logger("shoal.supervisor")
 
-# After running this long, a child that ends is restarted without delay.
+# A child that exits after running this long is restarted without delay.
 _HEALTHY_SECONDS = 10.0
 _FIRST_DELAY = 0.1
 _MAX_DELAY = 5.0
@@ -29,7 +29,7 @@ def restart_delay(failures: int) -> float:
 
 
 class Child:
-    """A program that should run (after `start`) or not (after `stop`), as at most one process.
+    """A supervised program with at most one process, controlled by `start` and `stop`.
 
     `spawn` creates the process and returns its pid, or raises OSError.
     """
@@ -47,9 +47,9 @@ class Child:
         self._on_stopped: list[Callable[[], None]] = []
 
     def start(self, then: Callable[[str], None]) -> None:
-        """Run the program; call `then` with "" when it runs, or with the reason why it cannot.
+        """Start the program; call `then` with "" on success or with the error.
 
-        If the first start fails, it is not repeated; the caller may try again.
+        A failed first start is not retried; the caller may try again.
         """
         if self._stopping:
             self._on_stopped.append(lambda: self.start(then))
@@ -66,7 +66,7 @@ class Child:
         then("")
 
     def start_supervised(self) -> None:
-        """Run the program, and try again if it cannot be started."""
+        """Start the program, retrying on failure."""
         self._wanted = True
         if self.pid is None:
             self._restart()
@@ -77,7 +77,7 @@ class Child:
         number: signal.Signals = signal.SIGTERM,
         limit: float = STOP_SECONDS,
     ) -> None:
-        """Stop the program, and call `then` when its process has ended.
+        """Stop the program, and call `then` once its process has exited.
 
         It gets the signal `number`, and is killed after `limit` seconds.
         """
@@ -94,7 +94,7 @@ class Child:
             signal.pidfd_send_signal(self.pidfd, number)
 
     def postpone_kill(self, seconds: float) -> None:
-        """Let a program that is stopping live for so long from now."""
+        """Give a stopping program `seconds` more before it is killed."""
         if self._stopping:
             self._next_tick = monotonic() + seconds
 
@@ -104,7 +104,7 @@ class Child:
         return self._next_tick
 
     def tick(self) -> None:
-        """Start the process again, or kill it, if it is time for that."""
+        """Restart or kill the process if its deadline has passed."""
         if self._next_tick is None or monotonic() < self._next_tick:
             return
         self._next_tick = None
@@ -117,7 +117,7 @@ class Child:
             signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)
 
     def handle_exit(self) -> None:
-        """Reap the process; start it again, at once or after a delay, unless it was stopped."""
+        """Reap the process and, unless it was stopped, restart it with backoff."""
         result = os.waitid(os.P_PIDFD, self.pidfd, os.WEXITED | os.WNOHANG)
         if result is None:
             return

@@ -16,21 +16,21 @@ from shoal.supervisor.processes import Programs
 from shoal.supervisor.run import run_supervisor
 
 _PORTS = {
-    "--port": "gRPC of the managers (2377)",
-    "--join-port": "joining hosts (2378)",
+    "--port": "gRPC API of the managers (2377)",
+    "--join-port": "port for joining nodes (2378)",
     "--etcd-port": "etcd's peers (2384)",
     "--agent-port": "the agents' Engine API, for managers (7946)",
     "--vxlan-port": "VXLAN over UDP (4789)",
 }
 _TLS = {
-    "--tlscacert": "whose client certificates are let in",
-    "--tlscert": "the certificate shown to clients",
-    "--tlskey": "its key",
+    "--tlscacert": "CA that client certificates must be signed by",
+    "--tlscert": "TLS server certificate",
+    "--tlskey": "TLS private key",
 }
 
 
 class _PairAction(argparse.Action):
-    """Collects `KEY=VALUE` of a flag that may be repeated in a dict."""
+    """Collects a repeatable `KEY=VALUE` flag into a dict."""
 
     @override
     def __call__(
@@ -50,46 +50,50 @@ class _PairAction(argparse.Action):
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the flags; each has the name of its setting in `HostConfig`."""
     parser.add_argument("--config", type=Path, metavar="FILE", help=f"TOML; {DEFAULT_FILE}")
-    parser.add_argument("--state", metavar="DIR", help="what survives a restart")
-    parser.add_argument("--run", metavar="DIR", help="sockets and pids")
-    parser.add_argument("--address", metavar="ADDR", help="where other hosts reach this one")
-    parser.add_argument("--local-address", metavar="ADDR", help="own address behind 1:1 NAT")
-    parser.add_argument("--hostname", metavar="NAME", help="the node's name")
-    parser.add_argument("--instance", metavar="PREFIX", help="prefix of kernel objects' names")
-    parser.add_argument("--data-path-address", metavar="ADDR", help="address of VXLAN traffic")
+    parser.add_argument("--state", metavar="DIR", help="directory for persistent state")
+    parser.add_argument("--run", metavar="DIR", help="directory for sockets and pid files")
+    parser.add_argument(
+        "--address", metavar="ADDR", help="IP address advertised to other nodes"
+    )
+    parser.add_argument(
+        "--local-address", metavar="ADDR", help="local IP address behind 1:1 NAT"
+    )
+    parser.add_argument("--hostname", metavar="NAME", help="node name")
+    parser.add_argument("--instance", metavar="PREFIX", help="name prefix for kernel objects")
+    parser.add_argument(
+        "--data-path-address", metavar="ADDR", help="IP address for VXLAN traffic"
+    )
     parser.add_argument("--mtu", type=int, metavar="BYTES", help="MTU of bridge networks")
     parser.add_argument("--filter-forwarding", action=argparse.BooleanOptionalAction,
-                        help="drop packets that other machines route through here")  # fmt: skip
-    parser.add_argument("--etcd", metavar="FILE", help="an etcd program of your own")
+                        help="drop packets routed through this host by others")  # fmt: skip
+    parser.add_argument("--etcd", metavar="FILE", help="path of a custom etcd binary")
     parser.add_argument("--labels", action="append", metavar="NAME=VALUE", help="engine label")
     parser.add_argument("--generic-resources", action="append", metavar="KIND=VALUE",
-                        help="a name or a number that tasks can reserve")  # fmt: skip
+                        help="named or counted resource that tasks can reserve")  # fmt: skip
     parser.add_argument("--reclaim-images-at", type=int, metavar="PERCENT",
-                        help="how full the disk may be before unused images go that"
-                             " a registry has; 0: never")  # fmt: skip
+                        help="disk usage that triggers image cleanup; 0: never")  # fmt: skip
     parser.add_argument("--log-max-size", metavar="SIZE",
                         help="log size limit of a container; 0: no limit")  # fmt: skip
     parser.add_argument("--insecure-registries", action="append", metavar="HOST[:PORT]",
-                        help="a registry that may speak plain HTTP, or a network")  # fmt: skip
+                        help="registry or subnet that may use plain HTTP")  # fmt: skip
     parser.add_argument("--registry-mirrors", action="append", metavar="URL",
-                        help="asked first for Docker Hub's images")  # fmt: skip
+                        help="mirror to try first for Docker Hub images")  # fmt: skip
     parser.add_argument("--credential-helpers", action=_PairAction, metavar="REGISTRY=NAME",
-                        help="docker-credential-NAME has what pulls need there;"
-                             " default=NAME: everywhere else")  # fmt: skip
+                        help="use docker-credential-NAME; default=NAME: fallback")  # fmt: skip
     parser.add_argument("--signature-policy", metavar="FILE",
-                        help="which images are accepted: a policy.json")  # fmt: skip
+                        help="image trust policy (policy.json)")  # fmt: skip
     parser.add_argument("--store-quota", metavar="SIZE",
-                        help="how large the managers' store may become here (4g)")  # fmt: skip
+                        help="size limit of the cluster store on this node (4g)")  # fmt: skip
     parser.add_argument("--default-runtime", metavar="PROGRAM",
-                        help="runc or crun; empty: the better one here")  # fmt: skip
+                        help="runc or crun; empty: choose automatically")  # fmt: skip
     parser.add_argument("-H", "--hosts", action="append", metavar="tcp://ADDR:PORT",
-                        help="serve the Engine API there too, with TLS")  # fmt: skip
+                        help="also serve the Engine API on this address, with TLS")  # fmt: skip
     parser.add_argument("--metrics-address", metavar="ADDR:PORT",
-                        help="serve /metrics there for Prometheus")  # fmt: skip
+                        help="serve Prometheus /metrics on this address")  # fmt: skip
     for flag, text in _TLS.items():
         parser.add_argument(flag, metavar="FILE", help=text)
     parser.add_argument("--tlsverify", action=argparse.BooleanOptionalAction,
-                        help="as dockerd's; it is always so")  # fmt: skip
+                        help="accepted like dockerd's; always enabled")  # fmt: skip
     for flag, text in _PORTS.items():
         parser.add_argument(flag, type=int, metavar="PORT", help=text)
 

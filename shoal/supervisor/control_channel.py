@@ -33,7 +33,7 @@ class ControlChannel:
     def receive(self) -> tuple[NumberedRequest, list[int]] | None:
         """Return the next request and its descriptors.
 
-        Return None if there is none; `open` then tells whether the channel is still open.
+        Return None if there is none; `open` then shows whether the channel is still open.
         """
         descriptors: list[int] = []
         try:
@@ -53,7 +53,7 @@ class ControlChannel:
         return None
 
     def send(self, reply: Reply, descriptors: list[int]) -> None:
-        """Send a reply. It is dropped if the child has ended or does not read."""
+        """Send a reply. It is dropped if the child has exited or is not reading."""
         if not self.open:
             return
         try:
@@ -70,7 +70,7 @@ class KeptDescriptors:
     """Descriptors by name, owned by this object.
 
     Attributes:
-        persistent: names of those that also survive a restart of the supervisor.
+        persistent: names of the descriptors that survive a supervisor restart.
     """
 
     def __init__(self) -> None:
@@ -87,7 +87,7 @@ class KeptDescriptors:
         self.drop(name)
         if len(self._descriptors) >= MAX_KEPT:
             os.close(descriptor)
-            return f"the host process keeps {MAX_KEPT} descriptors already, that is all"
+            return f"the host process already keeps {MAX_KEPT} descriptors, which is the limit"
         self._descriptors[name] = descriptor
         if persistent:
             self.persistent.add(name)
@@ -101,15 +101,17 @@ class KeptDescriptors:
     def list_after(self, name: str) -> list[tuple[str, int]]:
         """Return the descriptors after `name`, in order of name.
 
-        They are as many as fit into one message.
+        Returns only as many as fit into one message.
         """
         chosen: list[tuple[str, int]] = []
         room = MAX_MESSAGE // 2
-        for each in sorted(key for key in self._descriptors if key > name)[:MAX_DESCRIPTORS]:
-            room -= len(each.encode()) + 4
+        for kept_name in sorted(key for key in self._descriptors if key > name)[
+            :MAX_DESCRIPTORS
+        ]:
+            room -= len(kept_name.encode()) + 4
             if room < 0:
                 break
-            chosen.append((each, self._descriptors[each]))
+            chosen.append((kept_name, self._descriptors[kept_name]))
         return chosen
 
     def descriptors(self) -> list[int]:

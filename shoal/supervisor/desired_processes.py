@@ -1,4 +1,4 @@
-"""Which processes this host runs besides the agent, kept on disk; and the file of process IDs.
+"""Persists which processes run besides the agent, and writes the pid file.
 
 After a restart or a power cut, `<state>/roles.json` tells the supervisor to start manager and
 etcd again. `<run>/pids.json` is for `shoal sandbox` and tests. Both files are replaced
@@ -44,8 +44,8 @@ def load_desired_processes(path: Path) -> DesiredProcesses:
         return DesiredProcesses()
     except msgspec.MsgspecError as error:
         raise FailedPrecondition(
-            f"{path} is damaged ({error}): a manager host restores it from a backup, "
-            f"a worker deletes it"
+            f"{path} is damaged ({error}): on a manager, restore it from a backup; on a"
+            " worker, delete it"
         ) from error
 
 
@@ -56,7 +56,7 @@ def save_desired_processes(path: Path, desired: DesiredProcesses) -> None:
 
 
 def reserve_disk_space(path: Path) -> None:
-    """Create the file that will replace this one, if the disk has room for it."""
+    """Preallocate the file's next version, if the disk has room."""
     with contextlib.suppress(OSError):
         staged_file(path).write_bytes(bytes(_BLOCK_BYTES))
 

@@ -1,8 +1,8 @@
 """Lock a directory, so that only one supervisor uses it.
 
-The supervisor's children inherit the lock. If a supervisor was killed, the next one therefore
-waits until its last child has ended, and two managers or etcd processes never run on the same
-data. Used by `shoal.supervisor.run`.
+The supervisor's children inherit the lock. After a supervisor is killed, the next one waits
+until the last child has exited, so two managers or etcd processes never share data. Used by
+`shoal.supervisor.run`.
 """
 
 import fcntl
@@ -23,7 +23,7 @@ def lock_directory(directory: Path) -> int:
     """Lock a directory for this process and its forks; keep the returned descriptor open.
 
     Raises:
-        FailedPrecondition: another supervisor runs there, or children of a dead one do not end.
+        FailedPrecondition: another supervisor runs there, or a dead one's children do not exit.
     """
     path = directory / "host.lock"
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -33,14 +33,14 @@ def lock_directory(directory: Path) -> int:
         if _is_running(holder):
             os.close(descriptor)
             raise FailedPrecondition(
-                f"{directory} belongs to the host process {holder.split()[0]}, which is "
-                f"running: stop it, or give this one directories of its own"
+                f"{directory} belongs to the host process {holder.split()[0]}, which is"
+                " running: stop it, or use different directories"
             )
         if monotonic() > deadline:
             os.close(descriptor)
             raise FailedPrecondition(
-                f"{directory} is still held by children of a host process that is gone: "
-                f"end them (`fuser {shlex.quote(str(path))}` names them) and start again"
+                f"{directory} is still held by children of a host process that is gone: stop"
+                f" them (`fuser {shlex.quote(str(path))}` lists them) and start again"
             )
         time.sleep(_POLL_SECONDS)
     os.ftruncate(descriptor, 0)
@@ -62,7 +62,7 @@ def _is_running(holder: str) -> bool:
 
 
 def _start_time(pid: int) -> str:
-    """Return the process's start time; a later process with the same pid has another."""
+    """Return the process's start time, which detects pid reuse."""
     try:
         status = Path(f"/proc/{pid}/stat").read_text()
     except OSError:

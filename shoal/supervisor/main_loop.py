@@ -1,7 +1,7 @@
 """The supervisor's main loop: a single thread without asyncio, so that it can fork at any time.
 
-It waits for child processes that end (pidfds), their requests (control channels), signals, and
-the next time at which a child must be started or killed.
+It waits for child exits (pidfds), requests (control channels), signals, and the next deadline
+to start or kill a child.
 """
 
 import os
@@ -56,13 +56,13 @@ class Supervisor:
 
     @property
     def persistent_descriptors(self) -> dict[str, int]:
-        """Descriptors that are kept for the agent even if this process is replaced, by name."""
+        """The agent's descriptors that survive a supervisor restart, by name."""
         return self._processes.kept_descriptors.persistent_descriptors()
 
     def run(self) -> bool:
-        """Run until all children have ended.
+        """Run until all children have exited.
 
-        Return False after a signal, True if this process must execute itself again.
+        Return False after a signal, True if this process must re-exec itself.
         """
         for number in _STOP_SIGNALS:
             signal.signal(number, lambda *_: None)
@@ -93,7 +93,7 @@ class Supervisor:
             _log.warning("programs were upgraded, restarting the supervisor")
             self._stop_children()
         if self._address_watch.tick() and not self._stopping:
-            self._stop_children()  # all start again with the new address
+            self._stop_children()  # all restart with the new address
 
     def _wait(self) -> set[int]:
         """Return the descriptors that are ready; none if a deadline came first."""
@@ -136,7 +136,7 @@ class Supervisor:
         self._stopped = True
 
     def _read_channel(self, name: str) -> None:
-        """Handle all requests on a channel, also the last ones of a child that has ended."""
+        """Handle all pending requests on a channel, even if the child has exited."""
         channel = self._processes.channels.get(name)
         while channel is not None and channel.open:
             received = channel.receive()

@@ -1,9 +1,8 @@
 """Import the modules that agent and manager share, before the supervisor forks both.
 
-The memory pages of these modules then exist only once, until a process writes to them. Changing
-a reference count is such a write, so each program copies half of the pages while it runs.
-Therefore a module that only one program needs is imported by that one after the fork, which
-takes 50 ms.
+Their memory pages are then shared until a process writes to them. Reference counting writes, so
+each program copies half of the pages over time. A module that only one program needs is
+therefore imported after the fork, which takes 50 ms.
 """
 
 import importlib

@@ -23,7 +23,7 @@ from shoal.supervisor.upgrade_detection import LoadedModules, import_error
 
 
 class Programs(msgspec.Struct, frozen=True):
-    """Module names of the two programs; each has `main(config, control_fd) -> int | None`.
+    """Module names of agent and manager; each has `main(config, control_fd) -> int | None`.
 
     Attributes:
         shared: modules that are imported before the fork.
@@ -43,8 +43,8 @@ class Processes:
         private_descriptors: descriptors that no child may have.
 
     Attributes:
-        outdated: an upgrade has replaced the programs. No more children are started, and the
-            supervisor must execute itself again.
+        outdated: an upgrade replaced the programs. No more children start, and the supervisor
+            must re-exec itself.
     """
 
     def __init__(
@@ -92,8 +92,8 @@ class Processes:
             raise OSError(f"the programs on disk are being replaced: {missing}")
         self.outdated = True
         raise OSError(
-            "the programs on disk are not those that this host runs: it starts again with them;"
-            " try again in a moment"
+            "the programs on disk were upgraded and the host process is restarting: try"
+            " again in a moment"
         )
 
     def _fork(self, name: str, module: str) -> int:
@@ -133,8 +133,8 @@ class Processes:
         directory = self.etcd_directory
         directory.mkdir(mode=0o700, exist_ok=True)
         directory.chmod(0o700)
-        # A killed etcd leaves its socket file, which would keep the next one from listening. No
-        # other etcd can be using it: the lock on the state directory excludes that.
+        # A killed etcd leaves its socket file, which would block the next one. The state
+        # directory lock ensures that no other etcd is using it.
         for path in directory.iterdir():
             if path.is_socket():
                 path.unlink()

@@ -1,8 +1,8 @@
-"""Carry out the requests of agent and manager: start and stop processes, keep descriptors.
+"""Handles agent and manager requests: start and stop processes, keep descriptors.
 
-Which processes shall run is first saved on disk, then applied, so that a start after a power
-cut finishes an interrupted change. The agent may send every request, so that `swarm leave
---force` works without the manager. The manager may control only etcd and keep descriptors.
+The desired processes are saved before they are applied, so a start after a power cut finishes
+an interrupted change. The agent may send any request, so that `swarm leave --force` works
+without the manager. The manager may only control etcd and keep descriptors.
 """
 
 import os
@@ -47,7 +47,7 @@ _CHILDREN_SECONDS = 4 * STOP_SECONDS
 
 
 class RequestHandler:
-    """Answers requests, and owns the record of the processes that shall run."""
+    """Handles requests, and owns the record of desired processes."""
 
     def __init__(self, processes: Processes, roles_file: Path, systemd: Systemd) -> None:
         self._processes = processes
@@ -58,7 +58,7 @@ class RequestHandler:
         self._shutting_down = False
 
     def start_all(self) -> None:
-        """Start etcd and manager if they are on record, and the agent in any case."""
+        """Start the agent, and etcd and the manager if they are desired."""
         processes = self._processes
         if self._desired.etcd is not None:
             processes.etcd_command = self._desired.etcd
@@ -68,7 +68,7 @@ class RequestHandler:
         processes.agent.start_supervised()
 
     def stop_all(self, then: Callable[[], None], *, is_machine_stopping: bool = False) -> None:
-        """Stop manager, agent and etcd in this order; the record on disk stays as it is.
+        """Stop manager, agent and etcd in this order, leaving the saved record as is.
 
         If the machine shuts down, the agent first stops its containers.
         """
@@ -90,7 +90,7 @@ class RequestHandler:
     def answer(
         self, channel: ControlChannel, call: NumberedRequest, descriptors: list[int]
     ) -> None:
-        """Carry out a request and reply, for a stop when the process has ended."""
+        """Handle a request and reply; a stop replies once the process has exited."""
 
         def reply(error: str) -> None:
             channel.send(self._reply(call.number, error), [])
@@ -107,7 +107,7 @@ class RequestHandler:
             case Status():
                 reply("")
             case Ready() | NeedTime():
-                self._tell_systemd(request)
+                self._notify_systemd(request)
                 reply("")
             case KeepDescriptor():
                 reply(self._keep_descriptor(request, descriptors[0]))
@@ -124,7 +124,7 @@ class RequestHandler:
             case _:
                 assert_never(request)
 
-    def _tell_systemd(self, request: Ready | NeedTime) -> None:
+    def _notify_systemd(self, request: Ready | NeedTime) -> None:
         if isinstance(request, Ready):
             self._systemd.notify_ready()
             return
@@ -152,9 +152,11 @@ class RequestHandler:
         if len(descriptors) != int(keeps):
             return f"{type(call.request).__name__} came with {len(descriptors)} descriptors"
         if isinstance(call.request, StartManager | StopManager) and channel.child != "agent":
-            return f"the {channel.child} may not start or stop the manager: the agent may"
+            return f"the {channel.child} may not start or stop the manager: only the agent may"
         if isinstance(call.request, Ready) and channel.child != "agent":
-            return f"the {channel.child} may not say that the host is ready: the agent may"
+            return (
+                f"the {channel.child} may not report that the host is ready: only the agent may"
+            )
         return ""
 
     def _reply(self, number: int, error: str) -> Reply:
@@ -167,7 +169,7 @@ class RequestHandler:
         try:
             self._apply_change(request, reply)
         except OSError as error:
-            reply(f"the host cannot keep its roles: {error}")
+            reply(f"the host cannot save its roles: {error}")
 
     def _apply_change(
         self, request: StartManager | StopManager | StartEtcd | StopEtcd, reply: SendReply

@@ -23,11 +23,11 @@ from shoal.supervisor.systemd import Systemd
 def run_supervisor(config: HostConfig, programs: Programs) -> None:
     """Run until a signal stops it; raise ClusterError if it cannot start.
 
-    If an upgrade has replaced the programs, this process executes itself again.
+    If an upgrade replaced the programs, this process re-execs itself.
     """
     systemd = Systemd()
     state, run = _directory(config.state, 0o711), _directory(config.run, 0o755)
-    locks = tuple(lock_directory(each) for each in dict.fromkeys((state, run)))
+    locks = tuple(lock_directory(directory) for directory in dict.fromkeys((state, run)))
     record_start(config)
     take_over_unlocked_key(config)
     raise_descriptor_limit()
@@ -44,7 +44,7 @@ def _directory(path: str, mode: int) -> Path:
     try:
         directory.mkdir(mode=mode, parents=True, exist_ok=True)
     except OSError as error:
-        raise FailedPrecondition(f"{directory} cannot be made: {error}") from error
+        raise FailedPrecondition(f"cannot create {directory}: {error}") from error
     return directory.resolve()
 
 

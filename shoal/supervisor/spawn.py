@@ -21,7 +21,7 @@ _PR_SET_TIMERSLACK = 29
 # When a Go program wakes up, it polls every 20 microseconds for a while, which is a third of
 # the CPU time of an idle etcd. Its own timers are 100 ms apart, so a millisecond does no harm.
 _TIMER_SLACK_NANOSECONDS = 1_000_000
-# Just above the kernel's "never kill" (-1000), below what operators give to databases and sshd.
+# Just above the kernel's "never kill" (-1000), below typical values for databases and sshd.
 _OOM_SCORE = -900
 
 

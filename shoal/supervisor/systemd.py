@@ -1,8 +1,8 @@
 """Communicate with systemd, if it runs the supervisor as a unit of `Type=notify`.
 
-The supervisor reports when the host can be used, and lets systemd keep listening sockets while
-the unit restarts (sd_notify(3), sd_pid_notify_with_fds(3)). The address for this is removed
-from the environment, because etcd would otherwise report itself ready.
+The supervisor reports readiness, and has systemd store listening sockets across unit restarts
+(sd_notify(3), sd_pid_notify_with_fds(3)). The notify address is removed from the environment,
+or etcd would report itself ready.
 """
 
 import fcntl
@@ -39,15 +39,15 @@ class Systemd:
             os.set_inheritable(descriptor, False)
 
     def notify_ready(self) -> None:
-        """Report that this host can be used. May be repeated."""
+        """Report that this host is ready. May be repeated."""
         self._notify("READY=1")
 
     def store_descriptor(self, name: str, descriptor: int) -> None:
-        """Let systemd keep a descriptor until the unit is stopped for good."""
+        """Store a descriptor in systemd until the unit is fully stopped."""
         self._notify(f"FDSTORE=1\nFDNAME={name}", descriptor)
 
     def remove_descriptor(self, name: str) -> None:
-        """Let systemd close the descriptor that it keeps under this name."""
+        """Remove a named descriptor from systemd's store."""
         self._notify(f"FDSTOREREMOVE=1\nFDNAME={name}")
 
     def is_machine_stopping(self) -> bool:
@@ -67,15 +67,17 @@ class Systemd:
         return done.stdout.strip() == b"stopping"
 
     def extend_timeout(self, seconds: float) -> None:
-        """Ask systemd to wait so long for the supervisor to end."""
+        """Extend systemd's timeout for the supervisor to exit."""
         self._notify(f"EXTEND_TIMEOUT_USEC={seconds * 1_000_000:.0f}")
 
     def prepare_exec(self, descriptors: Mapping[str, int]) -> None:
-        """Pass systemd's variables and descriptors on, before this process executes itself."""
+        """Pass systemd's variables and descriptors on across a re-exec."""
         if self._address:
             os.environ[_NOTIFY_VARIABLE] = self._address
         free = _FIRST_DESCRIPTOR + len(descriptors)
-        copies = [fcntl.fcntl(each, fcntl.F_DUPFD, free) for each in descriptors.values()]
+        copies = [
+            fcntl.fcntl(descriptor, fcntl.F_DUPFD, free) for descriptor in descriptors.values()
+        ]
         for number, copy in enumerate(copies, _FIRST_DESCRIPTOR):
             os.dup2(copy, number, inheritable=True)
             os.close(copy)

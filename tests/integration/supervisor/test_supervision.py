@@ -56,7 +56,7 @@ def test_the_manager_comes_and_goes_as_the_agent_asks(tmp_path: Path) -> None:
         assert running.ask("agent", {"start_manager": True})["pids"][1] == manager
         refused = running.ask("manager", {"stop_manager": True})
         assert refused == {
-            "error": "the manager may not start or stop the manager: the agent may"
+            "error": "the manager may not start or stop the manager: only the agent may"
         }
         assert running.ask("agent", {"stop_manager": True})["pids"][1] is None
         assert gone(manager)
@@ -110,7 +110,9 @@ def test_systemd_is_told_once_the_agent_says_that_the_host_is_ready(
             etcd = running.ask("agent", {"start_etcd": etcd_command(21387)})["pids"][2]
             assert b"NOTIFY_SOCKET" not in Path(f"/proc/{etcd}/environ").read_bytes()
             refused = running.ask("manager", {"ready": True})["error"]
-            assert refused == ("the manager may not say that the host is ready: the agent may")
+            assert refused == (
+                "the manager may not report that the host is ready: only the agent may"
+            )
             assert running.ask("agent", {"ready": True}) == {}
             assert systemd.recv(100) == b"READY=1"  # the first that is said
 

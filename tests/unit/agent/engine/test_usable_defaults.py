@@ -15,5 +15,5 @@ def test_what_is_invalid_is_left_out_with_a_warning() -> None:
     )
     usable, warnings = usable_defaults(odd)
     assert (usable, len(warnings)) == (good, 6)
-    assert warnings[-1] == "A setting of the image is left out: invalid signal: SIGFOO"
+    assert warnings[-1] == "Ignoring an invalid image setting: invalid signal: SIGFOO"
     assert usable_defaults(good) == (good, [])

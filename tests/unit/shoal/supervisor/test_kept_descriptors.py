@@ -26,7 +26,7 @@ def test_a_bounded_number_is_kept() -> None:
         for number in range(MAX_KEPT):
             assert kept.keep(str(number), os.dup(read)) == ""
         one_more = os.dup(read)
-        assert "8192 descriptors already" in kept.keep("more", one_more)
+        assert "already keeps 8192 descriptors" in kept.keep("more", one_more)
         with pytest.raises(OSError, match="Bad file descriptor"):
             os.fstat(one_more)
         assert kept.keep("7", os.dup(read)) == ""  # in place of the earlier one
