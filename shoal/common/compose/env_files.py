@@ -11,10 +11,10 @@ from shoal.model.compose.key_paths import check_keys, errors_at
 def with_env_and_label_files(
     name: str, written: Mapping[str, Any], variables: Mapping[str, str], reader: FileReader
 ) -> dict[str, Any]:
-    """Return a service with `env_file` and `label_file` replaced by what the files say."""
+    """Return a service with its `env_file` and `label_file` contents inlined."""
     service = dict(written)
     own = service.get("environment", {})
-    visible = {key: each for key, each in own.items() if each is not None} | dict(variables)
+    visible = {key: value for key, value in own.items() if value is not None} | dict(variables)
     environment: dict[str, str] = {}
     for at, entry in enumerate(service.pop("env_file", ())):
         with errors_at("services", name, "env_file", at):

@@ -1,7 +1,8 @@
-"""Resolves the paths in a document, so that documents of several directories can be merged.
+"""Resolves paths, so that documents from different directories can be merged.
 
-What only this machine reads becomes absolute. Sources of binds, secrets and configs stay
-relative, now to the main project: by that the manager tells the user's files from a host's.
+Paths that only the client reads become absolute. Sources of binds, secrets and configs stay
+relative, now to the main project: the manager uses that to distinguish user files from host
+files.
 """
 
 import os
@@ -21,7 +22,7 @@ def is_remote(path: str) -> bool:
 
 
 class Directories(msgspec.Struct, frozen=True, kw_only=True):
-    """What paths refer to: `base` for those of one document, `home` for `~`."""
+    """Base directories: `base` for a document's relative paths, `home` for `~`."""
 
     base: Path
     project: Path

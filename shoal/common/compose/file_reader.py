@@ -1,4 +1,4 @@
-"""Reads the files of one project, and remembers them to say where a value comes from."""
+"""Reads a project's files and keeps them, so that errors can name file and line."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -15,16 +15,16 @@ STDIN = "-"
 
 
 class Files(Protocol):
-    """Where the files of a project are. Nothing else in this package touches a disk."""
+    """Access to a project's files. Nothing else in this package touches the disk."""
 
     def text(self, path: Path, name: str) -> str:
-        """Return a file's text, or raise an InvalidArgument that calls it `name`."""
+        """Return a file's text, or raise InvalidArgument referring to it as `name`."""
 
     def has(self, path: Path) -> bool: ...
 
 
 class FileReader:
-    """Messages name files relative to `directory`."""
+    """Reads and caches a project's files; messages name them relative to `directory`."""
 
     def __init__(self, directory: Path, files: Files) -> None:
         self.files = files
@@ -66,7 +66,7 @@ class FileReader:
     def add_variables(
         self, variables: Mapping[str, str], files: Iterable[Path]
     ) -> dict[str, str]:
-        """Return `variables` and what files add to them. Of two files, the later one wins."""
+        """Merge env files under `variables`. A later file overrides an earlier one."""
         found: dict[str, str] = {}
         for path in files:
             found = self.dotenv(path, variables, found)
@@ -79,7 +79,9 @@ class FileReader:
             yield
         except WrongValue as error:
             path = error.path
-            known = documents or [each for file in self._documents.values() for each in file]
+            known = documents or [
+                document for file in self._documents.values() for document in file
+            ]
             best = max(reversed(known), key=lambda each: len(each.known_part(path)))
             raise InvalidArgument(
                 f"{best.position(path)}: {error}", field=error.field

@@ -1,4 +1,4 @@
-"""Merges documents in long form, for several files, `include` and `extends`. Pure.
+"""Merges long-syntax documents, for multiple files, `include` and `extends`. Pure.
 
 Mappings are merged by key, lists are appended, and other values are replaced. The two tables
 hold the exceptions. The arguments are never changed, but the result may share parts with them.
@@ -44,15 +44,15 @@ def _replace(base: Any, override: Any) -> Any:
 
 
 def _merge_logging(base: Any, override: Any) -> Any:
-    """Drop the options of another driver."""
+    """Merge logging settings, dropping the old options if the driver changes."""
     if "driver" in base and override.get("driver", base["driver"]) != base["driver"]:
         return override
     return _merge(base, override, Rules({}))
 
 
 def _merge_subnets(base: Any, override: Any) -> Any:
-    earlier = {str(each.get("subnet")): each for each in base}
-    return [_merge(earlier.get(str(each.get("subnet"))), each, Rules({})) for each in override]
+    earlier = {str(pool.get("subnet")): pool for pool in base}
+    return [_merge(earlier.get(str(pool.get("subnet"))), pool, Rules({})) for pool in override]
 
 
 _Merge = Callable[[Any, Any], Any]
@@ -72,7 +72,7 @@ _SPECIAL: Rules[_Merge] = Rules(
 def merge_documents(
     base: dict[str, Any], override: dict[str, Any], replaced: Iterable[KeyPath] = ()
 ) -> dict[str, Any]:
-    """Return `base` without the `replaced` places, with `override` merged into it."""
+    """Remove the `replaced` paths from `base`, then merge `override` into it."""
     for path in replaced:
         base = _without(base, path)
     return dict(_without_repeats(_merge(base, override, _SPECIAL), _IDENTITIES))
@@ -82,7 +82,7 @@ def _without(value: Any, path: KeyPath) -> Any:
     if not isinstance(value, dict) or path[0] not in value:
         return value
     if len(path) == 1:
-        return {key: each for key, each in value.items() if key != path[0]}
+        return {key: item for key, item in value.items() if key != path[0]}
     return value | {path[0]: _without(value[path[0]], path[1:])}
 
 
@@ -91,8 +91,8 @@ def _merge(base: Any, override: Any, rules: Rules[_Merge]) -> Any:
         return rules.here(base, override)
     if isinstance(base, dict) and isinstance(override, dict):
         return base | {
-            key: _merge(base[key], each, rules.below(key)) if key in base else each
-            for key, each in override.items()
+            key: _merge(base[key], item, rules.below(key)) if key in base else item
+            for key, item in override.items()
         }
     if isinstance(base, list) and isinstance(override, list):
         return base + override
@@ -103,5 +103,5 @@ def _without_repeats(value: Any, rules: Rules[Callable[[Any], object]]) -> Any:
     if rules.here is not None and isinstance(value, list):
         return list({str(rules.here(item)): item for item in value}.values())
     if rules.children and isinstance(value, dict):
-        return {key: _without_repeats(each, rules.below(key)) for key, each in value.items()}
+        return {key: _without_repeats(item, rules.below(key)) for key, item in value.items()}
     return value

@@ -10,11 +10,11 @@ from shoal.model.errors import InvalidArgument, NotFound
 def active_services(
     services: Mapping[str, Any], profiles: Collection[str], named: Collection[str]
 ) -> dict[str, Any]:
-    """Return the services without profiles, of `profiles`, and of those of `named` services.
+    """Return the services enabled by default, by `profiles` or through `named`.
 
     Raises:
         NotFound: a named service does not exist.
-        InvalidArgument: none is active, or one requires another that is not.
+        InvalidArgument: no service is active, or one requires an inactive one.
     """
     enabled = set(profiles)
     for name in named:
@@ -22,22 +22,26 @@ def active_services(
             raise NotFound(f"no such service: {name}; the project has {', '.join(services)}")
         if not _is_active(services[name], profiles):
             enabled.update(services[name]["profiles"])
-    inactive = {name: each for name, each in services.items() if not _is_active(each, enabled)}
+    inactive = {
+        name: service for name, service in services.items() if not _is_active(service, enabled)
+    }
     if len(inactive) == len(services):
-        known = sorted({profile for each in services.values() for profile in each["profiles"]})
+        known = sorted(
+            {profile for service in services.values() for profile in service["profiles"]}
+        )
         raise InvalidArgument(
             f"no service is active: add --profile with one of {', '.join(known)}"
         )
     return {
-        name: _without_dependencies(name, each, inactive)
-        for name, each in services.items()
+        name: _without_dependencies(name, service, inactive)
+        for name, service in services.items()
         if name not in inactive
     }
 
 
 def _is_active(service: Mapping[str, Any], profiles: Collection[str]) -> bool:
     own = service.get("profiles")
-    return not own or any(each in profiles for each in ("*", *own))
+    return not own or any(profile in profiles for profile in ("*", *own))
 
 
 def _without_dependencies(

@@ -1,7 +1,7 @@
-"""Loads the part of a project that makes its specs, which needs neither folder nor secrets.
+"""Loads the part of a project that defines its specs, without its folder or secrets.
 
-Builds, inactive services and the contents of secrets are taken out before variables are filled
-in, so the variables that only they use need not be kept.
+Builds, inactive services and secret contents are removed before interpolation, so variables
+that only they use need not be stored.
 """
 
 import re
@@ -27,7 +27,7 @@ _CONTENTS = {"secrets": ("file", "environment", "content"), "configs": ("file",)
 
 
 class SpecReader(FileReader):
-    """Reads Compose files without the parts that no spec shows."""
+    """Reads Compose files, omitting the parts that do not affect specs."""
 
     def __init__(self, directory: Path, files: Files, profiles: Collection[str]) -> None:
         super().__init__(directory, files)
@@ -36,30 +36,30 @@ class SpecReader(FileReader):
     @override
     def documents(self, path: Path) -> list[YamlDocument]:
         written = super().documents(path)
-        return [replace(one, content=_pruned(one.content, self._profiles)) for one in written]
+        return [replace(doc, content=_pruned(doc.content, self._profiles)) for doc in written]
 
     def load(self, files: Sequence[Path], variables: Mapping[str, str]) -> dict[str, Any]:
-        """Return the document in its long form, or raise what is wrong and where."""
+        """Return the document in long syntax; errors name the file and line."""
         merged = Assembler(self, self._directory, variables).assemble(files)
         if not (written := merged.get("services")):
             raise InvalidArgument(
                 "there are no services: define them under the key `services:`"
             )
-        # A service that has no network must not get the default one by an edit.
+        # An edit must not add the default network to a service that has none.
         services = {
-            name: with_defaults(one) | {"networks": one.get("networks")}
-            for name, one in written.items()
+            name: with_defaults(service) | {"networks": service.get("networks")}
+            for name, service in written.items()
         }
         with self.with_positions():
             active = {
-                name: with_env_and_label_files(name, one, variables, self)
-                for name, one in active_services(services, self._profiles, ()).items()
+                name: with_env_and_label_files(name, service, variables, self)
+                for name, service in active_services(services, self._profiles, ()).items()
             }
         return merged | {"services": active}
 
 
 class KeptReader(SpecReader):
-    """Reads a project from what managers keep of it."""
+    """Reads a project from the copy stored on the managers."""
 
     def __init__(self, project: WrittenProject) -> None:
         super().__init__(Path(project.directory), _KeptTexts(project), project.profiles)
@@ -94,7 +94,7 @@ class _KeptTexts:
 
     def has(self, path: Path) -> bool:
         return any(
-            Path(self._project.directory, one) == path for one in self._project.env_files
+            Path(self._project.directory, file) == path for file in self._project.env_files
         )
 
 
@@ -103,7 +103,7 @@ def _missing(name: str) -> InvalidArgument:
 
 
 def spelled_out_secrets(text: str, file: str) -> list[str]:
-    """Return the secrets whose content is in the text of a Compose file."""
+    """Return the secrets whose content is written inline in a Compose file."""
     return [
         name
         for document in parse_documents(text, file)
@@ -114,26 +114,26 @@ def spelled_out_secrets(text: str, file: str) -> list[str]:
 
 
 def definitions(content: Mapping[str, Any], section: str) -> dict[str, dict[str, Any]]:
-    """Return the mappings in a section of a document that nobody has checked yet."""
+    """Return the mappings in a section of a document that is not yet validated."""
     entries = content[section].items() if isinstance(content.get(section), dict) else ()
-    return {name: one for name, one in entries if isinstance(one, dict)}
+    return {name: entry for name, entry in entries if isinstance(entry, dict)}
 
 
 def _pruned(written: Mapping[str, Any], profiles: Collection[str]) -> dict[str, Any]:
-    content = {key: one for key, one in written.items() if not key.startswith("x-")}
+    content = {key: value for key, value in written.items() if not key.startswith("x-")}
     if services := definitions(content, "services"):
-        extends = (one.get("extends") for one in services.values())
-        bases = [one.get("service") if isinstance(one, dict) else one for one in extends]
+        extends = (service.get("extends") for service in services.values())
+        bases = [base.get("service") if isinstance(base, dict) else base for base in extends]
         content["services"] = content["services"] | {
-            name: _without_build(one)
-            if name in bases or _may_be_active(one.get("profiles"), profiles)
-            else {"profiles": one["profiles"]}
-            for name, one in services.items()
+            name: _without_build(service)
+            if name in bases or _may_be_active(service.get("profiles"), profiles)
+            else {"profiles": service["profiles"]}
+            for name, service in services.items()
         }
     for section, keys in _CONTENTS.items():
         if found := definitions(content, section):
             content[section] = content[section] | {
-                name: _without_content(one, keys) for name, one in found.items()
+                name: _without_content(entry, keys) for name, entry in found.items()
             }
     return content
 
@@ -145,7 +145,7 @@ def _may_be_active(own: object, profiles: Collection[str]) -> bool:
 
 
 def _without_build(service: Mapping[str, Any]) -> dict[str, Any]:
-    pruned = {key: one for key, one in service.items() if key != "develop"}
+    pruned = {key: value for key, value in service.items() if key != "develop"}
     if service.get("build") is not None:
         pruned["build"] = {f"x-{_digest(service['build'])}": True}
     return pruned
@@ -154,10 +154,10 @@ def _without_build(service: Mapping[str, Any]) -> dict[str, Any]:
 def _without_content(payload: dict[str, Any], keys: Sequence[str]) -> dict[str, Any]:
     if not (origin := [payload[key] for key in keys if key in payload]):
         return payload
-    rest = {key: one for key, one in payload.items() if key not in keys}
+    rest = {key: value for key, value in payload.items() if key not in keys}
     return rest | {"content": _digest(origin) + NOT_KEPT}
 
 
 def _digest(value: object) -> str:
-    """Stands for a part that was taken out, so that an edit of it is noticed."""
+    """Return a placeholder for a removed part, so that edits to it are detected."""
     return sha256(repr(value).encode()).hexdigest()

@@ -1,4 +1,4 @@
-"""Parses the query of a request for the audit log or the time line."""
+"""Parses the query parameters of an audit log or activity request."""
 
 from datetime import datetime
 
@@ -11,13 +11,15 @@ _MAX_SEARCH = 200
 
 
 def parse_selection(call: Call, now: datetime) -> Selection:
-    """Return the entries that the request asks for."""
+    """Return the entry selection that the request specifies."""
     limit = call.number("limit", Selection().limit)
     if not 1 <= limit <= KEPT_ENTRIES:
-        raise InvalidArgument(f"limit: give 1 to {KEPT_ENTRIES}, not {limit}", field="limit")
+        raise InvalidArgument(f"limit: must be 1 to {KEPT_ENTRIES}, not {limit}", field="limit")
     for name in ("kind", "caller", "search"):
         if len(call.text(name)) > _MAX_SEARCH:
-            raise InvalidArgument(f"{name}: give at most {_MAX_SEARCH} characters", field=name)
+            raise InvalidArgument(
+                f"{name}: must have at most {_MAX_SEARCH} characters", field=name
+            )
     return Selection(
         limit=limit,
         since=parse_datetime(call.text("since"), "since", now),

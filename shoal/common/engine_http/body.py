@@ -1,7 +1,7 @@
 """Decode JSON request bodies as Go does.
 
-Keys may be in any case, and unknown ones are ignored. Anything else that is wrong is answered
-with status 400 and a message that names the field.
+Keys are case-insensitive, and unknown ones are ignored. Any other error results in status 400
+and a message that names the field.
 """
 
 import base64
@@ -20,7 +20,7 @@ T = TypeVar("T", bound=msgspec.Struct)
 _NOT_UTF8 = "invalid JSON: the body is not UTF-8"
 
 _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
-_DECODER = msgspec.json.Decoder(float_hook=float)  # 1e400 becomes inf, which checks refuse
+_DECODER = msgspec.json.Decoder(float_hook=float)  # 1e400 becomes inf, which is rejected
 _PIECE_BYTES, _PIECE_DEPTH = 256 << 10, 4
 _ONE_LEVEL = msgspec.json.Decoder(dict[str, msgspec.Raw])
 _DECODE_ERROR = re.compile(r"JSON is malformed: (.*) \(byte (\d+)\)")
@@ -32,7 +32,7 @@ _GO_WORDING = {
     "expected ',' or ']'": "after array element",
     "invalid character": "looking for beginning of value",
 }
-"""msgspec's error messages in the words of Go, which clients show."""
+"""Maps msgspec's error messages to Go's, which clients display."""
 _BASE64_ERROR = re.compile(r"Invalid base64 encoded string - at `\$\.([\w.]+)`")
 _VALIDATION_ERROR = re.compile(r"(.*) - at `(?:key in )?\$\.?(.*)`", re.DOTALL)
 
@@ -49,8 +49,8 @@ def decode(data: bytes, model: type[T]) -> T:
     """Decode a body as `model`.
 
     Raises:
-        InvalidArgument: it is empty or malformed, has more after the JSON, or a field has a
-            wrong type.
+        InvalidArgument: it is empty or malformed, has trailing data, or a field has the wrong
+            type.
     """
     if not data.strip():
         raise InvalidArgument("invalid JSON: got EOF while reading request body")
@@ -58,7 +58,7 @@ def decode(data: bytes, model: type[T]) -> T:
 
 
 async def decode_paced(data: bytes, model: type[T]) -> T:
-    """As `decode`, for the event loop."""
+    """Like `decode`, but without blocking the event loop."""
     return await in_thread_if_large(len(data), lambda: decode(data, model))
 
 
@@ -66,7 +66,7 @@ def parse(data: bytes) -> object:
     """Decode JSON of any shape.
 
     Raises:
-        InvalidArgument: it is malformed, or has more after the JSON.
+        InvalidArgument: it is malformed or has trailing data.
     """
     try:
         return _decode_in_pieces(data, _PIECE_DEPTH)
@@ -79,7 +79,7 @@ def parse(data: bytes) -> object:
 
 
 def _decode_in_pieces(data: bytes | msgspec.Raw, depth: int) -> object:
-    """One call of the decoder stops all threads: 100 ms for a container with every port."""
+    """Decode in pieces: one call holds the GIL, 100 ms for 65535 published ports."""
     if depth and len(data) > _PIECE_BYTES and memoryview(data)[0] == ord("{"):
         pieces = _ONE_LEVEL.decode(data).items()
         return {key: _decode_in_pieces(piece, depth - 1) for key, piece in pieces}
@@ -87,7 +87,7 @@ def _decode_in_pieces(data: bytes | msgspec.Raw, depth: int) -> object:
 
 
 def convert(raw: object, model: type[T]) -> T:
-    """Convert a decoded body to `model`; keys may be in any case, `null` is an empty object."""
+    """Convert a decoded body to `model`; keys ignore case, and `null` means `{}`."""
     folded = fold_keys({} if raw is None else raw, model)
     try:
         made = msgspec.convert(folded, model)

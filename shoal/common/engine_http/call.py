@@ -1,4 +1,4 @@
-"""A request as handlers see it: variable parts of the path, query, body, and ways to reply."""
+"""A request as handlers see it: path parameters, query, body and response helpers."""
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
@@ -25,18 +25,18 @@ BODY_SECONDS = 60.0
 _CHUNK_BYTES = 64 << 10
 _STREAM_FROM_BYTES = 256 << 10
 _MAX_BUFFERED_BYTES = 1 << 20
-"""A longer list is sent while it is still being created."""
+"""A longer list is streamed while it is being generated."""
 
 
 class Call:
-    """A request for which a handler was found.
+    """A request that was routed to a handler.
 
     Attributes:
         version: the API version of the client.
         path: the request's path without the version.
-        parts: the variable parts of the path.
-        response_started: a response has begun, so that no other can be sent.
-        is_forwarded: another server carries the request out.
+        parts: the path parameters.
+        response_started: a response has started, so no other can be sent.
+        is_forwarded: another server handles the request.
         kept_body: the body, once it was read as JSON.
     """
 
@@ -89,7 +89,7 @@ class Call:
         return query.parse_filters(self.request.query.get("filters"), known)
 
     async def raw_body(self, limit: int = BODY_LIMIT) -> bytes:
-        """Return the whole body, within a limit of size and of time for sending it."""
+        """Return the whole body, enforcing a size limit and a timeout."""
         if self.kept_body is not None:
             return self.kept_body
         if not self.request.body_exists:
@@ -211,7 +211,7 @@ class Call:
 
     @property
     def half_closes(self) -> bool:
-        """Whether the client of a hijacked connection may end its input and go on reading.
+        """Whether the client may half-close a hijacked connection and keep reading.
 
         A websocket client cannot.
         """
@@ -219,7 +219,7 @@ class Call:
         return self.wants_upgrade and kind != "websocket"
 
     def hijack(self, *, terminal: bool) -> Connection:
-        """Take over the connection for raw bytes, after the response that the client needs."""
+        """Send the hijack response and take over the connection for raw bytes."""
         kind = frames.content_type(self.version, terminal=terminal)
         connection = self.take_over()
         if self.wants_upgrade:
@@ -231,9 +231,9 @@ class Call:
         return connection
 
     def upgrade(self, protocol: str) -> Connection:
-        """Take the connection over for another protocol, which the client must ask for."""
+        """Upgrade the connection to a protocol that the client must have requested."""
         if protocol not in self.request.headers.get("Upgrade", "").lower():
-            raise InvalidArgument(f"{self.path} must be asked for with 'Upgrade: {protocol}'")
+            raise InvalidArgument(f"{self.path} requires the header 'Upgrade: {protocol}'")
         connection = self.take_over()
         head = f"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: {protocol}"
         connection.send_head(f"{head}\r\n\r\n".encode())
@@ -309,7 +309,7 @@ class LengthPrefixedConnection(RawConnection):
 
 
 class Stream:
-    """A response of unknown length: bytes, or JSON objects that are each sent at once."""
+    """A streaming response: bytes, or JSON objects that are each flushed immediately."""
 
     def __init__(self, response: web.StreamResponse) -> None:
         self.response = response
@@ -317,7 +317,7 @@ class Stream:
 
     async def write(self, data: bytes | memoryview) -> None:
         await self.response.write(data)
-        await self._pace.pause()  # a write to a client that reads fast never waits
+        await self._pace.pause()  # a write to a fast client never yields
 
     async def json(self, value: object) -> None:
         """Send a JSON object, ended by a line break as Docker does."""

@@ -1,7 +1,7 @@
-"""The caller of the request that is being served, and how it travels between Shoal's daemons.
+"""The caller of the current request, and how it is propagated between Shoal's daemons.
 
-The agent that a client connects to names the caller (`agent.audit.socket_peers`). Every daemon
-that forwards the request removes the header that came with it, and writes its own.
+The agent that a client connects to identifies the caller (`agent.audit.socket_peers`). Every
+daemon that forwards the request replaces the incoming header with its own.
 """
 
 from collections.abc import Iterator
@@ -22,18 +22,18 @@ _current: ContextVar[Caller] = ContextVar("caller", default=SHOAL)
 
 
 def current_caller() -> Caller:
-    """Return for whom this task works; `SHOAL` unless a request started it."""
+    """Return this task's caller; `SHOAL` unless a request started the task."""
     return _current.get()
 
 
 def caller_is_limited() -> bool:
-    """Whether this task works for somebody who may not have power over hosts."""
+    """Whether the current caller is denied privileged access to hosts."""
     return _current.get().is_limited
 
 
 @contextmanager
 def acting_as(caller: Caller) -> Iterator[None]:
-    """Attribute what the block does, and the tasks that it starts, to this caller."""
+    """Attribute the block, and the tasks that it starts, to this caller."""
     token = _current.set(caller)
     try:
         yield
@@ -43,7 +43,7 @@ def acting_as(caller: Caller) -> Iterator[None]:
 
 @lru_cache(maxsize=64)
 def encode_caller(caller: Caller) -> str:
-    """Return the value of the header `CALLER`: ASCII, whatever the caller's name has in it."""
+    """Return the `CALLER` header's value, percent-encoded to ASCII."""
     return quote(msgspec.json.encode(caller), safe='{}":,')
 
 
@@ -53,7 +53,7 @@ def caller_headers() -> list[tuple[str, str]]:
 
 
 async def forwarded_caller(call: Call) -> Caller:
-    """Return the caller in the header; only for requests that come from a daemon of Shoal."""
+    """Return the caller in the header; only for requests from a Shoal daemon."""
     value = call.request.headers.get(CALLER)
     return SHOAL if value is None else _decode(value)
 

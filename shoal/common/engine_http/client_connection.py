@@ -1,4 +1,4 @@
-"""The server's side of a connection: aiohttp's, with what Docker's API needs besides."""
+"""The server side of a connection: aiohttp's, extended for Docker's API."""
 
 import asyncio
 from typing import Any
@@ -12,7 +12,7 @@ from shoal.common.engine_http.error_responses import error_response
 from shoal.common.linux.process_memory import limit_read_size
 
 _IDLE_SECONDS = 300.0  # between requests, and for the first one's headers; Docker's value
-_LINGER_SECONDS = 0.5  # for the client to read why it was refused; Go's server does the same
+_LINGER_SECONDS = 0.5  # lets the client read the error response, as Go's server does
 _MAX_LINE_BYTES = 64 << 10  # registry tokens in headers are long
 _OPTIONS: dict[str, Any] = {
     "access_log": None,
@@ -25,7 +25,7 @@ _log = structlog.get_logger(__name__)
 
 
 class ClientConnections(web.Server):
-    """Makes the connections of one listener."""
+    """The connection factory of one listener."""
 
     @override
     def __call__(self) -> RequestHandler:
@@ -33,10 +33,10 @@ class ClientConnections(web.Server):
 
     @override
     def pre_shutdown(self) -> None:
-        """Read no more requests.
+        """Stop reading requests.
 
-        aiohttp would read and discard them. Of those that stay unread the kernel tells the
-        client, who may then safely send them again (`unix_client`).
+        aiohttp would read and discard them. If they stay unread, the kernel notifies the
+        client, which can then safely resend them (`unix_client`).
         """
         super().pre_shutdown()
         for connection in self.connections:
@@ -48,7 +48,7 @@ class ClientConnections(web.Server):
 
 
 class ClientConnection(RequestHandler):
-    """Answers malformed HTTP with an error in Docker's form."""
+    """Responds to malformed HTTP with an error in Docker's format."""
 
     __slots__ = ("_rejected",)
 
@@ -71,7 +71,7 @@ class ClientConnection(RequestHandler):
     ) -> web.StreamResponse:
         _log.info("malformed HTTP request", reason=str(exc))
         if request.writer.output_size > 0:
-            raise ConnectionError("the answer has begun, an error cannot follow it")
+            raise ConnectionError("the response has started, so no error can be sent")
         first = (message or "").strip().partition("\n")[0].strip().rstrip(":")
         response = error_response(status, f"malformed HTTP request: {first}")
         response.force_close()
@@ -83,7 +83,7 @@ class ClientConnection(RequestHandler):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Wait before closing after a refusal.
+        """Linger before closing after an error response.
 
         If a socket is closed with unread input, the kernel drops the response that the client
         has not read yet.

@@ -21,12 +21,12 @@ def disk_full_error(error: Exception) -> ClusterError | None:
     if not isinstance(error, OSError) or error.errno not in (errno.ENOSPC, errno.EDQUOT):
         return None
     where = f"write {error.filename}: " if error.filename else ""
-    return ResourceExhausted(f"{where}no space left on device: free some on this host")
+    return ResourceExhausted(f"{where}no space left on device: free disk space on this host")
 
 
 def error_response(status: int, message: str, refusals: Sequence[str] = ()) -> web.Response:
     """Return a response with Docker's error body, whose message is one short line."""
-    listed = {"refusals": [printable(each) for each in refusals]} if refusals else {}
+    listed = {"refusals": [printable(refusal) for refusal in refusals]} if refusals else {}
     return web.Response(
         status=status,
         body=msgspec.json.encode({"message": printable(message), **listed}) + b"\n",
@@ -35,7 +35,7 @@ def error_response(status: int, message: str, refusals: Sequence[str] = ()) -> w
 
 
 def text_response_to(error: ClusterError) -> web.Response:
-    """Return the response to an attach that failed: Docker sends plain text there, not JSON."""
+    """Return the response to a failed attach: plain text, as in Docker."""
     return web.Response(
         status=status_of(error),
         body=f"{printable(str(error))}\r\n".encode(),

@@ -1,9 +1,9 @@
 """A connection taken over from HTTP for raw bytes in both directions, with half-close.
 
-aiohttp closes a connection when the client ends its input, and `docker run` without `-i` does
-that at once: all output would be lost. So the transport gets this protocol instead, whose
-`eof_received` keeps it open. aiohttp's protocol is still told when the connection is lost, and
-cancels the handler. Created by `Call.hijack`.
+aiohttp closes a connection when the client half-closes it, which `docker run` without `-i` does
+immediately: all output would be lost. So the transport gets this protocol instead, whose
+`eof_received` keeps it open. aiohttp's protocol is still notified when the connection is lost,
+and cancels the handler. Created by `Call.hijack`.
 """
 
 import asyncio
@@ -89,7 +89,7 @@ class Connection(asyncio.Protocol):
         self._writable.set()
 
     async def read(self) -> bytes:
-        """Return the client's next bytes, or b"" after it has ended its input."""
+        """Return the client's next bytes, or b"" at EOF."""
         while not self._received:
             if self._ended:
                 return b""
@@ -120,8 +120,8 @@ class Connection(asyncio.Protocol):
     async def _wait_until_read(self) -> None:
         """Give the client a moment to read the headers before more is sent.
 
-        Many clients read headers through a buffer, then the raw socket, and lose data that came
-        together with the headers. The kernel tells what is unread for unix sockets only.
+        Many clients read headers through a buffer, then the raw socket, and lose data that
+        arrived with the headers. The kernel reports unread bytes for unix sockets only.
         """
         sock = self._transport.get_extra_info("socket")
         if sock is None or sock.family != socket.AF_UNIX:
@@ -132,11 +132,11 @@ class Connection(asyncio.Protocol):
                     await asyncio.sleep(_POLL_SECONDS)
 
     def write_eof(self) -> None:
-        """End our output; the client may still send."""
+        """Half-close the connection; the client may still send."""
         if self._transport.can_write_eof() and not self._transport.is_closing():
             self._transport.write_eof()
 
     def close(self) -> HijackedResponse:
-        """Send what is buffered, close, and return what the handler must return."""
+        """Flush and close the connection; return the handler's return value."""
         self._transport.close()
         return HijackedResponse()

@@ -1,8 +1,8 @@
 """The input of hijacked connections between two Shoal servers. Pure.
 
-A TLS connection of asyncio cannot be half-closed, but `docker exec -i` ends its input and goes
-on reading. So when a manager forwards the client's input to an agent, it sends each chunk after
-its length; an empty chunk is the end of the input.
+asyncio cannot half-close a TLS connection, but `docker exec -i` closes its input and keeps
+reading. So a manager that forwards a client's input to an agent prefixes each chunk with its
+length; an empty chunk means EOF.
 """
 
 import struct
@@ -15,19 +15,19 @@ _LENGTH = struct.Struct(">I")
 
 
 def length_prefixed(data: bytes) -> bytes:
-    """Encode a chunk of input; b"" stands for the end of the input."""
+    """Encode a chunk of input; b"" means EOF."""
     return _LENGTH.pack(len(data)) + data
 
 
 class LengthPrefixDecoder:
-    """Decodes what `length_prefixed` encoded, however the bytes arrive."""
+    """Decodes `length_prefixed` chunks, however the bytes are split."""
 
     def __init__(self) -> None:
         self._buffer = b""
         self._remaining = 0
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        """Yield the input that has arrived; b"" is its end."""
+        """Yield the input received so far; b"" means EOF."""
         self._buffer += data
         while self._buffer:
             if self._remaining:

@@ -1,9 +1,9 @@
-"""Removes secrets from answers of the Engine API, for the read-only socket and viewers. Pure.
+"""Masks secrets in Engine API responses, for the read-only socket and viewers. Pure.
 
-Masked are values of environment variables, arguments of commands, and options of drivers (a
-volume's may contain a password, a log driver's a token). Names of variables and options stay,
-and so do labels, because reverse proxies need them. Rules apply to a JSON key wherever it
-occurs, so that they also work for answers of other versions.
+It masks environment variable values, command arguments and driver options (a volume's may
+contain a password, a log driver's a token). Names of variables and options are kept, as are
+labels, which reverse proxies need. Rules apply to a JSON key wherever it occurs, so they also
+work for responses of other versions.
 """
 
 import codecs
@@ -37,9 +37,9 @@ _UNMASKED_FIELDS = frozenset({"labels", "attributes"})
 
 
 def masked(value: Any) -> Any:
-    """Return a decoded answer, or a part of one, with all secrets masked."""
+    """Return a decoded response, or a part of one, with all secrets masked."""
     if isinstance(value, list):
-        return [masked(each) if isinstance(each, dict | list) else each for each in value]
+        return [masked(item) if isinstance(item, dict | list) else item for item in value]
     if not isinstance(value, dict):
         return value
     if "Titles" in value and "Processes" in value:
@@ -48,11 +48,11 @@ def masked(value: Any) -> Any:
         value = {**value, "Status": _values(value["Status"])}
     if "Path" in value and "Args" in value:  # a container's command, split in two
         value = {**value, "Path": _program([value["Path"], *(value["Args"] or ())])[0]}
-    return {key: _field(key.lower(), each) for key, each in value.items()}
+    return {key: _field(key.lower(), item) for key, item in value.items()}
 
 
 def masked_volume_options(value: Any) -> Any:
-    """Mask only the options of volume drivers in mounts, which deployers may not set or see."""
+    """Mask only volume driver options in mounts, which deployers may not see."""
     if isinstance(value, list):
         return [masked_volume_options(item) for item in value]
     if not isinstance(value, dict):
@@ -74,14 +74,14 @@ def _labels(value: Any) -> Any:
     """Mask only the labels of hooks, which hold commands and variables."""
     if not isinstance(value, dict) or value.keys().isdisjoint(_HOOK_LABELS):
         return value
-    return {name: MASKED if name in _HOOK_LABELS else each for name, each in value.items()}
+    return {name: MASKED if name in _HOOK_LABELS else text for name, text in value.items()}
 
 
 def _assignments(value: Any) -> Any:
     """Mask the values in a list of `NAME=value` or in a map."""
     if isinstance(value, list):
         return [
-            _values(each) if isinstance(each, dict) else _assignment(each) for each in value
+            _values(item) if isinstance(item, dict) else _assignment(item) for item in value
         ]
     return _values(value)
 
@@ -103,7 +103,7 @@ def _values(value: Any) -> Any:
 
 
 def _program(value: Any) -> Any:
-    """Mask a command, except for a program's name that arguments follow.
+    """Mask a command, keeping the program name only if arguments follow it.
 
     A single word may be a whole command line, as in `KEY=value;run`.
     """
@@ -130,7 +130,7 @@ def _log_config(value: Any) -> Any:
     """Mask the options of a log driver, but not its type."""
     if not isinstance(value, dict):
         return value
-    return {key: _values(each) if key != "Type" else each for key, each in value.items()}
+    return {key: _values(item) if key != "Type" else item for key, item in value.items()}
 
 
 def _action(value: Any) -> Any:
@@ -140,7 +140,7 @@ def _action(value: Any) -> Any:
 
 
 def _processes(top: Mapping[str, Any]) -> dict[str, Any]:
-    """Mask the answer of `docker top`: command lines, and columns after them."""
+    """Mask a `docker top` response: command lines, and the columns after them."""
     titles: Sequence[str] = top["Titles"] or ()
     plain = next((at for at, t in enumerate(titles) if t not in _PLAIN_COLUMNS), len(titles))
     rows = [
@@ -162,7 +162,7 @@ _RULES: Mapping[str, Callable[[Any], Any]] = {
     "test": _after_first_word,  # a health check's command
     "createdby": _program,  # an image's history contains build arguments
     "description": _after_first_word,  # so do the steps of a build
-    "onbuild": lambda value: value and [_after_first_word(each) for each in value],
+    "onbuild": lambda value: value and [_after_first_word(step) for step in value],
     "options": _values,
     "driveropts": _values,
     "logconfig": _log_config,
@@ -174,7 +174,7 @@ _RULES: Mapping[str, Callable[[Any], Any]] = {
 class MaskedStream:
     """Masks a stream of JSON: one object, an array, or one object per line.
 
-    An object is kept until it is complete; the elements of a list are masked one by one.
+    An object is buffered until it is complete; array elements are masked one by one.
     """
 
     def __init__(self, mask: Callable[[Any], Any] = masked) -> None:
@@ -185,7 +185,7 @@ class MaskedStream:
         self._next_attempt_size = 0
 
     def feed(self, data: bytes) -> bytes:
-        """Add data; return what is complete, masked. `ValueError` if an object is too large."""
+        """Add data and return complete objects, masked. `ValueError` if too large."""
         self._append(self._text.decode(data))
         if self._size > MAX_CHARACTERS:
             raise ValueError(f"an object of more than {MAX_CHARACTERS} characters")

@@ -1,7 +1,7 @@
 """Parse query values as Docker does: booleans, numbers, filters. Pure.
 
 Filters come as `{"key": {"value": true}}`, from old clients as `{"key": ["value"]}`. A handler
-lists the keys that it supports; others are refused.
+lists the keys that it supports; others are rejected.
 """
 
 import json
@@ -35,7 +35,7 @@ def _integer(text: str) -> int | None:
 
 
 def invalid_filter(given: str, reason: str = "") -> InvalidArgument:
-    """Return the error for a filter, `KEY` or `KEY=VALUE`: Docker's words and a reason."""
+    """Return Docker's error for a filter (`KEY` or `KEY=VALUE`), plus a reason."""
     message = f"invalid filter '{given}'" + (f": {reason}" if reason else "")
     return InvalidArgument(message, field=f"filters.{given.partition('=')[0]}")
 
@@ -80,7 +80,7 @@ class Filters:
         if key not in self._values:
             return True
         values = self._values[key]
-        if any(value in one for value in values for one in candidates):
+        if any(value in name for value in values for name in candidates):
             return True
         try:
             return any(map(patterns_of(*values).search, candidates))
@@ -116,7 +116,7 @@ class Filters:
         return self.get(key)
 
     def integers(self, key: str) -> tuple[int, ...]:
-        """Return all values of a key as integers; InvalidArgument if one is none."""
+        """Return all values of a key as integers, or raise InvalidArgument."""
         found = []
         for value in self.get(key):
             integer = _integer(value)
