@@ -1,8 +1,8 @@
-"""Make error messages fit to be shown: one line, printable, of limited length. Pure.
+"""Sanitizes error messages for display: one line, printable, limited length. Pure.
 
-A message quotes the input that it refuses, which may be megabytes of binary data; users read it
-in a terminal, and gRPC drops a call whose trailing metadata exceed 16 KiB. Used where errors
-leave the program: by `engine_http.error_responses` and `rpc`.
+A message quotes the rejected input, which may be megabytes of binary data. Users read it in a
+terminal, and gRPC drops a call whose trailing metadata exceeds 16 KiB. Used by
+`engine_http.error_responses` and `rpc`.
 """
 
 MAX_LENGTH = 2_000
@@ -19,11 +19,11 @@ def printable(message: str) -> str:
     text = shortened(message.strip())
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() else _escaped(each) for each in text)
+    return "".join(char if char.isprintable() else _escaped(char) for char in text)
 
 
 def shortened(message: str) -> str:
-    """Return the message; of a very long one, only its beginning and its end."""
+    """Return the message, with the middle cut out if it is very long."""
     if len(message) <= MAX_LENGTH:
         return message
     return f"{message[:_KEPT_EACH_SIDE]} [...] {message[-_KEPT_EACH_SIDE:]}"

@@ -109,7 +109,7 @@ class Upstream(Protocol):
     async def send(self, data: bytes) -> None: ...
 
     def end(self) -> None:
-        """End the input; the client still reads."""
+        """Half-close the input; the client can still read."""
         ...
 
 
@@ -130,7 +130,7 @@ class PlainUpstream:
 
 
 class LengthPrefixedUpstream(PlainUpstream):
-    """A TLS connection to an agent, on which the end of the input is a message (see `hop`)."""
+    """A TLS connection to an agent that signals end of input with a message (see `hop`)."""
 
     @override
     async def send(self, data: bytes) -> None:
@@ -145,8 +145,8 @@ class LengthPrefixedUpstream(PlainUpstream):
 async def copy_both_ways(client: Downstream, upstream: Upstream, *, upgraded: bool) -> None:
     """Copy input and output until the other server ends its output.
 
-    If the connection is not upgraded, the end of the client's input means that it has
-    disconnected, and ends everything.
+    Without an upgrade, end of input means that the client disconnected, so both directions
+    stop.
     """
     async with asyncio.TaskGroup() as group:
         response_task = group.create_task(_copy_response(client, upstream.reader))

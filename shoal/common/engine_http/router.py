@@ -13,7 +13,7 @@ from shoal.model.api.route_table import ROUTES
 
 Handler = Callable[[Call], Awaitable[web.StreamResponse]]
 LoadFeature = Callable[[], Awaitable[Iterable[object]]]
-"""Imports a feature and returns the objects that have its handlers."""
+"""Imports a feature and returns the objects that hold its handlers."""
 Method = TypeVar("Method", bound=Callable[..., Awaitable[web.StreamResponse]])
 
 
@@ -26,8 +26,8 @@ class BoundRoute(Route, frozen=True, kw_only=True):
 def handles(*routes: Route, stream: bool = False) -> Callable[[Method], Method]:
     """Mark a method as the handler of these routes, for `Router.bind_all`.
 
-    With `stream` it is cancelled when the client disconnects even if the route is no stream,
-    for example because it only forwards the request.
+    With `stream`, the handler is cancelled when the client disconnects, even for a
+    non-streaming route, such as one that is only forwarded.
     """
 
     def mark(method: Method) -> Method:
@@ -73,7 +73,7 @@ class Router:
                 self.bind(route, partial(self._load_and_serve, feature, route))
 
     async def load(self, feature: Feature) -> Mapping[Route, Handler]:
-        """Import a feature, unless that has happened; return its handlers."""
+        """Import a feature once, and return its handlers."""
         if feature not in self._loaded:
             owners = await self._loaders[feature]()
             self._loaded.setdefault(feature, dict(handlers_of(*owners)))
@@ -85,7 +85,7 @@ class Router:
         return await (await self.load(feature))[route](call)
 
     def add(self, method: str, pattern: str, handler: Handler, *, stream: bool = False) -> None:
-        """Add a path that is no API route, such as a prefix that is forwarded, or a page."""
+        """Add a path outside the API, such as a forwarded prefix or a page."""
         self.bind(Route(method, pattern, ADMIN, stream=stream), handler)
 
     def find(self, method: str, path: str) -> tuple[BoundRoute, Mapping[str, str]] | None:

@@ -39,20 +39,20 @@ Identify = Callable[[Call], Awaitable[Caller]]
 RunHandler = Callable[[BoundRoute, Call], Awaitable[web.StreamResponse]]
 
 _SHUTDOWN_SECONDS = 2.0
-_STREAM_END_SECONDS = 0.2  # for lists to be sent completely; who follows events asks again
+_STREAM_END_SECONDS = 0.2  # lets list responses finish; event subscribers reconnect
 _ATTACH = re.compile(r"/containers/[^/]+/attach")
 _BACKLOG = 1024  # so that a burst of clients is not refused while a request is processed
 _log = structlog.get_logger(__name__)
 
 
 class EngineServer:
-    """The API server: an `async with` object that closes its connections at the end.
+    """The API server: an async context manager that closes its connections on exit.
 
     Args:
         router: the API's routes.
         headers: additional headers for each response (such as `Swarm` on a ping).
-        identify: names a request's caller, whom guard and handler get by `current_caller`.
-        run_handler: calls a route's handler, and may do something around it.
+        identify: authenticates the caller; guard and handler read it with `current_caller`.
+        run_handler: calls a route's handler, and may wrap it (middleware).
     """
 
     def __init__(
@@ -89,7 +89,7 @@ class EngineServer:
             client.close()
         for bound in self._sockets:
             asyncio.get_running_loop().remove_reader(bound)
-        await asyncio.sleep(0)  # asyncio forgets a connection that it accepts while it closes
+        await asyncio.sleep(0)  # asyncio leaks a connection that it accepts while closing
         while self._runners:
             await self._close(self._runners[0])
         for task in self._running:
@@ -99,7 +99,7 @@ class EngineServer:
     async def serve_unix(
         self, path: Path, *, mode: int = 0o660, group: int = -1, guard: Guard | None = None
     ) -> None:
-        """Listen on a unix socket; replace a socket file that a dead process left."""
+        """Listen on a unix socket, replacing a stale socket file."""
         await self.serve_socket(bind_unix(path, mode=mode, group=group), guard)
 
     async def serve_socket(self, bound: socket.socket, guard: Guard | None = None) -> None:
@@ -108,7 +108,7 @@ class EngineServer:
         self._sockets.append(bound)
 
     async def protocol_factory(self) -> web.Server:
-        """Return what serves connections that the caller accepts itself."""
+        """Return a protocol factory for connections the caller accepts itself."""
         server = (await self._runner(None)).server
         assert server is not None  # noqa: S101 - the runner is set up
         return server
@@ -127,7 +127,7 @@ class EngineServer:
             await self._close(runner)
 
     async def _close(self, runner: web.ServerRunner) -> None:
-        """Close a listener once, though its task and the server may both try to."""
+        """Close a listener only once, even if its task and the server both try."""
         if runner in self._runners:
             self._runners.remove(runner)
             await runner.cleanup()
@@ -202,7 +202,7 @@ class EngineServer:
         return result
 
     async def _run_stream(self, route: BoundRoute, call: Call) -> web.StreamResponse:
-        """Run a handler that may never end by itself."""
+        """Run a streaming handler, which may never return."""
         client = call.request.transport
         if client is None or call.request.method not in ("GET", "HEAD"):
             return await self._run_handler(route, call)
@@ -224,14 +224,14 @@ async def _result_or_error(
 
 
 def _error_unless_started(call: Call, failure: web.Response) -> web.Response:
-    """Return the error response, or abort the connection if a response has already begun."""
+    """Return the error response, or abort the connection if a response started."""
     if call.response_started:
-        raise ConnectionResetError("the answer has begun, an error cannot follow it")
+        raise ConnectionResetError("cannot send an error after the response has started")
     return failure
 
 
 def bind_unix(path: Path, *, mode: int = 0o660, group: int = -1) -> socket.socket:
-    """Bind a unix socket at this path; replace a socket file that a dead process left."""
+    """Bind a unix socket at this path, replacing a stale socket file."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
     bound = socket.socket(socket.AF_UNIX)

@@ -1,4 +1,4 @@
-"""The filters that a host's half of the API and the cluster's have in common. Pure."""
+"""Filters shared by the agent's and the manager's Engine API. Pure."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
@@ -17,7 +17,7 @@ PRUNE_FILTERS = frozenset({"label", "label!", "until"})
 
 
 class PruneFilters:
-    """The filters of one prune request, which came at `now`."""
+    """The filters of one prune request, received at `now`."""
 
     def __init__(self, filters: Filters, now: datetime) -> None:
         self._filters = filters
@@ -32,7 +32,7 @@ class PruneFilters:
             )
 
     def matches(self, labels: Mapping[str, str], created_at: datetime | None = None) -> bool:
-        """Whether to prune an unused object. `until` does not protect one of unknown age."""
+        """Whether to prune an unused object. `until` is ignored if its age is unknown."""
         if self._until is not None and created_at is not None and created_at > self._until:
             return False
         if not self._filters.labels(labels):

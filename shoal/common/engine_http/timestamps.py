@@ -40,8 +40,8 @@ def parse_nanoseconds(text: str, name: str, now: datetime) -> int:
     nanos = _nanoseconds(text, now)
     if nanos is None or not _FIRST <= nanos <= _LAST:
         raise InvalidArgument(
-            f"invalid value for '{name}': {text!r} is no instant (seconds since 1970,"
-            " RFC 3339, or a duration such as 10m, of at most 292 years)",
+            f"invalid value for '{name}': {text!r} is not a valid time (use a Unix"
+            " timestamp, RFC 3339, or a duration such as 10m, of at most 292 years)",
             field=name,
         )
     return nanos

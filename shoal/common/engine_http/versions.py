@@ -11,7 +11,7 @@ MAXIMUM: Version = (1, 50)
 ENGINE = "28.2.2"
 """The Docker Engine release with this API; clients show and compare it."""
 
-# `/v2/` is no version: the OCI distribution API has it.
+# `/v2/` is not a version: it belongs to the OCI distribution API.
 _PATH = re.compile(r"/v(?!2/)(\d{1,30}(?:\.\d{1,30}){0,9})(/.*)", re.DOTALL | re.ASCII)
 
 
@@ -26,7 +26,7 @@ HEADERS = {
     "Ostype": "linux",
     "Server": f"Docker/{ENGINE} (linux)",
 }
-"""What every response says about the server."""
+"""Server headers sent with every response."""
 
 
 def split_path(path: str) -> tuple[Version, str]:

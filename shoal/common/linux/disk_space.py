@@ -4,7 +4,7 @@ import os
 
 _FULL_FRACTION = 0.01
 _FULL_BYTES = 200 * 10**6
-ADVICE = "remove images, containers and volumes that are not used"
+ADVICE = "remove unused images, containers and volumes"
 
 
 def is_full(free: int, total: int) -> bool:
@@ -23,6 +23,6 @@ def full_disk_warning(directory: str) -> str:
     else:
         return ""
     return (
-        f"WARNING: The disk of {directory} is full ({left}): what runs goes on, and nothing can"
-        f" be made or pulled; {ADVICE}"
+        f"WARNING: The disk of {directory} is full ({left}): containers keep running, but"
+        f" nothing can be created or pulled; {ADVICE}"
     )

@@ -1,6 +1,6 @@
 """inotify for asyncio: get an event when a file or directory changes, without polling.
 
-Callers learn only that something has changed, and look for themselves what it was.
+The event only signals a change; callers must check what changed.
 """
 
 import asyncio
@@ -46,7 +46,7 @@ class Inotify:
 
     @contextlib.contextmanager
     def watch(self, path: Path, mask: int) -> Iterator[asyncio.Event]:
-        """Return an event that is set at each change of the path; clear it first, then look.
+        """Yield an event that is set on each change; clear it before reading.
 
         Raises:
             OSError: the path does not exist, or the kernel's limit is reached.
@@ -99,11 +99,13 @@ class Inotify:
 
     def _notify(self, number: int, mask: int) -> None:
         if mask & _OVERFLOW:  # the kernel dropped events, so wake every watcher
-            notified = {each for watchers in self._watchers.values() for each in watchers}
+            notified = {watcher for watchers in self._watchers.values() for watcher in watchers}
         else:
-            notified = {each for each in self._watchers.get(number, ()) if each.mask & mask}
-        for each in notified:
-            each.changed.set()
+            notified = {
+                watcher for watcher in self._watchers.get(number, ()) if watcher.mask & mask
+            }
+        for watcher in notified:
+            watcher.changed.set()
 
 
 def _check(result: int, what: str) -> int:

@@ -35,7 +35,7 @@ class Mount(Struct, frozen=True, kw_only=True):
 def mounts(text: str | None = None) -> list[Mount]:
     """Return all mounts, in the order in which they were made."""
     found = []
-    # A plugin or a user may mount at any name: of all bytes, the kernel escapes only four.
+    # Mount paths can contain any byte, and the kernel escapes only four.
     text = os.fsdecode(_MOUNTINFO.read_bytes()) if text is None else text
     for line in filter(None, text.split("\n")):
         left, _, right = line.partition(" - ")
@@ -60,19 +60,19 @@ def _path(field: str) -> Path:
 
 
 def mount_points_below(directory: Path) -> list[Path]:
-    """Return the mount points below a directory, without itself, in the order of mounting."""
-    return [each.mount_point for each in mounts() if directory in each.mount_point.parents]
+    """Return the mount points strictly below a directory, in mount order."""
+    return [mount.mount_point for mount in mounts() if directory in mount.mount_point.parents]
 
 
 def is_mounted(directory: Path) -> bool:
     """Whether exactly this directory is a mount point; a bind mount counts too."""
-    return any(each.mount_point == directory for each in mounts())
+    return any(mount.mount_point == directory for mount in mounts())
 
 
 def filesystem_at(path: Path, among: Iterable[Mount]) -> str:
     """Return the file system type of a path without symbolic links.
 
-    It is "" in a chroot whose root is no mount point.
+    Returns "" in a chroot whose root is not a mount point.
     """
     found = mount_containing(path, among)
     return found.filesystem if found is not None else ""
@@ -81,7 +81,7 @@ def filesystem_at(path: Path, among: Iterable[Mount]) -> str:
 def mount_containing(path: Path, among: Iterable[Mount]) -> Mount | None:
     """Return the mount that a path without symbolic links is on.
 
-    That is the one with the longest mount point, and of several there the latest.
+    The longest mount point wins; on a tie, the latest mount.
     """
-    holding = [each for each in among if each.mount_point in (path, *path.parents)]
+    holding = [mount for mount in among if mount.mount_point in (path, *path.parents)]
     return max(reversed(holding), key=lambda each: len(each.mount_point.parts), default=None)

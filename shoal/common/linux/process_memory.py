@@ -1,8 +1,8 @@
 """Reduce the memory that the kernel and the C library hold for a process.
 
-Starting a program leaves memory in use that it never needs again: pages of libraries that only
-the dynamic linker and the imports have read, and holes in the heap. The supervisor needs almost
-none of the libraries' pages later, and forked children map those they use for themselves.
+Startup leaves memory that is never needed again: library pages that only the dynamic linker and
+imports read, and holes in the heap. The supervisor later needs almost none of those pages, and
+forked children map the ones they use.
 """
 
 import ctypes
@@ -22,17 +22,16 @@ _LARGE_IN_TRANSFERS = 16 << 20
 STARTUP_SECONDS = 2.0
 """After this time a program has loaded what it needs."""
 
-_transfers = 0  # of the whole process, like the heap
+_transfers = 0  # process-wide, like the heap
 _has_started = False
 
 
 def limit_heap() -> None:
-    """Use a single heap in this process and its children, and return large blocks when freed.
+    """Use one heap here and in children, and return large blocks when freed.
 
-    Call it before there are threads: each would get a heap of its own, though they mostly wait
-    for the interpreter's lock anyway. By default the C library also keeps freed memory for
-    reuse once a large block was freed, so what the start needed for a moment would stay for
-    ever.
+    Call it before starting threads: each would get its own heap, though they mostly wait for
+    the GIL. By default the C library also keeps freed memory once a large block was freed, so
+    the startup peak would stay forever.
     """
     libc.LIBC.mallopt(_M_ARENA_MAX, 1)
     _return_blocks_from(_LARGE)
@@ -40,7 +39,7 @@ def limit_heap() -> None:
 
 @contextmanager
 def bulk_transfer() -> Iterator[None]:
-    """Reuse large buffers until the last transfer has ended. For the event loop's thread.
+    """Reuse large buffers until the last transfer ends. Event loop thread only.
 
     Under `limit_heap` the kernel maps and clears new pages for each copy of each chunk.
     """
@@ -68,9 +67,9 @@ def return_free_memory() -> None:
 
 
 def freeze_imported() -> None:
-    """Keep code that a daemon has imported late out of collections, like that of its start.
+    """Exclude lazily imported code from garbage collection, like startup code.
 
-    Each collection of all objects stops all threads, for a time that grows with their number.
+    A full collection pauses all threads, for longer the more objects there are.
     """
     if _has_started:
         gc.collect()
@@ -88,7 +87,7 @@ def limit_read_size(transport: object) -> None:
 
 
 class StartupMemory:
-    """The memory that a program holds only because it has started.
+    """Memory that a program needs only during startup.
 
     Create it before there are threads: a thread that loads a library changes the mappings.
     """
@@ -121,7 +120,7 @@ def unchanged_libraries(smaps: Iterable[str]) -> Iterator[tuple[int, int]]:
     for line in smaps:
         first, *rest = line.split()
         if not first.endswith(":"):
-            begin, end = (int(each, 16) for each in first.split("-"))
+            begin, end = (int(bound, 16) for bound in first.split("-"))
             library = rest[0] in ("r--p", "r-xp") and len(rest) > 4 and ".so" in rest[4]
         elif library and first == "Anonymous:" and rest[0] == "0":
             yield begin, end - begin

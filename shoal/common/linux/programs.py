@@ -37,5 +37,5 @@ def run_program(
     except FileNotFoundError:
         return ProgramResult(127, f"{command[0]}: not found")
     except subprocess.TimeoutExpired:
-        return ProgramResult(124, f"{command[0]} did not end within {seconds:.0f} s")
+        return ProgramResult(124, f"{command[0]} did not finish within {seconds:.0f} s")
     return ProgramResult(done.returncode, (done.stdout + done.stderr).strip())

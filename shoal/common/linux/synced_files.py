@@ -25,11 +25,11 @@ def replace_file(
     """Replace a file atomically: readers see the old content or the new.
 
     With `sync="all"` the new content is on disk when this returns. With `"content"` a power cut
-    leaves the old or the new content, and with `"none"` it may leave an empty file.
+    leaves the old or the new content; with `"none"` it may leave an empty file.
     """
     staged = staged_file(file)
     try:
-        # Without O_TRUNC, so that blocks which the caller has reserved are used on a full disk.
+        # No O_TRUNC, so that blocks the caller has reserved are used on a full disk.
         with open(os.open(staged, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as target:
             target.write(content)
             target.truncate()
@@ -48,7 +48,7 @@ def replace_file(
 
 
 def staged_file(file: Path) -> Path:
-    """Return the file that `replace_file` writes before it renames it."""
+    """Return the temporary file that `replace_file` writes and then renames."""
     return file.with_name(f"{file.name}.new")
 
 

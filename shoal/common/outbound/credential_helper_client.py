@@ -1,7 +1,7 @@
-"""Asks a `docker-credential-*` program of this host for the credentials of a registry.
+"""Fetches registry credentials from a `docker-credential-*` helper on this host.
 
 The protocol is that of docker/docker-credential-helpers: `PROGRAM get` reads the server's URL
-from stdin and prints JSON. What a program prints may contain a secret, so no error has it.
+from stdin and prints JSON. The output may contain a secret, so errors never include it.
 """
 
 import asyncio
@@ -39,14 +39,14 @@ async def ask_helper(
     """Return the credentials for a registry; None if the program has none for it.
 
     Raises:
-        FailedPrecondition: the program is missing, fails, or does not answer in time.
+        FailedPrecondition: the helper is missing, fails or times out.
     """
     server = _DOCKER_HUB if registry == DEFAULT_DOMAIN else registry
     try:
         async with asyncio.timeout(seconds):
             status, output = await _run(program, server)
     except TimeoutError as error:
-        reason = f"has not answered within {seconds:g} s"
+        reason = f"did not respond within {seconds:g} s"
         raise _failure(program, server, named_by, reason) from error
     except OSError as error:
         is_missing = isinstance(error, FileNotFoundError)
@@ -55,11 +55,11 @@ async def ask_helper(
     if status:
         if output.strip() == _NOT_FOUND:
             return None
-        raise _failure(program, server, named_by, f"has failed with exit status {status}")
+        raise _failure(program, server, named_by, f"failed with exit status {status}")
     try:
         answer = msgspec.convert(fold_keys(msgspec.json.decode(output), _Answer), _Answer)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # may quote the output
-        reason = "has not printed JSON with Username and Secret"
+        reason = "did not print JSON with Username and Secret"
         raise _failure(program, server, named_by, reason) from None
     if answer.username == _IS_IDENTITY_TOKEN:
         return RegistryAuth(identity_token=answer.secret)

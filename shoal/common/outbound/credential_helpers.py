@@ -1,7 +1,7 @@
-"""Which `docker-credential-*` program of the host has the credentials for a registry. Pure.
+"""Selects the `docker-credential-*` helper for a registry. Pure.
 
-The setting `credential_helpers` is what `credHelpers` is in Docker's `config.json`: names of
-programs by registry. Its key `default` stands for all other registries, as `credsStore` does.
+The `credential_helpers` setting matches `credHelpers` in Docker's `config.json`: helper names
+by registry. The key `default` covers all other registries, like `credsStore`.
 """
 
 import re
@@ -23,13 +23,13 @@ def helper_for(registry: str, helpers: Mapping[str, str]) -> str:
     >>> helper_for("r.example", {"https://r.example/v2/": "ecr-login", "default": "pass"})
     'docker-credential-ecr-login'
     """
-    named = {_key(each): helper for each, helper in helpers.items()}
+    named = {_key(key): helper for key, helper in helpers.items()}
     helper = named.get(registry.lower(), named.get(_DEFAULT, ""))
     return f"{PREFIX}{helper}" if helper else ""
 
 
 def check_helpers(helpers: Mapping[str, str]) -> None:
-    """Refuse what names no registry or no program."""
+    """Reject entries with an invalid registry or helper name."""
     seen: dict[str, str] = {}
     for registry, helper in helpers.items():
         key = _key(registry)
@@ -45,7 +45,7 @@ def check_helpers(helpers: Mapping[str, str]) -> None:
         seen[key] = registry
         if helper.startswith(PREFIX):
             raise InvalidArgument(
-                f"{_FIELD}: {helper!r} must be without its beginning:"
+                f"{_FIELD}: {helper!r} must be given without its prefix:"
                 f" {helper.removeprefix(PREFIX)!r}",
                 field=_FIELD,
             )

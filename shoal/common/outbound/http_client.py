@@ -72,7 +72,7 @@ async def send_request(
     follow_redirects: bool = True,
     **options: Any,
 ) -> aiohttp.ClientResponse:
-    """Send one request, through the proxy that the environment names; the caller releases it.
+    """Send one request, using the environment's proxy; the caller releases it.
 
     Credentials are not sent to another server after a redirect.
     """
@@ -99,11 +99,11 @@ async def send_request(
         if not is_same_server(next_url, url):
             request_headers.pop("Authorization", None)
         url = next_url
-    raise InvalidArgument(f"{url} redirects without end")
+    raise InvalidArgument(f"{url}: too many redirects")
 
 
 def is_same_server(one: URL, other: URL) -> bool:
-    """Whether two URLs lead to one server. Proxies write `:443` into theirs, users do not."""
+    """Whether two URLs point to the same server, ignoring an explicit default port."""
     return (one.scheme, one.host, one.port) == (other.scheme, other.host, other.port)
 
 
@@ -113,7 +113,9 @@ async def read_small_body(answer: aiohttp.ClientResponse, limit: int) -> bytes:
     async for chunk in answer.content.iter_any():
         found += chunk
         if len(found) > limit:
-            raise ResourceExhausted(f"{answer.url} answers with more than {limit} bytes")
+            raise ResourceExhausted(
+                f"the response from {answer.url} has more than {limit} bytes"
+            )
     return bytes(found)
 
 
@@ -124,7 +126,7 @@ def retry_after(response: aiohttp.ClientResponse) -> float | None:
         return float(text)
     try:
         retry_at, now = (
-            parsedate_to_datetime(each) for each in (text, response.headers["Date"])
+            parsedate_to_datetime(date) for date in (text, response.headers["Date"])
         )
         return max(0.0, (retry_at - now).total_seconds())
     except (KeyError, TypeError, ValueError):
@@ -132,7 +134,7 @@ def retry_after(response: aiohttp.ClientResponse) -> float | None:
 
 
 def failure_reason(error: Exception) -> str:
-    """Describe why there is no response, in Go's words, which people search for."""
+    """Describe a connection failure in Go's wording, which users search for."""
     match error:
         case TimeoutError():
             return "it does not answer in time"

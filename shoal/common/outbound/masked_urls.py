@@ -1,4 +1,4 @@
-"""Mask credentials in URLs that messages and answers show. Pure."""
+"""Mask credentials in URLs shown in messages and responses. Pure."""
 
 import re
 
@@ -9,12 +9,12 @@ _PASSWORD = re.compile(r"(?<=//)([^/?#:@]*):[^/]*(?=@)")
 
 
 def mask_passwords(text: str, mask: str = MASK) -> str:
-    """Mask the password of every `//user:password@host` in a text; the user's name stays."""
+    """Mask the password of every `//user:password@host` in a text."""
     return _PASSWORD.sub(rf"\1:{mask}", text)
 
 
 def mask_credentials(address: str) -> str:
-    """Mask both user and password in the address of a proxy, which may have no scheme."""
+    """Mask user and password in a proxy URL, which may lack a scheme."""
     scheme, separator, rest = address.rpartition("://")
     credentials, at, host = rest.rpartition("@")
     return f"{scheme}{separator}{MASK}:{MASK}@{host}" if at and credentials else address

@@ -1,7 +1,7 @@
 """Find the HTTP proxy for a URL: `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. Pure.
 
-The rules are those of Go's programs, because people set these variables for Docker: `NO_PROXY`
-may contain networks (`10.0.0.0/8`), and loopback is never reached through a proxy.
+The rules follow Go's, because users set these variables for Docker: `NO_PROXY` may contain
+networks (`10.0.0.0/8`), and loopback never uses a proxy.
 """
 
 import base64

@@ -1,4 +1,4 @@
-"""Tells the daemons of a sandbox without `--uplink` that no name can be resolved."""
+"""Fails outbound requests early in a sandbox without `--uplink`, which has no DNS."""
 
 import asyncio
 import os
@@ -6,11 +6,11 @@ from ipaddress import ip_address
 from pathlib import Path
 
 NO_UPLINK = "SHOAL_SANDBOX_NO_UPLINK"
-"""The variable that `shoal sandbox` sets for them."""
+"""The variable that `shoal sandbox` sets for such a sandbox's daemons."""
 
 
 async def uplink_refusal(host: str) -> str:
-    """Return why a host cannot be reached; "" with an uplink, or if it needs no name server."""
+    """Return why a host is unreachable; "" with an uplink, or if it needs no DNS."""
     if not os.environ.get(NO_UPLINK) or host.endswith(".localhost"):
         return ""
     try:

@@ -1,9 +1,9 @@
 """Read node certificates, and create keys and signing requests for them.
 
-The form is Swarm's: CN is the node ID, OU the role, O the cluster ID. DNS names in the
-certificate let the ordinary TLS host name check answer "is this a manager of my cluster?",
-whatever address was dialled. `manager.ca.authority` signs certificates,
-`shoal.common.pki.identity` stores them.
+The format is Swarm's: CN is the node ID, OU the role, O the cluster ID. The DNS names let
+ordinary TLS hostname verification check that a peer is a manager of this cluster, whatever
+address was dialled. `manager.ca.authority` signs certificates, `shoal.common.pki.identity`
+stores them.
 """
 
 from collections.abc import Sequence
@@ -23,10 +23,10 @@ from shoal.model.errors import InvalidArgument, Unauthenticated
 from shoal.model.ids import ClusterID, NodeID
 
 BACKDATE = timedelta(hours=1)
-"""How long before its signing a certificate becomes valid, for hosts whose clocks are slow."""
+"""How far a certificate is backdated, for hosts with slow clocks."""
 
 ETCD_UNIT = "swarm-etcd"
-"""OU of etcd peer certificates. It is no role, so that none of them is accepted as a node's."""
+"""OU of etcd peer certificates. Not a role, so they are never accepted as node certificates."""
 
 
 class Role(StrEnum):
@@ -52,7 +52,7 @@ class Peer(Struct, frozen=True, kw_only=True):
 def role_name(role: Role) -> str:
     """Return the TLS server name of any node of a role.
 
-    For joining hosts, which do not know the cluster ID yet.
+    For joining nodes, which do not know the cluster ID yet.
     """
     return f"{role}.shoal"
 
@@ -168,7 +168,7 @@ def find_root(
 
 
 def trust_fingerprint(issuer: x509.Certificate, roots: Sequence[x509.Certificate]) -> str:
-    """Return a text that is equal for nodes with the same issuer and the same trusted roots."""
+    """Return a fingerprint of the issuer and the trusted roots."""
     return f"{_fingerprint(issuer)}<{'+'.join(sorted(map(_fingerprint, roots)))}"
 
 

@@ -41,7 +41,7 @@ _READY = ".identity-ready"
 
 
 class Identity(Struct, frozen=True, kw_only=True):
-    """Who this node is, with the key to prove it. Create it with `identity_of`."""
+    """A node's ID, role, certificate and private key. Create it with `identity_of`."""
 
     node_id: NodeID
     role: Role
@@ -78,7 +78,7 @@ def identity_of(*, key_pem: bytes, certificate_pem: bytes, roots_pem: bytes) -> 
     if public_key_bytes(certificate.public_key()) != public_key_bytes(
         load_key(key_pem).public_key()
     ):
-        raise InvalidArgument("the node certificate was made for another key than the node's")
+        raise InvalidArgument("the node certificate was issued for another key than the node's")
     issuer = find_root(chain, roots)
     if issuer is None:
         raise Unauthenticated(
@@ -153,7 +153,7 @@ class IdentityStore:
                 self._save(identity)
         except OSError as error:
             raise Internal(
-                f"cannot keep the identity in {self._directory}: {error.strerror}"
+                f"cannot save the identity in {self._directory}: {error.strerror}"
             ) from error
 
     def remove(self) -> None:
@@ -230,7 +230,7 @@ class CurrentIdentity:
             )
 
     async def changed(self, seen: Identity) -> Identity:
-        """Wait until the identity is another one than `seen`, and return it."""
+        """Wait until the identity differs from `seen`, and return it."""
         while self._identity is seen:
             await self._replaced.wait()
         return self._identity

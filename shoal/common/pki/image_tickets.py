@@ -1,8 +1,8 @@
 """Tickets: a manager's signed permission for one node to read one image from another.
 
-A manager signs with its node key and adds its certificate, so a host checks a ticket with what
-it has anyway: the cluster's roots and the list of managers. A ticket is no secret, because it
-counts only on a TLS connection of the node that it names.
+A manager signs with its node key and attaches its certificate, so a node can verify a ticket
+with the cluster's roots and the list of managers. A ticket is not secret: it is valid only on a
+TLS connection from the node that it names.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -21,7 +21,7 @@ from shoal.model.errors import PermissionDenied, Unauthenticated
 
 LIFETIME = timedelta(minutes=10)
 _PURPOSE = b"shoal image ticket 1\0"
-"""Signed with the content, so that nothing else that a node key signs can pass for a ticket."""
+"""Signed with the content, so that no other data signed by a node key is a valid ticket."""
 _DAMAGED = (
     ValueError,
     InvalidSignature,
@@ -38,9 +38,9 @@ class Ticket(msgspec.Struct, frozen=True, kw_only=True):
     """The node `reader` may read `manifest` and its blobs from the node `holder`.
 
     Attributes:
-        manifest: or the digest of a layer, for that layer alone.
-        address: the holder's, for a manager's host that relays.
-        issued: by the holder's own clock, so that it does not matter how far that is off.
+        manifest: a manifest digest, or a layer digest for that layer alone.
+        address: the holder's address, for a manager node that relays.
+        issued: in the holder's clock, so clock skew does not matter.
     """
 
     reader: str
@@ -73,10 +73,10 @@ class Signers(msgspec.Struct, frozen=True):
         )
 
     def verify(self, token: str, reader: str) -> Ticket:
-        """Return the ticket that a node shows. The holder has to check that it is still valid.
+        """Verify and return a node's ticket. The holder must check its expiry.
 
         Raises:
-            PermissionDenied: no present manager has signed it for this node.
+            PermissionDenied: no current manager signed it for this node.
         """
         try:
             content, signer, signature = map(urlsafe_b64decode, token.split("."))

@@ -147,11 +147,11 @@ async def test_refused_credentials_are_the_helpers(
 @pytest.mark.parametrize(
     ("script", "reason"),
     [
-        (f"echo {SECRET}; echo {SECRET} >&2; exit 3", "has failed with exit status 3"),
-        (f"echo {SECRET}", "has not printed JSON with Username and Secret"),
-        (f"""echo '{{"Username": "{SECRET}"}}'""", "has not printed JSON"),
-        (f"yes {SECRET}", "has not printed JSON"),
-        (f"echo {SECRET}; exec sleep 60", r"has not answered within 0\.5 s"),
+        (f"echo {SECRET}; echo {SECRET} >&2; exit 3", "failed with exit status 3"),
+        (f"echo {SECRET}", "did not print JSON with Username and Secret"),
+        (f"""echo '{{"Username": "{SECRET}"}}'""", "did not print JSON"),
+        (f"yes {SECRET}", "did not print JSON"),
+        (f"echo {SECRET}; exec sleep 60", r"did not respond within 0\.5 s"),
     ],
 )
 async def test_a_broken_helper_is_named_and_not_quoted(

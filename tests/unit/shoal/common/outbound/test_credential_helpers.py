@@ -32,7 +32,7 @@ def test_a_registry_may_be_named_as_docker_does() -> None:
         ({"r example": "x"}, "'r example' is neither HOST, HOST:PORT nor \"default\""),
         ({" ": "x"}, "' ' is neither"),
         ({"docker.io": "x", "index.docker.io": "y"}, "are the same registry"),
-        ({"r.example": "docker-credential-x"}, "without its beginning: 'x'"),
+        ({"r.example": "docker-credential-x"}, "without its prefix: 'x'"),
         ({"r.example": "/bin/x"}, "'/bin/x' must be what follows docker-credential-"),
     ],
 )
