@@ -1,10 +1,9 @@
 """`GET /services/{id}/logs` and `/tasks/{id}/logs`: the logs of many containers in one stream.
 
-Each task's log is read from the agent of its node and sent on as it arrives. So the lines of
-one task are in order, those of different tasks are not (as in Swarm). If a node cannot be
-reached, the client gets the other logs, and at the end a message that says what is missing and
-why. With `follow`, new tasks are added, and a broken connection is opened again and continues
-where it broke.
+Each task's log is read from its node's agent and forwarded as it arrives, so lines are ordered
+within a task but not across tasks (as in Swarm). If a node is unreachable, the client gets the
+other logs, then a message about what is missing and why. With `follow`, new tasks are added and
+broken connections resume where they stopped.
 """
 
 import asyncio
@@ -210,7 +209,7 @@ class LogCollector:
 class TaskLogReader:
     """Reads one task's log.
 
-    It remembers how far it has read, so that it can continue after a broken connection.
+    It tracks its position, so that it can resume after a broken connection.
     """
 
     def __init__(self, options: LogOptions, task: Task, node: NodeID, container: str) -> None:
@@ -219,7 +218,7 @@ class TaskLogReader:
         self._is_passthrough = not (options.follow or options.details)
         self._node = node
         self._container = container
-        # The timestamp of the last line, and how many lines with it the client has.
+        # The last line's timestamp, and how many lines with that timestamp were sent.
         self._last_timestamp, self._lines_at_last_timestamp = b"", 0
         # How many of these came again after a reconnect; -1 if no more repeats are expected.
         self._repeats_skipped = -1
@@ -240,7 +239,9 @@ class TaskLogReader:
             if response.status == 404:
                 raise NotFound(f"node {self._node} has no container {self._container}")
             if response.status != 200:
-                raise InvalidArgument(f"node {self._node} answers {response.status}")
+                raise InvalidArgument(
+                    f"node {self._node} responded with status {response.status}"
+                )
             splitter = LineSplitter(terminal=self._options.terminal)
             async for data in response.body:
                 if chunk := self._to_client(splitter, data):
@@ -250,7 +251,7 @@ class TaskLogReader:
                 await lines.put(chunk)
 
     def resume(self) -> None:
-        """Prepare for a new connection, which may repeat lines that the client has already."""
+        """Prepare for a new connection, which may repeat lines already sent."""
         self._repeats_skipped = 0 if self._last_timestamp else -1
 
     def _target(self) -> str:
@@ -269,13 +270,13 @@ class TaskLogReader:
         )
 
     def _to_client(self, splitter: LineSplitter, data: bytes) -> bytes:
-        """Return what the client gets for some data from the agent."""
+        """Convert a chunk from the agent to the client's format."""
         if self._is_passthrough:
             return splitter.complete_lines(data)
         return b"".join(starmap(self.client_line, splitter.feed(data)))
 
     def client_line(self, stream: int, line: bytes) -> bytes:
-        """Return the line in the client's format, or b"" if the client has it already."""
+        """Return the line in the client's format, or b"" if it was already sent."""
         if self._is_passthrough:
             return line  # the last line of a terminal, without a newline
         if stream == CONTINUATION:

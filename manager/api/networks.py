@@ -42,9 +42,9 @@ class NetworkHandlers:
         view = (await self._backend.read(call)).memory
         return call.json(
             [
-                network_json(one)
-                async for one in paced(list(visible_networks(view)))
-                if _matches(view, one, filters)
+                network_json(network)
+                async for network in paced(list(visible_networks(view)))
+                if _matches(view, network, filters)
             ]
         )
 

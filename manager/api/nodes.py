@@ -27,7 +27,7 @@ from shoal.model.states import Availability
 from shoal.model.subnet_conflicts import RouteConflicts
 
 _Context = tuple[Cluster | None, NodeID | None, RouteConflicts]
-"""The cluster, its leader, and conflicts between routes of hosts and subnets of the cluster."""
+"""The cluster, its leader, and conflicts between host routes and cluster subnets."""
 
 
 class NodeUpdate(SwarmJSON, frozen=True, kw_only=True):
@@ -68,7 +68,7 @@ class NodeHandlers:
         )
 
     def _context(self, view: View) -> _Context:
-        """Return what the JSON of nodes shows of other objects.
+        """Return the cluster-wide data needed to render a node as JSON.
 
         The route conflicts are computed again only after a change of nodes or networks.
         """

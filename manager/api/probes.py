@@ -1,6 +1,6 @@
-"""Asks the hosts for a service's URLs and published ports, as a client of the service would.
+"""Probes a service's URLs and published ports on the nodes, as a client would.
 
-Connections go to nodes' addresses only: no name is resolved, and no redirect is followed.
+Connects only to nodes' IP addresses: no DNS lookups, and no redirects are followed.
 """
 
 import asyncio
@@ -33,11 +33,11 @@ _MAX_HOSTS = 10
 _MAX_ADDRESSES = 10
 _ANSWER_SECONDS = 15
 _ROUTE_SECONDS = 2.0
-"""The time that hosts get to load a changed route."""
+"""Time allowed for nodes to load a changed route."""
 _STATUS_LINE = re.compile(rb"HTTP/1\.\d ((\d{3})[ -~]{0,60})")
 _TRAEFIK_CERTIFICATE = b"TRAEFIK DEFAULT CERT"
 _TRAEFIK_NO_SERVER = b"no available server\n"
-_TRAEFIK_NO_ROUTE = b"404 page not found\n"  # every server in Go says the same
+_TRAEFIK_NO_ROUTE = b"404 page not found\n"  # the default body of every Go server
 _REDIRECTS = (301, 302, 307, 308)
 _LOCATION = re.compile(rb"\r\nlocation: *(\S+)", re.IGNORECASE)
 _REDIRECT_LOOP = (
@@ -47,7 +47,7 @@ _REDIRECT_LOOP = (
 
 
 class ProbeTarget(NamedTuple):
-    """A port of a host. With a URL it gets a request, otherwise only a connection."""
+    """A port on a node: probed with an HTTP request if it has a URL, else by connecting."""
 
     host: str
     ip: str
@@ -69,15 +69,15 @@ class ProbeHandlers:
 
 
 async def probe_service(view: View, service: Service, clock: Clock) -> list[Probe]:
-    """Probe all addresses. A route that has just changed must not answer in its old form."""
+    """Probe all URLs and ports, after waiting for a changed route to take effect."""
     before = service.previous_spec
     if before is not None and routes_of(before) != routes_of(service.spec):
         age = (clock.now() - service.updated_at).total_seconds()
         await asyncio.sleep(min(max(_ROUTE_SECONDS - age, 0), _ROUTE_SECONDS))
     targets = list(_targets(view, service))
     async with asyncio.TaskGroup() as group:
-        probes = [group.create_task(probe(each), name="probe") for each in targets]
-    return [each.result() for each in probes]
+        probes = [group.create_task(probe(target), name="probe") for target in targets]
+    return [task.result() for task in probes]
 
 
 def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:
@@ -117,7 +117,7 @@ async def probe(target: ProbeTarget) -> Probe:
 async def _ask(target: ProbeTarget) -> tuple[ProbeOutcome, str]:
     url = URL(target.url.replace("://*.", "://shoal-probe."))
     tls = None
-    if url.scheme == "https":  # whether browsers trust the certificate is reported with it
+    if url.scheme == "https":  # certificate trust is reported separately
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     reader, writer = await asyncio.open_connection(
@@ -143,7 +143,7 @@ async def _read_response(reader: asyncio.StreamReader, url: URL) -> tuple[ProbeO
     head = await reader.readuntil(b"\r\n\r\n")
     line = _STATUS_LINE.match(head)
     if line is None:
-        return ProbeOutcome.UNREACHABLE, "the answer is not HTTP"
+        return ProbeOutcome.UNREACHABLE, "the response is not HTTP"
     detail, status = line[1].decode(), int(line[2])
     body = await reader.read(64) if status in (404, 503) else b""
     if status in (502, 504) or body == _TRAEFIK_NO_SERVER:
@@ -156,7 +156,7 @@ async def _read_response(reader: asyncio.StreamReader, url: URL) -> tuple[ProbeO
 
 
 def _redirects_to_itself(head: bytes, url: URL) -> bool:
-    """With a cookie, the next request may get another answer."""
+    """Whether this is a redirect loop; with a cookie, the next response may differ."""
     location = _LOCATION.search(head)
     if location is None or b"\r\nset-cookie:" in head.lower():
         return False

@@ -34,7 +34,7 @@ class PayloadHandlers:
     async def list_secrets(self, call: Call) -> web.StreamResponse:
         filters = call.filters(SECRET_FILTERS)
         view = (await self._backend.read(call)).memory
-        listed = ((one, None) for one in list_secrets(view, filters))
+        listed = ((secret, None) for secret in list_secrets(view, filters))
         return await call.json_list(self._secrets.encoded(listed))
 
     @handles(docker_routes.SECRET_INSPECT)
@@ -64,7 +64,7 @@ class PayloadHandlers:
     async def list_configs(self, call: Call) -> web.StreamResponse:
         filters = call.filters(CONFIG_FILTERS)
         view = (await self._backend.read(call)).memory
-        listed = ((one, None) for one in list_configs(view, filters))
+        listed = ((config, None) for config in list_configs(view, filters))
         return await call.json_list(self._configs.encoded(listed))
 
     @handles(docker_routes.CONFIG_INSPECT)

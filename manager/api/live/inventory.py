@@ -1,4 +1,4 @@
-"""Joins what the hosts and the store have with the services and containers that use it."""
+"""Lists images, volumes, networks, secrets and configs with their users."""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -25,7 +25,7 @@ _Json = Mapping[str, Any]
 
 
 class HostAnswer(msgspec.Struct, frozen=True):
-    """A host's lists of one kind of object and of its containers, from its Engine API."""
+    """A node's Engine API responses: its objects of one kind, and its containers."""
 
     node: NodeID
     items: bytes
@@ -33,7 +33,7 @@ class HostAnswer(msgspec.Struct, frozen=True):
 
 
 class _Users:
-    """Who uses what. Specs name objects for the whole cluster, containers for their host."""
+    """Maps objects to the services (cluster-wide) and containers (per node) using them."""
 
     def __init__(self, view: View, of_spec: Callable[[ServiceSpec], Iterable[str]]) -> None:
         self._services: dict[tuple[str, str], set[str]] = defaultdict(set)
@@ -57,7 +57,7 @@ class _Users:
                     users[answer.node, key].add(service or container["Names"][0].lstrip("/"))
 
     def of(self, item: InventoryItem, nodes: Iterable[str], *keys: str) -> InventoryItem:
-        """Return the item with the users of any of its keys."""
+        """Return the item with the services and containers that use any of `keys`."""
         places = [(node, key) for node in ("", *nodes) for key in keys]
         services, containers = (
             tuple(sorted({name for place in places for name in users.get(place, ())}))
@@ -74,8 +74,10 @@ def _images(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem
         for image in msgspec.json.decode(answer.items):
             copies[image["Id"]][answer.node] = image
     for identity, by_node in copies.items():
-        tags = sorted({tag for one in by_node.values() for tag in one["RepoTags"] or ()})
-        pinned = sorted({name for one in by_node.values() for name in one["RepoDigests"] or ()})
+        tags = sorted({tag for copy in by_node.values() for tag in copy["RepoTags"] or ()})
+        pinned = sorted(
+            {name for copy in by_node.values() for name in copy["RepoDigests"] or ()}
+        )
         image = next(iter(by_node.values()))
         item = InventoryItem(
             id=identity,
@@ -89,13 +91,15 @@ def _images(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem
         )
         names = (*tags, *(tag.removesuffix(":latest") for tag in tags))
         yield users.of(
-            item, by_node, identity, *names, *(one.partition("@")[2] for one in pinned)
+            item, by_node, identity, *names, *(ref.partition("@")[2] for ref in pinned)
         )
 
 
 def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem]:
     users = _Users(view, named_volumes)
-    users.add(answers, lambda container: [one.get("Name", "") for one in container["Mounts"]])
+    users.add(
+        answers, lambda container: [mount.get("Name", "") for mount in container["Mounts"]]
+    )
     for answer in answers:
         for volume in msgspec.json.decode(answer.items)["Volumes"] or ():
             name, created = volume["Name"], volume.get("CreatedAt")
@@ -112,12 +116,14 @@ def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryIte
 def _time(text: str | None) -> datetime | None:
     try:
         return datetime.fromisoformat(text or "")
-    except ValueError:  # the drivers of volumes write what they like
+    except ValueError:  # volume drivers may use any format
         return None
 
 
 def _networks(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem]:
-    users = _Users(view, lambda spec: [one.target for one in spec.task_template.networks])
+    users = _Users(
+        view, lambda spec: [network.target for network in spec.task_template.networks]
+    )
     users.add(answers, lambda container: container["NetworkSettings"]["Networks"] or ())
     publishing = sorted(s.spec.name for s in view.services() if ingress_ports(s.endpoint.ports))
     for network in visible_networks(view):
@@ -128,28 +134,30 @@ def _networks(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryIt
             created_at=network.created_at,
             built_in=network.spec.ingress,
         )
-        item = users.of(item, (one.node for one in answers), network.id, network.name)
+        item = users.of(item, (answer.node for answer in answers), network.id, network.name)
         yield replace(item, services=tuple(publishing)) if network.spec.ingress else item
     for item in _local_networks(answers):
         yield users.of(item, item.nodes, item.name, PREDEFINED_IDS.get(item.name, item.name))
 
 
 def _local_networks(answers: Sequence[HostAnswer]) -> Iterable[InventoryItem]:
-    """The networks that every host has are one item each."""
+    """Return node-local networks; each built-in one is listed only once."""
     found: dict[str, InventoryItem] = {}
     for answer in answers:
-        for one in msgspec.json.decode(answer.items):
-            if one["Scope"] == "swarm":
+        for network in msgspec.json.decode(answer.items):
+            if network["Scope"] == "swarm":
                 continue
-            name, is_built_in = one["Name"], one["Name"] in _BUILT_IN
+            name, is_built_in = network["Name"], network["Name"] in _BUILT_IN
             key = name if is_built_in else f"{answer.node}/{name}"
-            pools = () if is_built_in else one["IPAM"]["Config"] or ()
+            pools = () if is_built_in else network["IPAM"]["Config"] or ()
             found[key] = InventoryItem(
                 id=key,
                 name=name,
                 nodes=(*(found[key].nodes if key in found else ()), answer.node),
-                detail=", ".join((one["Driver"], *(pool.get("Subnet", "") for pool in pools))),
-                created_at=None if is_built_in else _time(one["Created"]),
+                detail=", ".join(
+                    (network["Driver"], *(pool.get("Subnet", "") for pool in pools))
+                ),
+                created_at=None if is_built_in else _time(network["Created"]),
                 built_in=is_built_in,
             )
     return found.values()
@@ -157,16 +165,16 @@ def _local_networks(answers: Sequence[HostAnswer]) -> Iterable[InventoryItem]:
 
 def _payloads(view: View, payloads: Iterable[Secret | Config]) -> Iterator[InventoryItem]:
     users = _Users(view, lambda spec: secret_and_config_ids(spec.task_template))
-    for one in payloads:
+    for payload in payloads:
         item = InventoryItem(
-            id=one.id,
-            name=one.name,
-            detail="earlier content" if one.replaced else "",
-            size=len(one.data) if isinstance(one, Config) else None,
-            created_at=one.created_at,
+            id=payload.id,
+            name=payload.name,
+            detail="earlier content" if payload.replaced else "",
+            size=len(payload.data) if isinstance(payload, Config) else None,
+            created_at=payload.created_at,
         )
-        item = users.of(item, (), one.id)
-        if item.services or not one.replaced:
+        item = users.of(item, (), payload.id)
+        if item.services or not payload.replaced:
             yield item
 
 
@@ -180,6 +188,6 @@ KINDS: Mapping[str, Callable[[View, Sequence[HostAnswer]], Iterable[InventoryIte
 
 
 def items_of(kind: str, view: View, answers: Iterable[HostAnswer]) -> tuple[InventoryItem, ...]:
-    """Return the items of one of `KINDS`, by name."""
+    """Return the items of one of `KINDS`, sorted by name."""
     items = KINDS[kind](view, sorted(answers, key=lambda answer: answer.node))
     return tuple(sorted(items, key=lambda item: (item.name, item.id)))

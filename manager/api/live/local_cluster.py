@@ -1,4 +1,4 @@
-"""The cluster of `shoal.common.deploy_checks`, as a manager reaches it: without a request."""
+"""In-process implementation of the cluster interface of `shoal.common.deploy_checks`."""
 
 from manager.api.backend import Backend
 from manager.api.probes import probe_service
@@ -44,7 +44,8 @@ class LocalCluster:
     async def turn_on_ingress(self, spec: IngressSpec) -> IngressStatus:
         if caller_is_limited():
             raise PermissionDenied(
-                "the ingress is off, so no domain answers: an admin must run `shoal ingress on`"
+                "the ingress is off, so no domain is reachable: an admin must run `shoal"
+                " ingress on`"
             )
         await self._operations.ingress.turn_on(spec)
         return ingress_status(self._view)

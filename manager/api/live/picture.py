@@ -1,4 +1,4 @@
-"""The cluster as the open pages have it, and the lines that bring them up to date."""
+"""Snapshots of the cluster state for the dashboard, and the diffs between them."""
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
@@ -36,7 +36,7 @@ class _ServiceRows(Struct, frozen=True):
 
 
 class Picture(Struct, frozen=True, kw_only=True):
-    """All rows at one moment. Pictures share the rows of services that have not changed."""
+    """A snapshot of all rows. Snapshots share the rows of unchanged services."""
 
     cluster: ClusterRow | None = None
     revisions: Revisions | None = None
@@ -46,7 +46,7 @@ class Picture(Struct, frozen=True, kw_only=True):
 
 
 async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> Picture:
-    """Return the cluster as it is now."""
+    """Take a snapshot of the cluster, reusing unchanged rows from `last`."""
     view, me = backend.operations.memory, backend.operations.me
     problems, services = await watch.look(), {}
     faults = _faults(problems)
@@ -59,7 +59,7 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
             if fault and row.state == "running":
                 row = replace(row, state="failing", message=fault)
             rows = _ServiceRows(standing, fault, row, {task.id: task for task in tasks})
-            await asyncio.sleep(0)  # a large cluster takes longer than others may wait
+            await asyncio.sleep(0)  # do not block the event loop in a large cluster
         services[identity] = rows
     cluster, has_quorum = view.cluster(), watch.lost_quorum_at is None
     return Picture(
@@ -78,7 +78,7 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
 
 
 def _faults(problems: Sequence[Problem]) -> dict[str, str]:
-    """Return the title of each service's worst error: running tasks do not make it healthy."""
+    """Return the title of each service's worst error, even if its tasks run."""
     return {
         name: problem.title
         for problem in reversed(problems)
@@ -88,9 +88,9 @@ def _faults(problems: Sequence[Problem]) -> dict[str, str]:
 
 
 def difference(old: Picture, new: Picture) -> StateChange:
-    """Return what a page with the old picture lacks."""
-    before = [one for key, one in old.services.items() if new.services.get(key) is not one]
-    after = [one for key, one in new.services.items() if old.services.get(key) is not one]
+    """Return the changes between two snapshots."""
+    before = [rows for key, rows in old.services.items() if new.services.get(key) is not rows]
+    after = [rows for key, rows in new.services.items() if old.services.get(key) is not rows]
     nodes, gone_nodes = _compare(old.nodes, new.nodes)
     services, gone_services = _compare(_services(before), _services(after))
     tasks, gone_tasks = _compare(_tasks(before), _tasks(after))
@@ -106,7 +106,7 @@ def difference(old: Picture, new: Picture) -> StateChange:
 
 
 def snapshot(picture: Picture) -> Iterator[StateChange]:
-    """Yield the lines for a new page; the first screen needs only the first."""
+    """Yield the full state for a new client; the first line suffices to render."""
     whole = difference(Picture(), picture)
     yield replace(whole, reset=True, tasks=())
     for start in range(0, len(whole.tasks), _TASKS_IN_A_LINE):
@@ -115,11 +115,11 @@ def snapshot(picture: Picture) -> Iterator[StateChange]:
 
 
 def _services(rows: Sequence[_ServiceRows]) -> dict[str, ServiceRow]:
-    return {one.service.id: one.service for one in rows}
+    return {entry.service.id: entry.service for entry in rows}
 
 
 def _tasks(rows: Sequence[_ServiceRows]) -> dict[str, TaskRow]:
-    return {key: task for one in rows for key, task in one.tasks.items()}
+    return {key: task for entry in rows for key, task in entry.tasks.items()}
 
 
 def _compare(

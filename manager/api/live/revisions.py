@@ -1,4 +1,4 @@
-"""Notes when that changes which pages read by requests of their own, so that none polls."""
+"""Revision counters that notify the dashboard when to refetch data, instead of polling."""
 
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,7 +17,7 @@ from shoal.model.objects import Node, Service, Task
 def following_revisions(
     memory: Memory, hosts: Mapping[NodeID, HostUsage]
 ) -> Iterator[Callable[[], Revisions]]:
-    """Yield a function that returns them. At first all count as just changed."""
+    """Yield a getter for the current revisions, which all start as changed."""
     numbers = dict.fromkeys(("timeline", "alerts", "objects"), memory.revision)
 
     def note(events: Sequence[Event]) -> None:
@@ -27,10 +27,10 @@ def following_revisions(
         return Revisions(
             **numbers,
             audit=_checksum(
-                memory.audit_revision, [one.audit_entries for one in hosts.values()]
+                memory.audit_revision, [usage.audit_entries for usage in hosts.values()]
             ),
             inventory=_checksum(
-                [(one.inventory_changes, one.images) for one in hosts.values()]
+                [(usage.inventory_changes, usage.images) for usage in hosts.values()]
             ),
         )
 
@@ -42,12 +42,12 @@ def following_revisions(
 
 
 def _checksum(*counts: object) -> int:
-    """A sum would miss changes, since a count also falls."""
+    """Hash the counts; a sum would miss changes, since counts can also fall."""
     return zlib.crc32(repr(counts).encode())
 
 
 def _touched(event: Event) -> tuple[str, ...]:
-    """Each entry of the time line is written together with the object that it tells of."""
+    """Return the revisions an event bumps; activity is written with its object."""
     if isinstance(event.object, Alert | AlertChannel | AlertSettings | AlertSilence):
         return ("alerts", "timeline")
     match event.before, event.after:

@@ -18,7 +18,7 @@ from shoal.model.objects import Node, NodeDescription, Task
 from shoal.model.states import NodeState
 
 _STEPS = 200
-"""What is used counts in so many steps of the whole, or a row would change all the time."""
+"""Usage is rounded to this many steps of the total, so that rows do not change constantly."""
 _CPU_STEP = 5
 
 

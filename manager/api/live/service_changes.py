@@ -21,7 +21,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class ChangeHandlers:
-    """The handlers of single changes."""
+    """Handlers that change one service: pause, resume, roll back, restart, update."""
 
     def __init__(self, backend: Backend) -> None:
         self._operations = backend.operations
@@ -52,7 +52,9 @@ class ChangeHandlers:
     @handles(shoal_routes.SERVICE_RISKS)
     async def risks(self, call: Call) -> web.StreamResponse:
         if (replicas := parse_integer(text := call.text("replicas"))) is None:
-            raise InvalidArgument(f"replicas: give a number, not {text!r}", field="replicas")
+            raise InvalidArgument(
+                f"replicas: expected a number, not {text!r}", field="replicas"
+            )
         await self._operations.barrier.wait()
         service = find_service(self._operations.memory, call.parts["id"])
         scaled = self._changes.change(ServiceChange(replicas=replicas), service)
@@ -76,9 +78,9 @@ class ChangeHandlers:
             return group, (service.spec, changed.spec)
 
         await self._operations.barrier.wait()
-        named = (find_service(view, one) for one in (call.parts["id"], *call.texts("also")))
+        named = (find_service(view, name) for name in (call.parts["id"], *call.texts("also")))
         versions = VersionRecorder(self._operations, self._clock)
-        for service in {one.id: one for one in named}.values():
+        for service in {found.id: found for found in named}.values():
             await versions.before_write(service.spec)
             before, after = await self._operations.writer.write(partial(decide, service.id))
             await versions.after_update(before, after)

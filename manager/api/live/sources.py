@@ -1,6 +1,6 @@
 """Services and apps as Compose files: HTTP handlers over `manager.apps.editing`.
 
-Files are read and written in threads: for a large app that takes seconds.
+Files are parsed and generated in threads, because a large app takes seconds.
 """
 
 import asyncio
@@ -46,7 +46,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class SourceHandlers:
-    """Only `edit` and `keep_text` change anything."""
+    """Handlers for Compose file editing. Only `edit` and `keep_text` write."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -61,7 +61,7 @@ class SourceHandlers:
     async def service(self, call: Call) -> web.StreamResponse:
         (service,), version = await self._services(call), call.text("version")
         if version not in ("", "previous"):
-            raise InvalidArgument(f"version: give previous or nothing, not {version!r}")
+            raise InvalidArgument(f"version: expected 'previous' or nothing, not {version!r}")
         if not version:
             return await self._source(call)
         if service.previous_spec is None:
@@ -81,9 +81,7 @@ class SourceHandlers:
         """Return the files of an app without services, or its last version as a file."""
         if not (versions := stored_versions(self._view, app)):
             raise missing_app(self._view, app)
-        notices = (
-            "The app has no services. Roll back to a version, or deploy it, to edit this.",
-        )
+        notices = ("The app has no services. Roll back or deploy it again to edit this file.",)
         kept = self._files.read(app_owner(app))
         if kept is None or _is_hidden(kept):
             specs = named(self._view, map(_visible, versions[-1].services.values()))
@@ -104,7 +102,7 @@ class SourceHandlers:
         body = {"Text": source.text, "Name": source.name, "Others": source.others}
         if editor.app:
             plan = await self._deployer.dry_run(edit.target)
-            changes = tuple(one for one in plan.changes if one.action != "keep")
+            changes = tuple(change for change in plan.changes if change.action != "keep")
             path = shoal_routes.APP_EDIT.path(app=quote(editor.app, safe=""))
             send = Request(path=path, body={**body, "Base": editor.base})
             requests = (send,) if changes or edit.to_keep else ()
@@ -150,7 +148,9 @@ class SourceHandlers:
     async def keep_text(self, call: Call) -> web.StreamResponse:
         editor, edit = await self._edited(call, await call.body(Source))
         if editor.app:
-            raise Conflict(f"this service is in the files of app {editor.app}: edit those")
+            raise Conflict(
+                f"this service is defined in the files of app {editor.app}: edit those"
+            )
         if edit.to_keep:
             await self._files.keep(service_owner(editor.services[0].id), edit.to_keep)
         return call.empty(204)
@@ -177,7 +177,7 @@ class SourceHandlers:
         lines = await asyncio.to_thread(
             difference, today, named(self._view, map(_visible, _specs(target)))
         )
-        changes = tuple(one for one in plan.changes if one.action != "keep")
+        changes = tuple(change for change in plan.changes if change.action != "keep")
         app = quote(target.app.name, safe="")
         rollback = shoal_routes.APP_ROLLBACK.path(app=app)
         requests = (
@@ -204,11 +204,11 @@ class SourceHandlers:
 
     async def _version(self, call: Call, text: str) -> Target:
         if (number := parse_integer(text)) is None:
-            raise InvalidArgument(f"version: give a number, not {text!r}")
+            raise InvalidArgument(f"version: expected a number, not {text!r}")
         return await self._deployer.version(call.parts["app"], RollbackRequest(version=number))
 
     async def _editor(self, call: Call, *, generated: bool) -> Editor:
-        """Open the files of the app or the service; a service's may be those of its app."""
+        """Open the app's or service's files; a service may use its app's files."""
         services, app = await self._services(call), call.parts.get("app", "")
         today = await asyncio.to_thread(tables_of, self._view.objects())
         if not app and not generated and (outer := app_of(services[0].spec.labels)):
@@ -246,18 +246,18 @@ class SourceHandlers:
         return await asyncio.to_thread(preview, today, service, spec, now, ids)
 
     async def _pinned(self, target: Target, services: Sequence[Service]) -> Target:
-        """Give new images their digests. Like Docker's client, only warn if one is missing."""
-        images = {one.spec.name: image_of(one.spec) for one in services}
+        """Pin new images to digests. Like Docker's CLI, only warn if one is missing."""
+        images = {service.spec.name: image_of(service.spec) for service in services}
         new = {
-            name: one
-            for name, one in target.app.services.items()
-            if image_of(one.spec) != images.get(name)
+            name: wanted
+            for name, wanted in target.app.services.items()
+            if image_of(wanted.spec) != images.get(name)
         }
         logins = {
-            image_registry(one.spec): login
-            for one in services
-            if one.spec.name in new
-            if (login := decode_auth(registry_auth_of(self._operations.sealer, one)))
+            image_registry(service.spec): login
+            for service in services
+            if service.spec.name in new
+            if (login := decode_auth(registry_auth_of(self._operations.sealer, service)))
         }
         request = DeployRequest(document={}, credentials=logins)
         pinner = ImagePinner(self._view, self._operations.me, self._ask_agent, request)
@@ -271,7 +271,7 @@ class SourceHandlers:
 
 
 def _specs(target: Target) -> list[ServiceSpec]:
-    return [one.spec for one in target.app.services.values()]
+    return [service.spec for service in target.app.services.values()]
 
 
 def _visible(spec: ServiceSpec) -> ServiceSpec:
@@ -284,5 +284,5 @@ def _visible_services(services: Iterable[Service]) -> list[Service]:
 
 
 def _is_hidden(kept: WrittenProject | None) -> bool:
-    """Whether the caller gets a generated file in place of these."""
+    """Whether the caller must get a generated file instead of the stored ones."""
     return kept is not None and caller_is_limited() and has_driver_options(kept)

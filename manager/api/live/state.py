@@ -1,7 +1,7 @@
 """`/shoal/v1/problems` and `/shoal/v1/state`.
 
-The request of one open page computes and encodes the changes for all of them. When it ends the
-next takes over, and after the last nothing runs and nothing is kept.
+One client's request computes and encodes the changes for all clients. When it ends, the next
+takes over. With no clients, nothing runs and nothing is cached.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from shoal.model.api.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChang
 from shoal.model.objects import Object
 
 _LOOK_SECONDS = 1.0
-"""Disks fill and tasks become late without a change in the store."""
+"""Poll interval: disks fill and tasks become overdue without a change in the store."""
 _SHORTEST_PAUSE, _LONGEST_PAUSE = 0.2, 2.0
 _SHARE_OF_A_CORE = 0.01
 _FIRST_ANSWERS_SECONDS = 0.3
@@ -66,7 +66,7 @@ def _new_watch(backend: Backend) -> ProblemWatch:
 
 
 class _Feed:
-    """What the open pages share."""
+    """The state stream shared by all connected dashboards."""
 
     def __init__(self, backend: Backend) -> None:
         self.pages = 0
@@ -79,7 +79,7 @@ class _Feed:
         self._turn = asyncio.Lock()  # held by the request that computes
 
     async def send(self, stream: Stream, *, follow: bool) -> None:
-        """Write the state and its changes; a page that falls behind gets the state anew."""
+        """Send the state, then changes; a slow client gets the full state again."""
         await self._has_picture.wait()
         while True:
             with self._lines.subscribe(_QUEUED_LINES) as lines:
@@ -96,7 +96,7 @@ class _Feed:
         """Wait for this request's turn, then publish changes until cancelled."""
         async with self._turn, asyncio.TaskGroup() as group:
             group.create_task(self._watch.follow(), name="quorum and hosts")
-            # The first screen should not say that all is well before it knows.
+            # The first render must not show a healthy cluster before that is known.
             await self._watch.knows_quorum.wait()
             await _wait(self._watch.hosts.have_answered, _FIRST_ANSWERS_SECONDS)
             memory = self._backend.operations.memory

@@ -1,4 +1,4 @@
-"""Gives a change in the dashboard the verdict that `shoal deploy` would give it."""
+"""Runs the checks of `shoal deploy` for changes made in the dashboard."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
@@ -44,16 +44,16 @@ _ROLLED_BACK = (
 
 
 def timeout_of(call: Call) -> int:
-    """Return the query's `timeout`, which is that of `shoal deploy`; 0 for the defaults."""
+    """Return the `timeout` parameter, as in `shoal deploy`; 0 for the defaults."""
     if not 0 <= (seconds := call.number("timeout", 0)) <= MAX_TIMEOUT:
         raise InvalidArgument(
-            f"timeout: give 0 to {MAX_TIMEOUT} seconds, not {seconds}", field="timeout"
+            f"timeout: must be 0 to {MAX_TIMEOUT} seconds, not {seconds}", field="timeout"
         )
     return seconds
 
 
 class VerdictHandlers:
-    """The handlers of `/verify`. Each answers with `DeployEvent`s, up to a verdict."""
+    """The `/verify` handlers. Each streams `DeployEvent`s, ending with a verdict."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -87,7 +87,7 @@ class VerdictHandlers:
     async def send_verified(
         self, send: Send, verdict: Verdict, names: Collection[str], timeout: int
     ) -> None:
-        """Check the services `names` of an app that runs, or all; send progress and verdict."""
+        """Verify the named services (default: all); send progress and the verdict."""
         await _send_events(
             send,
             verdict,
@@ -124,7 +124,7 @@ class VerdictHandlers:
         return verdict
 
     async def _await_rollout(self, wanted: Service, timeout: int, display: Display) -> str:
-        """Return why the service does not come to run with this spec, or "" once it does."""
+        """Wait for the rollout of this spec; return why it failed, or ""."""
         view, clock = self._view, self._backend.clock
         watch = ServiceWatch(view, wanted, clock.now(), timedelta(seconds=timeout))
         with view.woken_by(Service, Task) as changed:
@@ -133,7 +133,7 @@ class VerdictHandlers:
                 service = find_service(view, wanted.id)
                 if service.spec_version != wanted.spec_version:
                     if update_state(service) not in _ROLLED_BACK:
-                        return "somebody changed it meanwhile"
+                        return "it was changed by another update in the meantime"
                     return f"{watch.cause(view, service).message}; it was rolled back"
                 watch.look(view, service, clock.now())
                 if watch.is_settled:
@@ -153,7 +153,7 @@ class VerdictHandlers:
 
 
 class _Events:
-    """A `Display` that queues its news for the client."""
+    """A `Display` that queues progress events for the client."""
 
     def __init__(self) -> None:
         self.queue = asyncio.Queue[DeployEvent]()
@@ -171,7 +171,7 @@ class _Events:
 async def _send_events(
     send: Send, before: Verdict, check: Callable[[Display], Awaitable[Verdict]]
 ) -> None:
-    """Run a check and send its events. An error becomes a failed version of `before`."""
+    """Run a check and send its events. On error, send `before` marked as failed."""
     events = _Events()
 
     async def run() -> None:

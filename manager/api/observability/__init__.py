@@ -1,4 +1,4 @@
-"""Logs and charts, gathered from the hosts when somebody asks, and the cluster's metrics.
+"""Logs and charts, fetched from the nodes on request, and cluster metrics.
 
-None of it needs a quorum: that is when people need it most.
+None of it needs a quorum, because users need it most during an outage.
 """

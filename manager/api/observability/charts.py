@@ -1,4 +1,4 @@
-"""`GET /shoal/v1/charts`: adds up the hosts' chart files."""
+"""`GET /shoal/v1/charts`: sums the chart data of all nodes."""
 
 import asyncio
 from contextlib import aclosing
@@ -21,14 +21,14 @@ from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
 
 _SETTLED_SECONDS = 3
-"""A minute is left out until all hosts have begun to measure it, or the sum would dip."""
+"""A minute is omitted until all nodes have started measuring it, or the sum would dip."""
 
 
 async def gather_charts(backend: Backend, call: Call) -> Charts:
     view, count = backend.operations.memory, call.number("minutes", KEPT_MINUTES)
     if not 1 <= count <= KEPT_MINUTES:
         raise InvalidArgument(
-            f"minutes: {count} is not from 1 to {KEPT_MINUTES}", field="minutes"
+            f"minutes: {count} is not between 1 and {KEPT_MINUTES}", field="minutes"
         )
     last = int(backend.clock.now().timestamp() - _SETTLED_SECONDS) // STEP_SECONDS
     query = ChartQuery(
@@ -45,7 +45,7 @@ async def gather_charts(backend: Backend, call: Call) -> Charts:
                 async for minutes in answers:
                     total[:] = add_minutes(total, minutes)
         except ClusterError as error:
-            warnings.append(f"The figures of {node.hostname or node.id} are missing: {error}")
+            warnings.append(f"The metrics of {node.hostname or node.id} are missing: {error}")
 
     async with asyncio.TaskGroup() as group:
         for node in nodes:

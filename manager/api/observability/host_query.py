@@ -1,4 +1,4 @@
-"""Asks a host's agent for its logs or charts."""
+"""Queries a node's agent for its logs or charts."""
 
 import asyncio
 from collections.abc import AsyncGenerator
@@ -21,7 +21,7 @@ ANSWER_SECONDS = 30.0
 
 
 class HostQuery:
-    """One question to many hosts."""
+    """One query, sent to many nodes."""
 
     def __init__(self, backend: Backend, path: str) -> None:
         self._backend = backend
@@ -31,14 +31,14 @@ class HostQuery:
     async def answers(
         self, node: NodeID, query: msgspec.Struct, kind: type[T]
     ) -> AsyncGenerator[T, None]:
-        """Yield the lines of a host's response; close the generator after use.
+        """Yield the lines of a node's response; close the generator after use.
 
         Raises:
-            ClusterError: the host refuses, or does not answer.
+            ClusterError: the node rejects the query or does not respond.
         """
         known = self._backend.operations.memory.node(node)
         if known is None or known.state is NodeState.DOWN:
-            raise Unavailable("the host is down")
+            raise Unavailable("the node is down")
         await self._wait_for_turn()
         target = build_target(self._path, query={"query": msgspec.json.encode(query)})
         client = agent_client(self._backend.agents, node)
@@ -53,18 +53,18 @@ class HostQuery:
                     await self._wait_for_turn()
                     yield msgspec.json.decode(line, type=kind)
         except TimeoutError as error:
-            raise Unavailable(f"no answer within {ANSWER_SECONDS:.0f} seconds") from error
+            raise Unavailable(f"no response within {ANSWER_SECONDS:.0f} seconds") from error
         except msgspec.DecodeError as error:
-            raise Unavailable(f"its answer cannot be read: {error}") from error
+            raise Unavailable(f"its response cannot be parsed: {error}") from error
 
     async def _wait_for_turn(self) -> None:
-        """Let one host go on in each round of the event loop, however many answer at once."""
+        """Admit one node per event loop iteration, however many respond at once."""
         async with self._turn:
             await asyncio.sleep(0)
 
 
 def _refusal(error: ClusterError) -> ClusterError:
-    # An agent without the route forwards it to its manager, or says that it has none.
+    # An agent without this route forwards it to its manager, or reports that it has no manager.
     if isinstance(error, NotFound) or "not a swarm manager" in str(error):
         return Unavailable("it runs an earlier version of Shoal")
     return error

@@ -1,6 +1,6 @@
-"""`GET /shoal/v1/logs`: merges the hosts' pages of log lines, and then passes on new lines.
+"""`GET /shoal/v1/logs`: merges the nodes' pages of log lines, then streams new lines.
 
-The hosts do the searching. A manager never even compiles the pattern.
+The nodes run the search; the manager never compiles the pattern.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ async def serve_logs(backend: Backend, call: Call) -> web.StreamResponse:
 
 
 def _selected_task(view: View, text: str) -> tuple[str, NodeID | None]:
-    """Return a task's id and node; any node may have one that the store has forgotten."""
+    """Return a task's id and node; the node is None for a task not in the store."""
     if not text:
         return "", None
     try:
@@ -77,15 +77,13 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
             f"search: a pattern has at most {MAX_PATTERN_LENGTH} characters", field="search"
         )
     if not 1 <= limit <= MAX_LIMIT:
-        raise InvalidArgument(f"limit: {limit} is not from 1 to {MAX_LIMIT}", field="limit")
+        raise InvalidArgument(f"limit: {limit} is not between 1 and {MAX_LIMIT}", field="limit")
     if level not in LEVELS:
         raise InvalidArgument(
-            f"level: {level!r} is none of {', '.join(LEVELS[1:])}", field="level"
+            f"level: {level!r} is not one of {', '.join(LEVELS[1:])}", field="level"
         )
     if call.flag("follow") and (call.text("after") or call.text("before")):
-        raise InvalidArgument(
-            "follow starts with the last lines: leave out after and before", field="follow"
-        )
+        raise InvalidArgument("follow cannot be combined with after or before", field="follow")
     return LogSearch(
         services=selected_services(backend.operations.memory, call),
         task=task,
@@ -102,7 +100,7 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
 
 
 class _ClusterSearch:
-    """One request."""
+    """One log search across the cluster."""
 
     def __init__(self, backend: Backend, search: LogSearch, node: NodeID | None) -> None:
         self._memory = backend.operations.memory
@@ -111,11 +109,11 @@ class _ClusterSearch:
         self._node = node
         self._started_at = format_nanoseconds(to_nanoseconds(backend.clock.now()))
         self._lines = asyncio.Queue[tuple[LogEntry, ...]](1)
-        self._reached: dict[NodeID, str] = {}  # the time up to which each host has answered
+        self._reached: dict[NodeID, str] = {}  # how far each node's log has been read
         self._broken: dict[NodeID, str] = {}
         self._skipped: tuple[str, ...] = ()
         self._first_page = LogPage()
-        self._awaited = {each.id for each in nodes_to_ask(self._memory, node)}
+        self._awaited = {target.id for target in nodes_to_ask(self._memory, node)}
         self._all_answered = asyncio.Event()
 
     async def serve(self, call: Call) -> web.StreamResponse:
@@ -146,9 +144,9 @@ class _ClusterSearch:
                 await changed.wait()
 
     async def _read(self, node: Node) -> None:
-        """Read one host; for a follower, again whenever that breaks."""
+        """Read one node's logs; with `follow`, reconnect after a failure."""
         while True:
-            failure = ClusterError("its answer broke off")
+            failure = ClusterError("its response was cut off")
             try:
                 await self._read_once(node.id)
             except ClusterError as error:
@@ -195,5 +193,5 @@ class _ClusterSearch:
             self._all_answered.set()
 
     def _warnings(self) -> tuple[str, ...]:
-        """Return what a follower lacks now; a host that is back has sent what it had missed."""
+        """Return the current warnings; a reconnected node has already caught up."""
         return *self._first_page.warnings, *filter(None, self._broken.values()), *self._skipped

@@ -28,7 +28,7 @@ async def manager_samples(backend: Backend) -> list[Sample]:
     async with asyncio.TaskGroup() as group:
         is_current = group.create_task(_is_current(operations), name="read barrier")
         of_store = await _store_samples(operations)
-    # A lone manager's barrier does not ask etcd, so it would not notice that etcd hangs.
+    # A single manager's barrier does not query etcd, so it would miss a hung etcd.
     has_quorum = is_current.result() and bool(of_store)
     samples = [
         sample("manager_has_quorum", has_quorum),
@@ -106,5 +106,5 @@ def _certificate_samples(view: View) -> Iterator[Sample]:
     for name in sorted(inventory.names):
         served = inventory.served(name)
         if known := [served] if served is not None else inventory.covering(name):
-            end = max(each.not_after for each in known)
+            end = max(certificate.not_after for certificate in known)
             yield sample("certificate_expiry_time_seconds", end.timestamp(), name)

@@ -1,4 +1,4 @@
-"""Which services and hosts a request for logs or charts means: `service`, `app` and `node`."""
+"""Resolves the `service`, `app` and `node` parameters of log and chart requests."""
 
 from manager.control.lookup import find_node
 from manager.view import View
@@ -9,7 +9,7 @@ from shoal.model.objects import Node
 
 
 def selected_services(view: View, call: Call) -> frozenset[str]:
-    """Return names; none means all. Unknown names are fine: hosts remember removed services."""
+    """Return names (empty: all). Unknown names may be removed services."""
     names = {
         service.spec.name
         if (service := view.service(ServiceID(text)) or view.service_named(text))

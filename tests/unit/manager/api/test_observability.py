@@ -23,13 +23,13 @@ async def test_missing_hosts_are_named(tmp_path: Path, route: str) -> None:
 
 async def test_wrong_queries_are_refused_with_the_reason(tmp_path: Path) -> None:
     refusals = {
-        "logs?level=loud": "is none of trace,",
-        "logs?limit=0": "from 1 to 2000",
+        "logs?level=loud": "is not one of trace,",
+        "logs?limit=0": "between 1 and 2000",
         "logs?before=soon": "RFC 3339",
-        "logs?follow=1&after=1h": "leave out after",
+        "logs?follow=1&after=1h": "cannot be combined with after",
         "logs?search=" + "a" * 1001: "at most 1000",
         "logs?app=nosuch": "has no services",
-        "charts?minutes=1441": "from 1 to 1440",
+        "charts?minutes=1441": "between 1 and 1440",
     }
     async with manager_api(tmp_path) as (_, client):
         for query, reason in refusals.items():
