@@ -1,1 +1,1 @@
-"""The manager: keeps the cluster's desired state in etcd, and has agents bring it about."""
+"""The manager: stores the cluster's desired state in etcd and drives agents toward it."""

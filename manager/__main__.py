@@ -84,7 +84,7 @@ async def _run_until_sigterm(
     manager = Manager(config, host)
 
     def end_startup() -> None:
-        """End the start-up phase, but not before the store was read for the first time.
+        """End the startup phase, but not before the first load of the store.
 
         Objects that become garbage only after that phase would stay in memory.
         """
@@ -103,7 +103,7 @@ async def _run_until_sigterm(
 
 
 class Manager:
-    """This host's manager, in a cluster or not yet."""
+    """This host's manager, before or after it is in a cluster."""
 
     def __init__(self, config: HostConfig, host: SupervisorClient) -> None:
         self._config = with_advertised_addresses(config)
@@ -117,7 +117,7 @@ class Manager:
 
     @property
     def is_loading(self) -> bool:
-        """Whether the manager still reads the store for the first time."""
+        """Whether the first load of the store is still in progress."""
         return self._manager is not None and not self._manager.parts.memory.revision
 
     async def run(self) -> None:
@@ -145,7 +145,7 @@ class Manager:
         async def init(call: Call) -> web.StreamResponse:
             request = await call.body(InitRequest)
             if founded.done():
-                raise Unavailable("this host is founding a cluster at this moment")
+                raise Unavailable("this host is already creating a cluster")
             initializer = ClusterInitializer(self._config, self._host, self._clock, self._ids)
             routes = call.texts("route")
             identity = await initializer.create_cluster(request, kv, self._store, routes)
@@ -181,10 +181,10 @@ class Manager:
         await restore_and_serve(restorer, own, be_manager, ready)
 
     async def _be_manager(self, identity: Identity, kv: KV, *, entered: bool) -> None:
-        """Be a manager until cancelled, or until the others have removed this etcd member.
+        """Run as a manager until cancelled or removed from the etcd cluster.
 
-        Then its data is deleted and this returns; the host starts a new process, which joins
-        again.
+        On removal its data is deleted and this returns; the host starts a new process, which
+        rejoins.
         """
         files = ManagerFiles(self._config)
         member = EtcdMember(

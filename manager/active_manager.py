@@ -1,4 +1,4 @@
-"""A manager on a real host: gives `manager.wiring` its environment, and adds the servers.
+"""A manager on a real host: provides the environment for `manager.wiring`, plus servers.
 
 Built by `manager.__main__` once the host has joined the store.
 """
@@ -86,7 +86,7 @@ class ActiveManager:
         )
 
     async def load(self, group: asyncio.TaskGroup) -> None:
-        """Start following the identity file and the store; return once the store is read."""
+        """Start watching the identity file and the store; return once it has loaded."""
         follow = partial(follow_identity, self._host.identity_store, self._host.identity)
         group.create_task(self.parts.keep_running("identity on disk", follow), name="identity")
         await self.parts.load(group)
@@ -130,15 +130,15 @@ class ActiveManager:
         return self._config.listen_address or any_address
 
     def _admit(self, peer: Peer) -> None:
-        """Refuse a manager's certificate if its node is no longer wanted as a manager.
+        """Reject a manager certificate if its node has been demoted.
 
-        So a demotion works at once; removing the node's etcd member takes seconds.
+        This makes a demotion effective immediately; removing the etcd member takes seconds.
         """
         node = self.parts.memory.node(NodeID(peer.node_id))
         if peer.role is not Role.MANAGER or node is None:
             return
         if node.spec.role != NodeRole.MANAGER.value:
-            raise PermissionDenied(f"node {peer.node_id} is not a manager any more")
+            raise PermissionDenied(f"node {peer.node_id} is no longer a manager")
 
 
 def private_socket(config: HostConfig) -> Path:

@@ -33,7 +33,7 @@ async def ask(
     """Send a request, with JSON as its `content`; return the status and the body.
 
     Raises:
-        Unavailable: the agent does not answer, or sends more than `limit` bytes.
+        Unavailable: the agent does not respond, or sends more than `limit` bytes.
     """
     sent = [*(headers or {}).items(), *([JSON_CONTENT] if content else [])]
     request = Request(method, target, sent, content)

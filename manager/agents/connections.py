@@ -16,7 +16,7 @@ from shoal.model.ids import NodeID
 
 OPEN_SECONDS = 3.0
 HANDSHAKE_SECONDS = 10.0
-"""The kernel accepts a connection at once, but a busy agent takes its time to answer."""
+"""The kernel accepts a connection immediately, but a busy agent is slow to respond."""
 
 
 class AgentConnections:
@@ -40,14 +40,14 @@ class AgentConnections:
 async def connect_to_agent(
     node: NodeID, name: str, address: tuple[str, int], context: ssl.SSLContext
 ) -> AgentConnection:
-    """Connect to an agent that proves to be this node; errors call it `name`."""
+    """Connect to an agent and verify its node ID; errors refer to it as `name`."""
     try:
         opened = await _open_socket(address)
         async with asyncio.timeout(HANDSHAKE_SECONDS):
             reader, writer = await asyncio.open_connection(
                 sock=opened, ssl=context, server_hostname=node
             )
-        # Whoever follows a quiet log must learn that its host has lost power.
+        # A client following an idle log must notice when the host loses power.
         if not writer.is_closing() and (connection := writer.get_extra_info("socket")):
             enable_keep_alive(connection)
     except (OSError, TimeoutError) as error:
@@ -59,7 +59,7 @@ async def connect_to_agent(
 async def _open_socket(address: tuple[str, int]) -> socket.socket:
     family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
     with ExitStack() as on_failure:
-        # asyncio turns Nagle's algorithm off only if the protocol is named.
+        # asyncio disables Nagle's algorithm only if the protocol is given explicitly.
         opened = on_failure.enter_context(socket.socket(family, proto=socket.IPPROTO_TCP))
         opened.settimeout(0)
         async with asyncio.timeout(OPEN_SECONDS):
@@ -69,8 +69,10 @@ async def _open_socket(address: tuple[str, int]) -> socket.socket:
 
 
 class AgentLeaves:
-    """Refuses to leave the cluster: only the agent can, which owns identity and containers."""
+    """Rejects leave requests: only the agent, which owns identity and containers, can leave."""
 
     async def leave(self, *, force: bool) -> None:
         del force
-        raise FailedPrecondition("leave through the Engine API of the host that shall leave")
+        raise FailedPrecondition(
+            "run `docker swarm leave` on the host that should leave the cluster"
+        )

@@ -20,7 +20,7 @@ class AgentConnector(Protocol):
         """Open a connection to that node's agent; the caller closes its writer.
 
         Raises:
-            Unavailable: no answer within a few seconds; the message names the node.
-            NotFound: the cluster has no such node, or no address of it.
+            Unavailable: no response within a few seconds; the message names the node.
+            NotFound: the node does not exist or has no address.
         """
         ...

@@ -1,4 +1,4 @@
-"""Users, OIDC and the dashboard's switch: HTTP handlers over `manager.access`."""
+"""Users, OIDC and enabling the dashboard: HTTP handlers over `manager.access`."""
 
 import asyncio
 from contextlib import closing
@@ -20,7 +20,7 @@ from shoal.model.formats.image_reference import parse_reference
 
 
 class AccessHandlers:
-    """No answer has a password, a hash or a private key."""
+    """No response contains a password, a hash or a private key."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -28,7 +28,7 @@ class AccessHandlers:
 
     @handles(shoal_routes.IMAGE_USE_CHECK)
     async def check_use(self, call: Call) -> web.StreamResponse:
-        """Refuse a deployer's image. From memory: containers are created without a quorum."""
+        """Reject a deployer's image. Reads memory: container creation needs no quorum."""
         image = parse_reference(call.text("image"))
         if deployer_images.is_from_deployer(self._access.operations.memory, image):
             raise deployer_images.refusal(image, call.text("use"))
@@ -88,7 +88,9 @@ class AccessHandlers:
     async def tunnel(self, call: Call) -> web.StreamResponse:
         listener = self._access.listener
         if listener.port is None:
-            raise FailedPrecondition("the dashboard is off: `shoal dashboard` switches it on")
+            raise FailedPrecondition(
+                "the dashboard is off: run `shoal dashboard` to turn it on"
+            )
         host = {"": "127.0.0.1", "::": "::1"}.get(listener.host, listener.host)
         reader, writer = await asyncio.open_connection(host, listener.port)
         with closing(writer):

@@ -36,7 +36,7 @@ from shoal.common.engine_http.router import Router
 def cluster_api(backend: Backend) -> Router:
     """Return all routes.
 
-    Call it once per manager: the events that `/events` can replay are recorded from here on.
+    Call it once per manager: it starts recording the events that `/events` can replay.
     """
     router = Router()
     router.bind_all(

@@ -44,7 +44,7 @@ class AppHandlers:
         self._files = KeptFiles(backend.operations, backend.clock)
 
     async def _deployer(self) -> "Deployer":
-        """Its code takes a megabyte, which a manager without deploys saves."""
+        """Import the deployer on first use; its code takes a megabyte of memory."""
         await import_in_thread("manager.apps.deployer")
         from manager.apps.deployer import Deployer
 
@@ -106,8 +106,8 @@ class AppHandlers:
         notices = target.app.notices
         try:
             await self._files.keep(app_owner(target.app.name), request.written)
-        except ClusterError as error:  # the deploy has begun, and matters more
-            notices += (f"the dashboard will not show the files as they are written: {error}",)
+        except ClusterError as error:  # the deploy has started and must continue
+            notices += (f"the dashboard will not show the original Compose files: {error}",)
         return await roll_out(call, rollout, notices)
 
     @handles(shoal_routes.APP_ROLLBACK)
@@ -141,7 +141,7 @@ class AppHandlers:
 async def _begin(
     call: Call, deployer: "Deployer", target: "Target", timeout: int
 ) -> "Rollout | web.StreamResponse":
-    """Begin the rollout, or answer with the risky changes that the user has yet to confirm."""
+    """Start the rollout, or respond with the risky changes that need confirmation."""
     from manager.apps.deployer import UnconfirmedRisks
 
     try:
@@ -158,9 +158,9 @@ async def roll_out(
     notices: Iterable[str],
     verify: "Callable[[Send, Verdict], Awaitable[None]] | None" = None,
 ) -> web.StreamResponse:
-    """Answer with the events of a rollout, up to its verdict.
+    """Stream the events of a rollout, up to its verdict.
 
-    With `verify`, a rollout that has succeeded is checked by it, and gets its verdict.
+    If given, `verify` checks a successful rollout and supplies the verdict.
     """
     stream = await call.stream("application/json")
 

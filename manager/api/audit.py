@@ -1,4 +1,4 @@
-"""`/shoal/v1/audit` and `/shoal/v1/timeline`. Both answer without a quorum, and say so."""
+"""`/shoal/v1/audit` and `/shoal/v1/timeline`. Without a quorum, both add a warning."""
 
 import asyncio
 from http import HTTPStatus
@@ -25,11 +25,11 @@ _HOSTS_AT_ONCE = 16
 _TIMELINE_KINDS = frozenset(
     {"app", "service", "node", "swarm", "network", "secret", "config", "ingress", "certificate"}
 )
-"""What the time line takes from the audit log: not logins or users, since viewers read it."""
+"""The audit entries shown as activity. Viewers can read it, so no logins or users."""
 
 
 class AuditHandlers:
-    """Gathers entries from the store and from the hosts."""
+    """Collects entries from the store and from the nodes."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -74,7 +74,7 @@ class AuditHandlers:
         )
 
     async def _catch_up(self, call: Call) -> list[str]:
-        """Wait until this manager has all entries; return a warning if it cannot know."""
+        """Wait until this manager has all entries; return a warning without a quorum."""
         if not await self._backend.catch_up(call):
             return ["this manager has no quorum: the newest entries may be missing"]
         return []
@@ -88,11 +88,11 @@ class AuditHandlers:
                     self._backend.agents, node.id, target, limit=_HOST_BYTES
                 )
             if status != HTTPStatus.OK:
-                raise Unavailable(f"it answers with status {status}; it may need an upgrade")
+                raise Unavailable(f"it responded with status {status}; it may need an upgrade")
             entries = msgspec.json.decode(body, type=Entries).entries
         except TimeoutError as error:
-            raise Unavailable("it does not answer in time") from error
+            raise Unavailable("it did not respond in time") from error
         except (msgspec.DecodeError, UnicodeError) as error:
-            raise Unavailable(f"its answer cannot be read: {error}") from error
-        # A host speaks only for itself.
-        return tuple(msgspec.structs.replace(one, host=node.hostname) for one in entries)
+            raise Unavailable(f"its response is malformed: {error}") from error
+        # A node may only report its own entries.
+        return tuple(msgspec.structs.replace(entry, host=node.hostname) for entry in entries)

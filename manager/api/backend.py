@@ -1,4 +1,4 @@
-"""What the API's handlers use: the cluster's operations, agents of other hosts, the leader.
+"""The dependencies of the API handlers: cluster operations, agents and the leader.
 
 `manager.__main__` builds the `Backend`. The operations themselves are in `manager.control`.
 """
@@ -24,10 +24,9 @@ class Membership(Protocol):
     """This host's membership in the cluster."""
 
     async def leave(self, *, force: bool) -> None:
-        """Make this host leave; return once that has started and would survive a crash.
+        """Make this host leave; return once the decision would survive a crash.
 
-        Without `force` a manager refuses: `Unavailable`, with what it would mean for the
-        quorum.
+        Without `force` a manager raises `Unavailable`, explaining the effect on the quorum.
         """
         ...
 

@@ -23,7 +23,7 @@ from shoal.model.errors import Unimplemented
 
 
 class BackupHandlers:
-    """No answer has a passphrase or a key of an S3 store."""
+    """No response contains a passphrase or an S3 key."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -53,7 +53,7 @@ class BackupHandlers:
             before = self._memory.keyed(LastBackup, MANUAL)
             return Group((replacing(before, record),), "backup taken")
 
-        await self._write(taken)  # first: nobody gets the cluster's keys without an audit entry
+        await self._write(taken)  # first, so that the keys never leave without an audit entry
         stream = await call.stream("application/octet-stream", length=sum(map(len, chunks)))
         for chunk in chunks:
             await stream.write(chunk)

@@ -13,7 +13,7 @@ from shoal.model.ingress.certificates import (
 
 
 class CertificateHandlers:
-    """No answer has a private key."""
+    """No response contains a private key."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend

@@ -1,10 +1,10 @@
 """Forwards requests about containers of other hosts to the agent that has the container.
 
 These are `/containers/{id}/...`, `/exec/{id}/...`, and `/networks/{id}/connect` and
-`/disconnect`, which name the container in the body. The agent of this host sends only requests
-for containers that it does not have. For a task's container the store says which node runs it;
-for any other, all reachable nodes are asked. Request and response are then copied byte for byte
-in both directions until both sides have ended, hijacked connections included.
+`/disconnect`, which name the container in the body. The local agent sends only requests for
+containers that it does not have. A task's node is looked up in the store; for any other
+container, all reachable nodes are queried. Request and response are then proxied byte for byte
+until both sides close, hijacked connections included.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ from shoal.model.states import NodeState
 _log = structlog.get_logger(__name__)
 
 SEARCH_SECONDS = 3.0
-"""All nodes are heard for so long, so that a name on two hosts always means the same one."""
+"""Wait this long for all nodes, so that a name on two nodes resolves consistently."""
 _GIVE_UP_SECONDS = 15.0
 _METHODS = ("GET", "HEAD", "POST", "PUT", "DELETE")
 
@@ -49,7 +49,7 @@ class ContainerHandlers:
         self._backend = backend
 
     def add_to(self, router: Router) -> None:
-        """Forward every path below a container or an exec, also those of newer agents."""
+        """Forward every container and exec path, including those of newer agents."""
         router.bind_all(self)
         for method in _METHODS:
             router.add(method, "/containers/{id}", self.container, stream=True)
@@ -83,10 +83,10 @@ class ContainerHandlers:
         return await self.forward(call, node)
 
     async def _search(self, route: str, what: str, name_or_id: str) -> NodeID:
-        """Ask all other ready nodes at once; return one that has the object.
+        """Query all other ready nodes in parallel; return one that has the object.
 
         Raises:
-            NotFound: also if a node is silent, as clients look for other kinds only after that.
+            NotFound: even if a node times out, as clients try other kinds only after a 404.
         """
         operations = self._backend.operations
         target = build_target(f"/{route}", name_or_id, "json")
@@ -129,7 +129,7 @@ class ContainerHandlers:
 def container_node(memory: Memory, name_or_id: str) -> NodeID | None:
     """Return the node that runs the task with this container, or None.
 
-    The container is given by id, by the start of its id (if only one matches), or by name.
+    The container is given by id, unique id prefix, or name.
     """
     wanted = name_or_id.removeprefix("/")
     found: set[NodeID] = set()
@@ -145,6 +145,6 @@ def container_node(memory: Memory, name_or_id: str) -> NodeID | None:
 
 
 def _refuse_forwarded(call: Call, what: str, name_or_id: str) -> None:
-    """Refuse a request that came through a manager already, or it might go in circles."""
+    """Reject a request that a manager has already forwarded, to prevent loops."""
     if HOP in call.request.headers:
         raise NotFound(f"No such {what}: {name_or_id}")

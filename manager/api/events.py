@@ -1,8 +1,8 @@
 """`GET /events` for cluster objects, with a history of the last 256 events.
 
-Events are made from changes of memory, so every manager reports the same. The agent merges them
-with the events of its own host. A client that reads too slowly is disconnected; it can ask for
-what it missed with `since`.
+Events are derived from changes to memory, so every manager reports the same ones. The agent
+merges them with its local events. A slow client is disconnected; it can request what it missed
+with `since`.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ _HOST_TYPES = ("container", "image", "volume", "plugin", "daemon")
 
 
 class RecordedEvent(msgspec.Struct, frozen=True, kw_only=True):
-    """An event and when this manager learned of it, in nanoseconds since 1970."""
+    """An event and when this manager observed it, in nanoseconds since 1970."""
 
     message: EventMessage
     nanos: int
@@ -97,7 +97,7 @@ class EventHandlers:
                         if matches(filters, item):
                             await _write(stream, item)
             except TimeoutError:
-                pass  # the time that the client gave as `until`
+                pass  # reached the client's `until`
         return stream.response
 
 
@@ -108,9 +108,9 @@ def events_between(
     if since is None and until is None:
         return []
     return [
-        one
-        for one in events
-        if (since is None or one.nanos >= since) and (until is None or one.nanos <= until)
+        event
+        for event in events
+        if (since is None or event.nanos >= since) and (until is None or event.nanos <= until)
     ]
 
 
@@ -119,7 +119,7 @@ async def _write(stream: Stream, recorded: RecordedEvent) -> None:
 
 
 def matches(filters: Filters, recorded: RecordedEvent) -> bool:
-    """Whether the client's filters let this event through."""
+    """Whether the event matches the client's filters."""
     message = recorded.message
     if message.kind == TASK:
         return _matches_task(filters, message)
@@ -135,14 +135,14 @@ def matches(filters: Filters, recorded: RecordedEvent) -> bool:
         and filters.exact("scope", "swarm")
         and (
             not wanted
-            or any(filters.prefix(message.kind, one) for one in (message.actor, name))
+            or any(filters.prefix(message.kind, key) for key in (message.actor, name))
         )
         and filters.labels(message.attributes)
     )
 
 
 def _matches_task(filters: Filters, message: EventMessage) -> bool:
-    """Whether the filters let a task event through.
+    """Whether a task event matches the filters.
 
     Task events are sent only with the filter `type=task`; `service` and `node` select by owner.
     """

@@ -1,4 +1,4 @@
-"""`/shoal/v1/ingress`: turns the ingress on and off, and tells how it stands."""
+"""`/shoal/v1/ingress`: turns the ingress on and off, and reports its status."""
 
 from aiohttp import web
 
@@ -11,7 +11,7 @@ from shoal.model.ingress.api import IngressSpec
 
 
 class IngressHandlers:
-    """The handlers of the ingress; each answers with its status."""
+    """The ingress handlers; each responds with the ingress status."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend

@@ -1,8 +1,7 @@
 """Caches the JSON of objects in lists, so that frequent list requests are cheap.
 
-Dashboards, and clients that wait for an update, request the same lists again and again. An
-entry is used until its object changes. JSON that is too large, or does not fit into the limit,
-is encoded for each request.
+Dashboards, and clients waiting for an update, poll the same lists. An entry is valid until its
+object changes. JSON that is too large, or exceeds the cache limit, is encoded per request.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -51,7 +50,7 @@ class JSONCache(Generic[T, B]):
         memory.listen(self._on_events)
 
     def encoded(self, items: Iterable[tuple[T, B]]) -> Iterator[bytes]:
-        """Yield the JSON of each item, encoding it when it is asked for."""
+        """Yield the JSON of each item, encoding it lazily."""
         for item, context in items:
             entry = self._entries.get(item.id)
             if entry is not None and entry.item is item and entry.context == context:
@@ -62,7 +61,7 @@ class JSONCache(Generic[T, B]):
     def _encode(self, item: T, context: B) -> bytes:
         encoded = msgspec.json.encode(self._to_json(item, context))
         self._drop(item.id)
-        # A long list may show objects as they were at its start.
+        # A long list may contain objects that changed after it started.
         is_present = self._memory.find(item.id) is item
         if is_present and len(encoded) <= min(MAX_ITEM_BYTES, self._bytes_left):
             self._entries[item.id] = _Entry(item, context, encoded)

@@ -1,4 +1,4 @@
-"""What a drain or the loss of a host would do: the leader's deciders try it on a copy."""
+"""Forecasts a node's drain or loss by running the leader's deciders on a copy."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -22,7 +22,7 @@ from shoal.model.states import Availability, NodeState, TaskState
 
 
 def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:
-    """Return what `--availability drain` would do."""
+    """Forecast the effect of `--availability drain`."""
     drained = replace(node, spec=replace(node.spec, availability=Availability.DRAIN.value))
     simulation = Simulation(today, now, ids)
     simulation.run([Update(drained)])
@@ -35,7 +35,7 @@ def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> H
 
 
 def loss_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:
-    """Return what would follow if the host died now."""
+    """Forecast the effect of the node failing now."""
     down = replace(node, state=NodeState.DOWN, session=None, lost_since=now, down_since=now)
     simulation, loses_quorum = (
         Simulation(today, now, ids),
@@ -48,7 +48,9 @@ def loss_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> Ho
     services = _services(today, simulation.view, down)
     if loses_quorum:
         reason = "without a quorum no task is replaced"
-        services = tuple(replace(one, unplaced=one.tasks, reason=reason) for one in services)
+        services = tuple(
+            replace(service, unplaced=service.tasks, reason=reason) for service in services
+        )
     notices = tuple(_loss_notices(today, node))
     return HostForecast(services=services, loses_quorum=loses_quorum, notices=notices)
 
@@ -58,13 +60,13 @@ def _loss_notices(view: View, node: Node) -> Iterator[str]:
         quorum = quorum_of(view, {node.id})
         yield f"{quorum.sentence}." if quorum.managers > 1 else "It is the only manager."
     if any(ingress_ports(service.endpoint.ports) for service in view.services()):
-        yield f"Published ports no longer answer at {node.addr}."
+        yield f"Published ports are no longer reachable at {node.addr}."
 
 
 def _services(today: View, later: View, node: Node) -> tuple[ServiceForecast, ...]:
     counts = Counter(task.service_id for task in today.tasks_of_node(node.id) if _lives(task))
     services = filter(None, map(today.service, counts))
-    found = (_service(today, later, node, one, counts[one.id]) for one in services)
+    found = (_service(today, later, node, service, counts[service.id]) for service in services)
     return tuple(sorted(found, key=lambda f: (f.left > 0, not f.unplaced, not f.gap, f.name)))
 
 

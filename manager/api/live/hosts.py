@@ -34,7 +34,7 @@ _ANSWER_BYTES = 16 << 20
 
 
 class HostHandlers:
-    """The handlers of hosts and of what they have. Those that only read need no quorum."""
+    """The handlers of nodes and their inventory. Reads need no quorum."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -47,7 +47,7 @@ class HostHandlers:
     @handles(shoal_routes.NODE_FORECAST)
     async def forecast(self, call: Call) -> web.StreamResponse:
         if (forecast := _FORECASTS.get(event := call.text("event"))) is None:
-            raise InvalidArgument(f"event: give drain or loss, not {event!r}", field="event")
+            raise InvalidArgument(f"event: must be drain or loss, not {event!r}", field="event")
         node = find_node(self._view, call.parts["id"])
         today = await asyncio.to_thread(tables_of, self._view.objects())
         now, ids = self._backend.clock.now(), self._backend.operations.ids
@@ -87,10 +87,10 @@ class HostHandlers:
             raise NotFound(f"hosts have no {kind}, only {', '.join(_LISTS)}")
         node, name = await self._node(call), call.parts["name"]
         is_image_id = kind == "images" and name.startswith("sha256:")
-        # An image with several names goes by its id only with force, which would also take
-        # the last copy of an image that a service needs.
-        for one in [*(await self._tags(node, name) if is_image_id else [])[1:], name]:
-            status, body = await self._ask(node, "DELETE", build_target(f"/{kind}", one))
+        # Removing an image with several tags by id needs force, which would also delete the
+        # last copy of an image that a service needs.
+        for reference in [*(await self._tags(node, name) if is_image_id else [])[1:], name]:
+            status, body = await self._ask(node, "DELETE", build_target(f"/{kind}", reference))
             if status >= 400:
                 return call.json_bytes(body, status)
         return call.empty(204)
@@ -127,7 +127,7 @@ class HostHandlers:
     async def _list(self, node: Node, target: str) -> bytes:
         status, body = await self._ask(node, "GET", target)
         if status != 200:
-            raise Unavailable(f"its agent answers with status {status}")
+            raise Unavailable(f"its agent responded with status {status}")
         return body
 
     async def _ask(self, node: Node, method: str, target: str) -> tuple[int, bytes]:
@@ -142,5 +142,5 @@ class HostHandlers:
                 )
         except TimeoutError as error:
             raise Unavailable(
-                f"host {name_of(node)} gave no answer in {seconds:.0f} s"
+                f"node {name_of(node)} did not respond within {seconds:.0f} s"
             ) from error

@@ -1,9 +1,9 @@
 """TLS contexts and gRPC credentials for an identity, and the identity of a connection's peer.
 
-All connections use mutual TLS, except those of hosts that are about to join. Servers use the
-certificate that is current at each handshake (`CurrentIdentity`), so that a renewal needs no
-restart. Clients are created with one `Identity` and connect again when it changes. What a peer
-may do is decided by `rpc` and by the listeners of agent and manager.
+All connections use mutual TLS, except those of joining hosts. Servers use the current
+certificate at each handshake (`CurrentIdentity`), so a renewal needs no restart. Clients are
+created with one `Identity` and reconnect when it changes. Authorization is done by `rpc` and by
+the listeners of agent and manager.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ class CallContext(Protocol):
 
 
 class Credentials(Protocol):
-    """A certificate with its key, and the roots that the peer's certificate must come from."""
+    """A certificate with its key, and the roots for verifying the peer's certificate."""
 
     @property
     def key_pem(self) -> bytes: ...
@@ -79,7 +79,7 @@ def server_context(current: CurrentIdentity) -> ssl.SSLContext:
 
 
 def joining_context(current: CurrentIdentity) -> ssl.SSLContext:
-    """Return a context for the server of joining hosts, which have no certificate yet."""
+    """Return a context for the join server, whose clients have no certificate."""
     return _context_following(current, ssl.CERT_NONE)
 
 
@@ -96,7 +96,7 @@ def client_context(identity: Identity) -> ssl.SSLContext:
 
 
 def anonymous_client_context(roots_pem: bytes) -> ssl.SSLContext:
-    """Return a context for a joining host, which knows the root but has no certificate yet."""
+    """Return a context for a joining host: it has the root, but no certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.load_verify_locations(cadata=roots_pem.decode())
@@ -148,7 +148,7 @@ def server_context_of(identity: Credentials, mode: ssl.VerifyMode) -> ssl.SSLCon
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = mode
-    context.num_tickets = 0  # a resumed session would skip the check of the certificate
+    context.num_tickets = 0  # a resumed session would skip certificate verification
     context.options |= ssl.OP_NO_TICKET
     context.load_verify_locations(cadata=identity.roots_pem.decode())
     _load_pair(context, identity)
@@ -158,13 +158,13 @@ def server_context_of(identity: Credentials, mode: ssl.VerifyMode) -> ssl.SSLCon
 def _load_pair(context: ssl.SSLContext, identity: Credentials) -> None:
     """Load certificate and key into a context.
 
-    Python loads them only from files, so they are written to a file in memory that has no name.
+    Python only loads them from files, so they are written to an anonymous in-memory file.
     """
     descriptor = os.memfd_create("node-identity")
     try:
         os.write(descriptor, identity.key_pem + b"\n" + identity.certificate_pem)
         context.load_cert_chain(f"/proc/self/fd/{descriptor}")
-    except OSError as error:  # ssl.SSLError is one
+    except OSError as error:  # includes ssl.SSLError
         raise Internal(f"the certificate of {identity!r} cannot be used: {error}") from error
     finally:
         os.close(descriptor)

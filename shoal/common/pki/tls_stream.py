@@ -1,7 +1,7 @@
 """A TLS connection that supports half-close.
 
-asyncio's own TLS closes both directions when the client ends its input. `docker run` and
-`docker exec -i` do that early and go on reading, so their output would be lost.
+asyncio's TLS closes both directions when the client half-closes. `docker run` and `docker exec
+-i` do that early and keep reading, so their output would be lost.
 """
 
 import asyncio
@@ -49,7 +49,7 @@ class TlsStream:
         """Do the TLS handshake, which checks the peer's certificate.
 
         Raises:
-            ssl.SSLError: the peer is refused and has been told why.
+            ssl.SSLError: the peer was rejected and has been sent an alert.
             ConnectionError: the peer has disconnected.
         """
 
@@ -64,7 +64,7 @@ class TlsStream:
                 self._writer.write(_NOT_TLS_RESPONSE)
             raise
         if not shaken:
-            raise ConnectionResetError("the peer left before it had said who it is")
+            raise ConnectionResetError("the peer disconnected during the TLS handshake")
 
     @property
     def peer_name(self) -> str:
@@ -75,11 +75,11 @@ class TlsStream:
 
     @property
     def peer_certificate(self) -> bytes | None:
-        """The verified certificate of the peer in DER, if it showed one."""
+        """The peer's verified certificate in DER, if it presented one."""
         return self._tls.getpeercert(binary_form=True)
 
     async def read(self) -> bytes:
-        """Return the next bytes; b"" when the peer has ended its input or disconnected."""
+        """Return the next bytes; b"" at EOF or after a disconnect."""
         try:
             return await self._run_step(lambda: self._tls.read(_CHUNK), default=b"")
         except OSError:
@@ -94,7 +94,7 @@ class TlsStream:
         await self._writer.drain()
 
     async def end(self) -> None:
-        """End our output, and close the connection when the client has received it.
+        """Half-close, then close the connection once the client has the output.
 
         Input that still arrives is discarded. If the connection were closed with unread input,
         the kernel would drop output that the client has not read yet.
@@ -127,10 +127,10 @@ class TlsStream:
                 self._flush_outgoing()
             data = await self._reader.read(_CHUNK)
             if not data:
-                return default  # old clients close their side of the TCP connection only
+                return default  # old clients half-close only the TCP connection
             self._incoming.write(data)
 
     def _flush_outgoing(self) -> None:
-        """Send what OpenSSL has written."""
+        """Send OpenSSL's pending output."""
         if data := self._outgoing.read():
             self._writer.write(data)

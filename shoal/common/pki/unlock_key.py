@@ -1,4 +1,4 @@
-"""The key that unlocks managers with autolock, in Swarm's form.
+"""The autolock unlock key, in Swarm's format.
 
 That is `SWMKEY-1-` and 32 bytes in base64. Used by managers only.
 """
