@@ -1,8 +1,8 @@
 """Reserves disk space for the growth of etcd's database file.
 
 etcd stops if its file cannot grow by a page, and then nothing can be deleted from the cluster
-to free space. So blocks behind the end of the file are allocated in advance, where no container
-can take them (fallocate(2) without changing the file's size). etcd does the same for its log.
+to free space. So blocks past the end of the file are preallocated (fallocate(2) without
+changing the size), where containers cannot take them. etcd does the same for its log.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ _LEAST_FREE_RESERVES = 4
 
 
 async def keep_disk_reserve(directory: Path) -> float:
-    """Controller: renew the reserve behind the database file in etcd's `directory`.
+    """Controller: renew the reserve for the database in etcd's `directory`.
 
     Defragmentation creates a new file, which has no reserve at first.
     """
@@ -35,7 +35,7 @@ async def keep_disk_reserve(directory: Path) -> float:
 
 
 def reserve(file: Path) -> None:
-    """Reserve space behind the end of a file, if the disk and its file system allow it."""
+    """Preallocate space past the end of a file, if the disk allows it."""
     try:
         descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
     except FileNotFoundError:

@@ -47,11 +47,13 @@ class ServiceHandlers:
         view = (await self._backend.read(call)).memory
         listed = list_services(view, filters)
         if call.flag("status"):
-            counted = ((one, (call.version, count_tasks(view, one))) for one in listed)
+            counted = (
+                (service, (call.version, count_tasks(view, service))) for service in listed
+            )
             return await call.json_list(self._counted.encoded(counted))
         self._versions.listed(filters.get("label"))
         return await call.json_list(
-            self._plain.encoded((one, (call.version, None)) for one in listed)
+            self._plain.encoded((service, (call.version, None)) for service in listed)
         )
 
     @handles(docker_routes.SERVICE_INSPECT)
@@ -94,7 +96,7 @@ class ServiceHandlers:
         return call.json({"Warnings": [*_warnings(spec), *ignored, *risks] or None})
 
     async def _ignored_volume_options(self, spec: ServiceSpec) -> Sequence[str]:
-        """Swarm accepts new options for an existing volume, so here they are only a warning."""
+        """Return warnings for new options on existing volumes, which Swarm accepts."""
         backend = self._backend
         ask = partial(agent_http.get, backend.agents)
         found = await changed_volumes(backend.operations.memory, [spec], ask, only_new=True)

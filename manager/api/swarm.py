@@ -1,7 +1,7 @@
 """`/swarm`, and the cluster's part of `/info`, which the agent merges into its own.
 
-It serves only hosts that are in a cluster. Elsewhere the agent answers `GET /swarm` and handles
-`join`, and `manager.__main__` handles `init`.
+Served only on nodes in a cluster. Otherwise the agent handles `GET /swarm` and `join`, and
+`manager.__main__` handles `init`.
 """
 
 import msgspec
@@ -27,7 +27,7 @@ ALREADY_IN_SWARM = (
 
 
 class SwarmHandlers:
-    """The handlers of the cluster itself."""
+    """The `/swarm` handlers."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -77,7 +77,7 @@ class SwarmHandlers:
 
     @handles(shoal_routes.MANAGER_INFO)
     async def info(self, call: Call) -> web.StreamResponse:
-        """Return the Swarm section and warnings; `Swarm.Error` tells of a lost quorum."""
+        """Return the Swarm section and warnings; `Swarm.Error` reports lost quorum."""
         operations = self._backend.operations
         error = ""
         try:
@@ -95,7 +95,10 @@ class SwarmHandlers:
         )
         warned = [
             *warnings(nodes, operations.memory.store_usages),
-            *(f"WARNING: {each}" for each in (*conflicts, *raft_warnings(cluster.spec.raft))),
+            *(
+                f"WARNING: {warning}"
+                for warning in (*conflicts, *raft_warnings(cluster.spec.raft))
+            ),
         ]
         if late := overdue(operations.memory, self._backend.clock.now()):
             warned.append(f"WARNING: {late}")

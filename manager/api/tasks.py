@@ -18,7 +18,7 @@ from shoal.model.objects import Network, Service, Task
 from shoal.model.states import NodeState
 
 _Context = tuple[tuple[str, NodeState] | None, Iterable[Network], Service | None, TakenPorts]
-"""Its node's subnet and state, the networks, its service if ports are taken, and those."""
+"""A task's node subnet and state, the networks, its service, and the ports in use."""
 
 
 class TaskHandlers:
@@ -45,7 +45,7 @@ class TaskHandlers:
 
 
 def _with_context(view: View, tasks: Iterable[Task]) -> Iterator[tuple[Task, _Context]]:
-    """Yield each task with everything that its JSON shows of other objects."""
+    """Yield each task with the related objects that its JSON depends on."""
     nodes = {node.id: (node.subnet, node.state) for node in view.nodes()}
     networks, taken = view.networks(), taken_ports(view)
     for task in tasks:

@@ -1,7 +1,7 @@
-"""`/shoal/v1/upgrade`: which version each node runs, and the rise of the format.
+"""`/shoal/v1/upgrade`: each node's version, and raising the cluster's data format.
 
-The nodes are asked at each request: a stored report would outlive a host's return to a version
-that knows nothing of it.
+Nodes are queried on every request: a stored report would go stale if a node were downgraded to
+a version that does not write it.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ class _EngineVersion(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class UpgradeHandlers:
-    """The handlers; each answers with an `UpgradeStatus`."""
+    """The upgrade handlers; each responds with an `UpgradeStatus`."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -63,7 +63,7 @@ class UpgradeHandlers:
                 group.create_task(self._release(node), name=f"version of {node.id}")
                 for node in sorted(memory.nodes(), key=lambda node: node.hostname)
             ]
-        return releases.upgrade_status([each.result() for each in answers], memory.format)
+        return releases.upgrade_status([task.result() for task in answers], memory.format)
 
     async def _release(self, node: Node) -> NodeRelease:
         engine = await self._ask(node, "/version", _EngineVersion)
@@ -92,7 +92,7 @@ def _manager_sessions(memory: Memory) -> dict[NodeID, NodeSession | None]:
 
 
 def rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]) -> Group:
-    """Return the record of a rise, if the managers are still those that were asked."""
+    """Return the format change, unless the managers changed since the query."""
     if _manager_sessions(memory) != asked:
         raise Unavailable("a manager has just joined or restarted: try again", retry_after=1.0)
     before = memory.keyed(ClusterFormat, CLUSTER_FORMAT)

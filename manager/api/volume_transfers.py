@@ -1,4 +1,4 @@
-"""Volumes of any host: where they are, their archives, holds, and copies between hosts."""
+"""Cluster-wide volume routes: locations, archives, holds and copies between nodes."""
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -51,7 +51,7 @@ class VolumeTransferHandlers:
 
     @handles(shoal_routes.HOLD_CREATE)
     async def hold(self, call: Call) -> web.StreamResponse:
-        """Create a hold; with `check` only say whether it would be refused."""
+        """Create a hold; with `check`, only validate it (dry run)."""
         request, name = await call.body(HoldRequest), self._backend.operations.ids.new()
 
         def decide() -> tuple[Group, HoldStatus]:
@@ -67,7 +67,7 @@ class VolumeTransferHandlers:
         def decide() -> tuple[Group, HoldStatus]:
             hold = volume_moves.find_hold(self._memory, call.parts["id"])
             until = self._backend.clock.now() + HOLD_TIME
-            is_due = until - hold.until > HOLD_TIME / 3  # clients ask far more often
+            is_due = until - hold.until > HOLD_TIME / 3  # clients renew far more often
             changes = (Update(replace(hold, until=until)),) if is_due else ()
             return Group(changes, "hold renewed"), volume_moves.status_of(self._memory, hold)
 
@@ -93,7 +93,7 @@ class VolumeTransferHandlers:
 
     @handles(shoal_routes.HOLD_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:
-        """Copy the volume `name` to the hold's target, which gets the rest of the query."""
+        """Copy the volume `name` to the hold's target, passing the query along."""
         await self._backend.read(call)
         hold, name = (
             volume_moves.stopped_hold(self._memory, call.parts["id"]),

@@ -1,7 +1,7 @@
-"""Says what a group of changes does, for the audit log. Pure.
+"""Describes a group of changes for the audit log. Pure.
 
-Changed fields are named without their values. The exceptions are listed here, and none of them
-can be secret: images, numbers of replicas, roles, availability and the end of a silence.
+Changed fields are listed without values, except these, which cannot be secret: images, replica
+counts, roles, availability and a silence's expiry.
 """
 
 from collections.abc import Iterator
@@ -51,7 +51,7 @@ class Description(NamedTuple):
 
 
 def describe(view: Tables, group: Group) -> Iterator[Description]:
-    """Yield a description for each object that users know; `view` is the state before."""
+    """Describe each user-visible change; `view` is the state before."""
     for change in group.changes:
         after = change.object
         match after:
@@ -122,7 +122,7 @@ def _differences(before: StoredObject, after: StoredObject) -> str:
     if hasattr(before, "spec") and hasattr(after, "spec"):
         fields += differing_fields(before.spec, after.spec)
     if not isinstance(after, Service | Node):
-        fields += [one for one in differing_fields(before, after) if one not in _BOOKKEEPING]
+        fields += [name for name in differing_fields(before, after) if name not in _BOOKKEEPING]
     old, new = _public_values(before), _public_values(after)
     words = {k: f"{k} {old[k]} -> {v}" for k, v in new.items() if old.get(k, v) != v}
     words["sealed"] = "credentials"
@@ -147,7 +147,7 @@ def _public_values(stored: StoredObject) -> dict[str, str]:
 
 
 def _of_app(change: Change, version: AppVersion) -> Iterator[Description]:
-    """Yield the beginning or the end of a deploy; other versions only keep the history."""
+    """Yield a deploy's start or end; other versions are only history."""
     if isinstance(change, Delete):
         return
     number = f"version {version.number}"

@@ -1,4 +1,4 @@
-"""Puts each new leader on the time line."""
+"""Records each leader election in the activity log."""
 
 from datetime import datetime
 

@@ -1,4 +1,4 @@
-"""Makes the audit log's records, and reads and trims the logs in the store.
+"""Builds audit records, and reads and trims the logs in the store.
 
 `manager.control.store_writer` writes the records with the changes that they describe.
 """
@@ -28,7 +28,7 @@ _log = structlog.get_logger(__name__)
 
 KEPT = {keys.AUDIT: KEPT_ENTRIES, keys.EVENTS: 2000, keys.DEATHS: 2000}
 TRIM_STEP = 200
-"""A log may be this much too long, so that it is not listed after every write."""
+"""A log may exceed its limit by this much, so that it is not listed after every write."""
 TIDY_SECONDS = 10.0
 _PAGE = 500
 _MAX_POSTPONED = 1000
@@ -36,7 +36,7 @@ _TICK = timedelta(microseconds=1)
 
 
 class StoredLog:
-    """The audit log and the time line, as one manager uses them."""
+    """One manager's access to the audit log and the activity log."""
 
     def __init__(self, store: KV, me: NodeID, clock: Clock) -> None:
         self._store = store
@@ -47,11 +47,11 @@ class StoredLog:
         self._postponed: deque[Record] = deque(maxlen=_MAX_POSTPONED)
 
     def records(self, descriptions: Iterable[Description]) -> tuple[Record, ...]:
-        """Return the records that say that the current caller does this now."""
+        """Build audit records for the current caller and time."""
         made = []
         for kind, action, name, detail in descriptions:
             now = self._clock.now()
-            # Each entry needs a time of its own for its key, but a clock may be set back, too.
+            # Keys need unique timestamps, but the clock may also be set back.
             is_taken = now <= self._latest < now + timedelta(seconds=1)
             self._latest = now = self._latest + _TICK if is_taken else now
             entry = Entry(
@@ -66,14 +66,14 @@ class StoredLog:
         return tuple(made)
 
     async def write(self, records: tuple[Record, ...]) -> None:
-        """Write records that go with no change; later, if the store cannot take them now."""
+        """Write standalone records; queue them if the store is unavailable."""
         try:
             await self._put(records)
         except Unavailable:
             self.postpone(records)
 
     def postpone(self, records: Iterable[Record]) -> None:
-        """Keep records until the store takes writes again."""
+        """Queue records until the store accepts writes again."""
         for record in records:
             _log.warning("audit entry not stored yet", entry=record.value.decode())
             self._postponed.append(record)
@@ -90,7 +90,7 @@ class StoredLog:
         while span.start < span.end and len(found) < selection.limit:
             page = await self._store.range(span, limit=_PAGE, serializable=True)
             found += _selected(
-                (one.value for one in page.kvs if one.key not in postponed), selection
+                (pair.value for pair in page.kvs if pair.key not in postponed), selection
             )
             if not page.more:
                 break
@@ -98,7 +98,7 @@ class StoredLog:
         return selection.newest([*found, *_selected(postponed.values(), selection)])
 
     async def reconcile(self, memory: Memory) -> float:
-        """Tidy up if the store has changed since the last time."""
+        """Run `tidy` if the store has changed since the last run."""
         if (revision := memory.revision) != self._tidied_at:
             await self.tidy()
             self._tidied_at = revision
@@ -117,7 +117,7 @@ class StoredLog:
         if counted.count < kept + TRIM_STEP:
             return
         async for page in pages(self._store, log, size=_PAGE):
-            # Page by page, because every manager handles a transaction's deletions in one go.
+            # Page by page, because managers apply a transaction's deletions all at once.
             if surplus := page.kvs[kept:]:
                 span = Span(surplus[0].key, surplus[-1].key + b"\0")
                 await attempt(self._store, (), (DeleteRange(span),))

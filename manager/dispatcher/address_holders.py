@@ -1,7 +1,7 @@
 """Chooses one task for each fixed address that several tasks have. Pure.
 
-A task shares its fixed address with the successor that waits for its end, and keeps it on a
-node that is down. Nodes must send the packets for it to one place.
+A task shares its fixed address with the replacement that waits for it, and keeps it on a down
+node. Nodes must route the address to exactly one task.
 """
 
 from collections.abc import Iterable, Mapping

@@ -1,8 +1,8 @@
-"""Assignments: what one node has to run and know, and the changes since the last ones. Pure.
+"""Builds a node's assignments (its desired state) and their diffs. Pure.
 
-`shared_assignments` builds once per change what is the same for all nodes: published ports,
-mesh peers, managers. `assignments_for` adds a node's own tasks, networks, secrets and configs.
-Agents are sent only differences.
+`shared_assignments` builds the part common to all nodes once per change: published ports, mesh
+peers, managers. `assignments_for` adds a node's own tasks, networks, secrets and configs.
+Agents receive only diffs.
 """
 
 import hashlib
@@ -157,7 +157,7 @@ class DecryptedSecrets(msgspec.Struct, frozen=True):
     open_secret: OpenSecret
 
     def credentials_of(self, view: View, task: Task) -> str:
-        """Return the service's, unless the task has an older image from another registry."""
+        """Return the service's credentials if the task uses the same registry."""
         text = self.credentials.get(task.service_id, "")
         service = view.service(task.service_id) if text else None
         if service and image_registry(service.spec) != image_registry(task.service_spec):
@@ -166,7 +166,7 @@ class DecryptedSecrets(msgspec.Struct, frozen=True):
 
 
 class _BuiltTask(msgspec.Struct, frozen=True):
-    """One task's assignment and what it was built from; reused as long as that is the same."""
+    """A cached task assignment and its inputs; reused while they are unchanged."""
 
     task: Task
     description: NodeDescription | None
@@ -225,7 +225,7 @@ class TaskAssignments:
         ]
 
     def keep(self, tasks: Container[TaskID]) -> None:
-        """Forget all other tasks."""
+        """Evict all other tasks from the cache."""
         for task in [known for known in self._built if known not in tasks]:
             del self._built[task]
 
@@ -259,14 +259,14 @@ def assignments_for(
         configs.update((payload.id, payload) for payload in resolved.configs)
     task_assignments.keep(tasks)
     assigned_networks = [networks.of(view, network) for network in networks_of_node(view, node)]
-    existing = [one for one in assigned_networks if one is not None]
+    existing = [network for network in assigned_networks if network is not None]
     return Assignments(
         tasks=tasks,
         secrets=secrets,
         configs=configs,
-        networks={one.network.id: one.network for one in existing},
-        endpoints=_merged([one.endpoints for one in existing]),
-        services=_merged([one.services for one in existing]),
+        networks={entry.network.id: entry.network for entry in existing},
+        endpoints=_merged([entry.endpoints for entry in existing]),
+        services=_merged([entry.services for entry in existing]),
         mesh=MeshPart(
             subnet=found.subnet,
             port=shared.port,
@@ -345,7 +345,7 @@ def _assigned_despite_error(
         )
         return assigned, resolved
     missing = f"{task.id}.failed"
-    sentence = f"internal error: the manager cannot say what the task is to run: {error!r}"
+    sentence = f"internal error: the manager cannot build the task's assignment: {error!r}"
     container = ContainerSpec(
         secrets=(SecretReference(secret_id=missing, secret_name=missing),)
     )
@@ -420,7 +420,7 @@ def difference(old: Assignments, new: Assignments) -> Difference | None:
 
 
 def complete_difference(new: Assignments) -> Difference:
-    """Return a complete set as the difference from nothing; it always has all single values."""
+    """Return a full set as a diff from empty, including all scalar fields."""
     found = difference(NOTHING_ASSIGNED, new) or Difference()
     return msgspec.structs.replace(
         found,
@@ -453,7 +453,7 @@ MESSAGE_BYTES = 8 << 20
 def split_difference(change: Difference, limit: int = MESSAGE_BYTES) -> list[Difference]:
     """Split a difference into messages of limited size; secrets and configs may come later.
 
-    The agent lets a task wait until its secrets and configs have arrived.
+    The agent holds a task until its secrets and configs have arrived.
     """
     found = [msgspec.structs.replace(change, secrets=(), configs=())]
     room = limit

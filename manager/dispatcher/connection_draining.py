@@ -1,4 +1,4 @@
-"""Connection draining: finds out when a stopping task gets no new requests any more. Pure.
+"""Connection draining: detects when a stopping task gets no new requests. Pure.
 
 A stopping task is removed from DNS and from virtual IPs and published ports at one revision. It
 is drained once every node that could send it requests has applied that revision: nodes with
@@ -26,12 +26,11 @@ from shoal.model.states import TaskState
 
 NOTHING_APPLIED = Applied()
 MOST_REMEMBERED_SERVICES = 1000
-"""How many services that unpublished a port are remembered; their tasks take longer to
-drain."""
+"""How many services with an unpublished port are tracked; their tasks take longer to drain."""
 
 
 class AppliedProgress:
-    """Which revision an agent's host network has reached, from its `Applied` messages."""
+    """Tracks the revision an agent's network has applied, from its `Applied` messages."""
 
     def __init__(self) -> None:
         self._sent: deque[tuple[int, int]] = deque()
@@ -42,8 +41,7 @@ class AppliedProgress:
     def sent(self, sequence: int, revision: int) -> None:
         """Record that a message with the state at `revision` was sent.
 
-        Sequence 1 starts the count again. The revision is 0 for all but the last message of a
-        set.
+        Sequence 1 resets the count. The revision is 0 for all but the last message of a set.
         """
         if sequence == 1:
             self._sent.clear()
@@ -52,7 +50,7 @@ class AppliedProgress:
         self._last = sequence
 
     def applied(self, sequence: int) -> None:
-        """Record that the host network is as that message, and all before it, wanted."""
+        """Record that the agent's network has applied all messages up to `sequence`."""
         if not self._applied < sequence <= self._last:
             return
         self._applied = sequence
@@ -75,7 +73,7 @@ class AppliedProgress:
 
 
 class OwnSession(msgspec.Struct, frozen=True):
-    """One of this manager's own sessions: the revisions it has applied and was opened at."""
+    """A session on this manager: its applied revision and its opening revision."""
 
     applied: int
     opened: int
@@ -109,7 +107,7 @@ class ConnectionDraining:
         ] = {}
 
     def __bool__(self) -> bool:
-        """Whether a task that got requests is stopping."""
+        """Whether any task that served requests is stopping."""
         return bool(self._stopping_since)
 
     def note(self, event: Event) -> None:
@@ -139,7 +137,7 @@ class ConnectionDraining:
                 del self._unpublished_ports[next(iter(self._unpublished_ports))]
 
     def drained(self, view: View, task: Task) -> bool:
-        """Whether a task gets no new requests; always False for a task that is not to stop."""
+        """Whether a stopping task gets no new requests; False for any other task."""
         if task.wanted:
             return False
         if task.id not in self._stopping_since or task.id in self._drained:
@@ -159,8 +157,8 @@ class ConnectionDraining:
         Args:
             view: the cluster.
             own_sessions: this manager's sessions, open or being opened.
-            holders: which manager has each node's session, as the view has them.
-            written: what this manager wrote last.
+            holders: the manager of each node's session, according to the view.
+            written: this manager's last written record.
         """
         to_notify: set[NodeID] = set()
         done: list[TaskID] = []
@@ -185,8 +183,10 @@ class ConnectionDraining:
                 if not relevant:
                     continue  # without such sessions, no manager waits for this one's record
                 done.append(identity)
-                fresh = fresh and all(one.opened <= written.revision for one in relevant)
-            elif not _has_unheard_proxy(view, task, heard) and _is_drained_elsewhere(
+                fresh = fresh and all(
+                    session.opened <= written.revision for session in relevant
+                )
+            elif not _has_disconnected_proxy(view, task, heard) and _is_drained_elsewhere(
                 view, identity, self._me, _holders_for(holders, possible_clients)
             ):
                 self._drained.add(identity)
@@ -227,19 +227,21 @@ class ConnectionDraining:
 def _all_have_applied(
     relevant: Iterable[OwnSession], since: int, current_revision: int
 ) -> bool:
-    """Whether all sessions have applied a revision that the view shows already."""
-    return all(one.applied >= since and one.opened <= current_revision for one in relevant)
+    """Whether all sessions have applied `since` and are visible in the view."""
+    return all(
+        session.applied >= since and session.opened <= current_revision for session in relevant
+    )
 
 
-def _has_unheard_proxy(view: View, task: Task, heard: Container[NodeID]) -> bool:
-    """Whether a Traefik may have the task's route while its agent restarts or reconnects."""
-    running = (each for each in proxy_tasks(view) if each.status.state is TaskState.RUNNING)
+def _has_disconnected_proxy(view: View, task: Task, heard: Container[NodeID]) -> bool:
+    """Whether a Traefik with a disconnected agent may still route to the task."""
+    running = (proxy for proxy in proxy_tasks(view) if proxy.status.state is TaskState.RUNNING)
     nodes = (view.node(t.node_id) for t in running if t.node_id and t.node_id not in heard)
     return any(node and not is_down(node) for node in nodes) and is_routed(view, task)
 
 
 def _is_stopping(task: Task) -> bool:
-    """Whether the task got requests until it was told to stop, and still runs."""
+    """Whether the task is still running after being marked for shutdown."""
     return not task.wanted and task.status.state is TaskState.RUNNING
 
 
@@ -268,9 +270,9 @@ def _holders_for(
 def _is_drained_elsewhere(
     view: View, task: TaskID, me: NodeID, holders: Iterable[SessionHolder]
 ) -> bool:
-    """Whether the other managers of these sessions have written that the task is drained there.
+    """Whether the other managers of these sessions report the task as drained.
 
-    What a manager wrote before it had a session says nothing about that session.
+    A record written before a session opened does not cover that session.
     """
     newest: dict[NodeID, int] = {}
     for holder in holders:

@@ -1,8 +1,8 @@
-"""Runs connection draining on this manager, and shares its part with the other managers.
+"""Runs connection draining on this manager, and shares its progress with the others.
 
-Works only while a task stops that got requests. What this manager's sessions have applied is
-written to the store once for each task, under this manager's lease, for the managers that have
-the sessions of the stopping tasks' nodes. The decisions are `connection_draining`'s.
+Active only while a task that served requests is stopping. This manager's progress is written to
+the store once per task, under its lease, for the managers that hold the sessions of those
+tasks' nodes. `connection_draining` makes the decisions.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ RETRY_SECONDS = 0.2
 
 
 class DrainingUpdates:
-    """Finds out which stopping tasks are drained; `checks` counts the checks, for tests."""
+    """Tracks which stopping tasks are drained; `checks` counts the checks, for tests."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class DrainingUpdates:
             self._woken.set()
 
     def drained(self, task: Task) -> bool:
-        """Whether a task gets no new requests any more."""
+        """Whether a task no longer gets new requests."""
         return self._stopping_tasks.drained(self._memory, task)
 
     async def run(self) -> None:
@@ -93,7 +93,7 @@ class DrainingUpdates:
         """Check all stopping tasks, wake drained tasks' agents, and return what to write."""
         self.checks += 1
         if self._manager_lease.lease != self._lease:
-            self._written = NOTHING_APPLIED  # the record was deleted with the lease that it had
+            self._written = NOTHING_APPLIED  # the record was deleted with the old lease
         found = self._stopping_tasks.check(
             self._memory, self._own_sessions(), self._session_holders(), self._written
         )

@@ -1,7 +1,7 @@
-"""Completes the binds of an app's task for its node. Pure.
+"""Finalizes the bind mounts of an app's task for its node. Pure.
 
-The service's spec does not say that a missing directory is to be created: a leader or a
-dispatcher that knows nothing of pins would then create it on any node.
+The service spec does not ask for missing directories to be created: a leader or dispatcher that
+predates pins would then create them on any node.
 """
 
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from shoal.model.objects import Task
 
 
 def with_host_binds(view: View, task: Task, assigned: AssignedTask) -> AssignedTask:
-    """Let the agent create the directories that belong on its node, and bind its own socket."""
+    """Let the agent create its node's bind directories and mount its API socket."""
     spec = task.service_spec
     if not assigned.container.mounts or placement_of(view, spec) is None:
         return assigned

@@ -1,4 +1,4 @@
-"""The fields that all objects of the Swarm API begin with. Pure."""
+"""The fields common to all Swarm API objects. Pure."""
 
 from datetime import datetime
 

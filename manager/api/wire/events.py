@@ -1,8 +1,8 @@
 """Converts changes of cluster objects into events for `docker events`. Pure.
 
-Nodes, services, secrets and configs have the events `create`, `update` and `remove`; networks
-have no `update`. The update of a node or service names old and new values. Tasks have an event
-for each new state; Docker has no such events, so only clients that ask for them get them.
+Nodes, services, secrets and configs have `create`, `update` and `remove` events; networks have
+no `update`. Node and service updates carry old and new values. Tasks have an event per state
+change; Docker has none, so clients must opt in.
 """
 
 from collections.abc import Mapping
@@ -59,8 +59,8 @@ def event_message(event: Event) -> EventMessage | None:
 def _task_message(event: Event, task: Task) -> EventMessage | None:
     """Return `create`, `remove`, or the task's new state as an event.
 
-    Tasks that represent a user's container on a cluster network have none: the agent sends
-    events for the container.
+    Tasks that represent a standalone container on a cluster network have no events: the agent
+    sends the container's.
     """
     if task.attached is not None:
         return None

@@ -42,9 +42,9 @@ def network_json(network: Network) -> Json:
 
 
 def predefined_json(view: View, name: str) -> Json:
-    """Return a network that every host has by itself, such as `host` or `bridge`.
+    """Return a predefined node-local network, such as `host` or `bridge`.
 
-    Services can name it, but lists do not show it.
+    Services can use it, but lists do not show it.
     """
     cluster = view.cluster()
     epoch = datetime.fromtimestamp(0, UTC)
@@ -66,7 +66,7 @@ def _options(network: Network) -> Json:
 
 
 def _ipam_configs(network: Network) -> list[Json]:
-    """Return the subnets that were allocated or, before that, those that the user asked for."""
+    """Return the allocated subnets or, until then, the requested ones."""
     if network.pools:
         given = ((p.subnet, p.ip_range, p.gateway, p.reserved) for p in network.pools)
     else:
@@ -86,7 +86,7 @@ def _ipam_configs(network: Network) -> list[Json]:
 
 
 def swarm_network_json(network: Network) -> Json:
-    """Return the network in the form that a task's network attachments have."""
+    """Return the network in the format of a task's network attachments."""
     spec = network.spec
     given = {"Driver": {"Name": spec.ipam.driver}, "Configs": _ipam_configs(network)}
     return {
@@ -109,7 +109,7 @@ def _driver(name: str, options: Mapping[str, str]) -> Json:
 
 
 def _flags(spec: NetworkSpec) -> Iterable[tuple[str, bool]]:
-    """Yield the flags that the JSON of a task's network has only if they are true."""
+    """Yield the flags that a task's network JSON omits when false."""
     yield "IPv6Enabled", spec.enable_ipv6
     yield "Internal", spec.internal
     yield "Attachable", spec.attachable
@@ -117,9 +117,9 @@ def _flags(spec: NetworkSpec) -> Iterable[tuple[str, bool]]:
 
 
 def peers_json(view: View, network: Network) -> list[Json]:
-    """Return the hosts with a task on the network.
+    """Return the nodes with a task on the network.
 
-    For the ingress network, return all hosts that take part in it.
+    For the ingress network, return all nodes in the routing mesh.
     """
     if network.spec.ingress:
         return [{"Name": n.id, "IP": _data_path_address(n)} for n in view.nodes() if n.subnet]
@@ -135,8 +135,10 @@ def services_json(view: View, network: Network) -> Json:
     tasks: dict[str, list[Task]] = {}
     services = list(view.services_on_network(network.id))
     if network.spec.ingress:
-        services = [one for one in view.services() if _virtual_ip(one, network) != _NONE]
-        tasks = {one.id: list(view.tasks_of_service(one.id)) for one in services}
+        services = [
+            service for service in view.services() if _virtual_ip(service, network) != _NONE
+        ]
+        tasks = {service.id: list(view.tasks_of_service(service.id)) for service in services}
     for task in view.tasks_on_network(network.id):
         tasks.setdefault(task.service_id, []).append(task)
     return {

@@ -87,7 +87,7 @@ def _description(node: Node, tls_info: TLSInfo) -> Json:
 
 
 def tls_json(tls_info: TLSInfo) -> Json:
-    """Return the CA in the form in which clients compare it."""
+    """Return the CA as the `TLSInfo` JSON that clients compare."""
     return {
         "TrustRoot": tls_info.trust_root,
         "CertIssuerSubject": tls_info.issuer_subject,

@@ -86,7 +86,7 @@ def _endpoint(endpoint: Endpoint, spec: ServiceSpec) -> Json:
 
 
 def with_defaults(spec: ServiceSpec) -> ServiceSpec:
-    """Return the spec with the defaults that apply where the user left settings out."""
+    """Return the spec with defaults filled in for omitted settings."""
     template = spec.task_template
     container = template.container_spec or ContainerSpec()
     if container.stop_grace_period is None:

@@ -15,18 +15,18 @@ from shoal.model.objects import ContainerStatus, NetworkAttachment, Task
 from shoal.model.states import NodeState, TaskState
 
 TakenPorts = Mapping[tuple[str, int], str]
-"""Published ports that are in use on some hosts: (protocol, port) -> where, and by what."""
+"""Published ports with conflicts on some nodes: (protocol, port) -> description."""
 
 
 def taken_ports(view: View) -> TakenPorts:
-    """Return the taken ports of all hosts that are ready."""
+    """Return the port conflicts of all ready nodes."""
     found: dict[tuple[str, int], list[str]] = {}
     for node in view.nodes():
         if node.taken_ports and node.state is NodeState.READY:
             name = node.hostname or node.id
-            for each in node.taken_ports:
-                known = found.setdefault((each.protocol, each.port), [])
-                known.append(f"not published on {name}: {each}")
+            for taken in node.taken_ports:
+                known = found.setdefault((taken.protocol, taken.port), [])
+                known.append(f"not published on {name}: {taken}")
     return {key: "; ".join(sentences) for key, sentences in found.items()}
 
 
@@ -48,8 +48,11 @@ def task_json(view: View, task: Task, taken: TakenPorts) -> Json:
     attachments = [*_ingress_attachment(view, task), *task.networks]
     if attachments:
         out["NetworksAttachments"] = [
-            {"Network": _network(view, one.network_id), "Addresses": one.addresses}
-            for one in attachments
+            {
+                "Network": _network(view, attachment.network_id),
+                "Addresses": attachment.addresses,
+            }
+            for attachment in attachments
         ]
     if task.generic_resources:
         out["GenericResources"] = task.generic_resources
@@ -73,7 +76,7 @@ def _ingress_attachment(view: View, task: Task) -> Iterable[NetworkAttachment]:
 
 
 def _network(view: View, identity: NetworkID) -> Json:
-    """Return the network; if it was removed, which an ended task may outlive, only its id."""
+    """Return the network, or only its id if it was removed after the task ended."""
     found = view.network(identity)
     return swarm_network_json(found) if found is not None else {"ID": identity}
 
@@ -88,17 +91,17 @@ def shown_slot(task: Task) -> int:
 
 
 def _not_published(view: View, task: Task, taken: TakenPorts) -> str:
-    """Return which ports of a running task's service are taken on some hosts, or ""."""
+    """Describe the port conflicts of a running task's service, or return ""."""
     service = view.service(task.service_id) if taken else None
     if service is None or task.status.state is not TaskState.RUNNING:
         return ""
     ports = ingress_ports(service.endpoint.ports)
-    published = [(each.protocol, each.published_port) for each in ports]
+    published = [(port.protocol, port.published_port) for port in ports]
     return "; ".join(taken[key] for key in published if key in taken)
 
 
 def _why_stopping(view: View, task: Task) -> str:
-    """Swarm shows lost tasks as "Running" without a reason; here `Err` says why they stop."""
+    """Return why a task is stopping, for `Err`; Swarm gives no reason."""
     if awaits_successor(view, task):
         return why_it_must_leave(view, task) or ""
     return "" if task.wanted or task.ended else task.reason

@@ -331,7 +331,7 @@ def test_a_task_that_cannot_be_told_keeps_no_other_from_its_node() -> None:
     assert list(found.tasks) == ["t1", "t2"]
     (missing,) = found.tasks[TaskID("t1")].container.secrets
     assert found.secrets[missing.secret_id].error == (
-        "internal error: the manager cannot say what the task is to run: "
+        "internal error: the manager cannot build the task's assignment: "
         "ZeroDivisionError('seven by nothing')"
     )
     assert [failure.object_id for failure in parts.failures] == ["t1"]
