@@ -1,8 +1,8 @@
-"""Takes part in the leader election; `manager.wiring` says what the leader runs.
+"""Runs the leader election; `manager.wiring` defines what the leader runs.
 
-Every write of a leader is fenced by the epoch in which it was elected, so one that has been
-replaced without knowing it can write nothing. A manager takes over early if the leader's host
-does not answer: it checks the leader's gRPC port over a connection of its own.
+Every write is fenced by the leader's epoch, so a deposed leader cannot write. A manager takes
+over early if the leader does not respond: it probes the leader's gRPC port over a separate
+connection.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ _log = structlog.get_logger(__name__)
 
 PROBE_SECONDS = 0.25
 PROBE_LIMIT = 0.7
-"""A leader is replaced after this many seconds without an answer, and `MISSED_PROBES`."""
+"""A leader is replaced after this many seconds without a response, and `MISSED_PROBES`."""
 MISSED_PROBES = 2
 RETRY_SECONDS = 0.1
 
@@ -33,10 +33,10 @@ class Leadership:
     Args:
         kv: the store.
         me: this manager as a candidate.
-        lead: runs what the leader does, given the epoch and for how many seconds the previous
-            leader has not answered; cancelled when the epoch ends.
+        lead: runs the leader's work, given the epoch and the seconds since the previous leader
+            last responded; cancelled when the epoch ends.
         answers: whether the manager at an address can be reached.
-        rng: spreads delays.
+        rng: adds jitter to delays.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class Leadership:
         await self._lead(epoch, now - last_answer if last_answer is not None else 0.0)
 
     async def _watch_leader(self) -> None:
-        """Take over from a leader whose host does not answer, well before its lease ends."""
+        """Take over from an unresponsive leader, well before its lease expires."""
         leader = self.election.leader()
         while True:
             if leader is None or leader.candidate.id == self._me.id:
@@ -85,10 +85,10 @@ class Leadership:
             leader = self.election.leader()
 
     async def _take_over(self, leader: Leader) -> bool:
-        """Try to take over until it works, or the leader changes or answers again.
+        """Retry the takeover until it succeeds, or the leader changes or responds.
 
-        The store may have lost its own leader with that host, and then refuses writes for a
-        while. A request that it got meanwhile may never be answered.
+        The store may have lost its own leader with that node, and then rejects writes for a
+        while. A request sent meanwhile may never get a response.
         """
         while self.election.leader() == leader:
             try:
@@ -101,7 +101,7 @@ class Leadership:
         return False
 
     async def _until_lost(self, leader: Leader) -> None:
-        """Return when the leader changes, or has not answered for `PROBE_LIMIT` seconds.
+        """Return when the leader changes, or is silent for `PROBE_LIMIT` seconds.
 
         Time alone is not enough: this process may have been stalled itself.
         """
@@ -119,7 +119,7 @@ class Leadership:
             await asyncio.sleep(began + PROBE_SECONDS - monotonic())
 
     async def _probe(self, leader: Leader, seconds: float | None) -> bool:
-        """Whether the leader answers, within `seconds` or the probe's own time limit."""
+        """Whether the leader responds within `seconds` or the probe's own timeout."""
         try:
             async with asyncio.timeout(seconds):
                 return await self._answers(leader.candidate.address)

@@ -1,4 +1,4 @@
-"""Which tasks get requests: by name, at published ports and through the ingress. Pure."""
+"""Decides which tasks get requests via DNS, published ports and the ingress. Pure."""
 
 from manager.sidecars import linked_services, network_sidecars
 from manager.view import View
@@ -12,10 +12,10 @@ _PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 
 
 def gets_requests(view: View, task: Task) -> bool:
-    """Whether the task gets requests: it runs, is not to stop, and its node is not down.
+    """Whether the task is running, is not stopping, and its node is not down.
 
-    The last status from a node that is down remains, and a task there is not stopped until
-    another replaces it; it must get no requests in all that time.
+    A down node's last status remains, and its tasks are not stopped until they are replaced;
+    they must get no requests meanwhile.
     """
     node = view.node(task.node_id) if task.node_id is not None else None
     runs = node is not None and not is_down(node) and is_wanted_and_running(task)
@@ -23,7 +23,7 @@ def gets_requests(view: View, task: Task) -> bool:
 
 
 def _awaits_sidecars(view: View, task: Task) -> bool:
-    """Whether the task that it replaces still serves, since its sidecars have yet to move."""
+    """Whether the replaced task still serves, because its sidecars have not moved."""
     old = view.task(task.replaces) if task.replaces is not None else None
     if old is None or not is_wanted_and_running(old) or is_on_down_node(view, old):
         return False
@@ -31,12 +31,12 @@ def _awaits_sidecars(view: View, task: Task) -> bool:
 
 
 def is_wanted_and_running(task: Task) -> bool:
-    """Whether the task runs (healthy, if it has a health check) and is not to stop."""
+    """Whether the task is running (healthy, if checked) and is not stopping."""
     return task.status.state is TaskState.RUNNING and task.wanted
 
 
 def is_last_to_stop(view: View, task: Task) -> bool:
-    """Whether the task runs and is to stop, and no other task of its service gets requests."""
+    """Whether the task is stopping and no other task of its service gets requests."""
     if task.wanted or task.status.state is not TaskState.RUNNING:
         return False
     return not any(
@@ -45,9 +45,9 @@ def is_last_to_stop(view: View, task: Task) -> bool:
 
 
 def holds_requests(service: Service) -> bool:
-    """Whether requests wait while the service has no task, because one is about to come.
+    """Whether requests are held while the service has no task, as one is coming.
 
-    That is so during an update or rollback. It is on record before its first task stops.
+    True during an update or rollback, which is recorded before its first task stops.
     """
     status = service.update_status
     return service.update is not None and (status is None or status.state not in _PAUSED)
@@ -60,7 +60,7 @@ def holds_routed_requests(view: View, service: Service) -> bool:
 
 
 def is_wanted_and_starting(task: Task) -> bool:
-    """Whether the task's container is started but not ready yet, and is not to stop."""
+    """Whether the task's container is started, not ready yet, and not stopping."""
     return task.status.state is TaskState.STARTING and task.wanted
 
 
@@ -73,7 +73,6 @@ def is_deployed_app(view: View, app: str) -> bool:
 
 
 def is_down(node: Node) -> bool:
-    """Whether the node is down."""
     return node.state is NodeState.DOWN
 
 
@@ -84,13 +83,13 @@ def is_on_down_node(view: View, task: Task) -> bool:
 
 
 def awaits_successor(view: View, task: Task) -> bool:
-    """Whether a replica on a node that is down is wanted only until another replaces it."""
+    """Whether the task is a replica on a down node that awaits its replacement."""
     return bool(task.slot) and task.wanted and not task.ended and is_on_down_node(view, task)
 
 
 def shown_desired_state(view: View, task: Task) -> TaskState:
-    """Return the desired state for clients, which expect one wanted task in each slot.
+    """Return the desired state for clients, which expect one active task per slot.
 
-    Proxies and scripts take a task that runs and should run for one that can be reached.
+    Proxies and scripts assume that a task with both states running is reachable.
     """
     return TaskState.SHUTDOWN if awaits_successor(view, task) else task.desired_state

@@ -1,8 +1,8 @@
 """Pairs the tasks of sidecars with the tasks of their owners. Pure.
 
-A sidecar's slot k goes with its owner's slot k, and with fewer owners the count begins again.
-With a global owner, the node decides. The scheduler records the pair (`NamespaceOwners`), and
-the sidecar's task never joins another one.
+A sidecar's slot k pairs with its owner's slot k, wrapping around if there are fewer owners.
+With a global owner, tasks pair by node. The scheduler records the pair (`NamespaceOwners`), and
+it never changes.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,9 +27,9 @@ def shares_namespaces(view: View, spec: ServiceSpec) -> bool:
 
 
 def linked_services(view: View, spec: ServiceSpec) -> list[Service]:
-    """Return the other services that share namespaces with this one, also through others."""
+    """Return the services that share namespaces with this one, transitively."""
     names, seen, found = [spec.name, *owner_names(spec)], {spec.name}, []
-    for name in names:  # grows meanwhile
+    for name in names:  # grows during the loop
         service = view.service_named(name)
         for other in (*filter(None, (service,)), *view.sidecars_of(name)):
             if other.spec.name not in seen:
@@ -40,7 +40,7 @@ def linked_services(view: View, spec: ServiceSpec) -> list[Service]:
 
 
 def linked_specs(view: View, spec: ServiceSpec) -> list[ServiceSpec]:
-    """Return the specs of those services, and the older ones that their tasks still have."""
+    """Return the linked services' specs, including old ones that tasks still use."""
     specs: list[ServiceSpec] = []
     for service in linked_services(view, spec):
         tasks = (task for task in view.tasks_of_service(service.id) if not task.ended)
@@ -50,10 +50,10 @@ def linked_specs(view: View, spec: ServiceSpec) -> list[ServiceSpec]:
 
 
 def owner_cycle(view: View, spec: ServiceSpec) -> tuple[str, ...]:
-    """Return the owners through which the service would join itself; empty if it does not."""
+    """Return the cycle of owners that leads back to the service; empty if none."""
     paths: list[tuple[str, ...]] = [(spec.name, owner) for owner in owner_names(spec)]
     seen: set[str] = set()
-    for path in paths:  # grows meanwhile
+    for path in paths:  # grows during the loop
         if path[-1] == spec.name:
             return path
         if path[-1] not in seen and (service := view.service_named(path[-1])) is not None:
@@ -82,14 +82,14 @@ def joined_tasks(view: View, task: Task) -> dict[str, Task | None]:
 
 
 def task_with_network(view: View, task: Task) -> Task:
-    """Return the task that has this one's network namespace as its own."""
+    """Return the task that created this task's network namespace."""
     while owner := joined_tasks(view, task).get(network_owner(task.service_spec)):
         task = owner
     return task
 
 
 def why_owner_is_gone(view: View, task: Task) -> str | None:
-    """Say which task, whose namespaces this one uses, has ended or is stopping."""
+    """Return a reason if an owner task has ended or is stopping; otherwise None."""
     for name, owner in joined_tasks(view, task).items():
         if owner is None or not is_living(owner) or owner.node_id not in (None, task.node_id):
             return f"it shares a namespace with a task of {name} that has stopped"
@@ -97,7 +97,7 @@ def why_owner_is_gone(view: View, task: Task) -> str | None:
 
 
 def newer_owners(view: View, task: Task) -> Iterator[Task]:
-    """Yield the tasks that take the place of those that this one has joined."""
+    """Yield the tasks that replace this task's owners."""
     for name, joined in joined_tasks(view, task).items():
         for owner in tasks_to_join(view, name, task.slot):
             is_for_task = bool(owner.slot) or owner.node_id == task.node_id
@@ -106,7 +106,7 @@ def newer_owners(view: View, task: Task) -> Iterator[Task]:
 
 
 def tasks_to_join(view: View, owner: str, slot: int) -> list[Task]:
-    """Return the owner's task for a sidecar's slot; of a global owner, one for each node."""
+    """Return the owner's task for a sidecar's slot; one per node if it is global."""
     service = view.service_named(owner)
     if service is None or is_job(service.spec):
         return []
@@ -146,12 +146,12 @@ def is_healthy(task: Task) -> bool:
 
 
 def is_blocked(task: Task) -> bool:
-    """Whether the task has been found to lack a node or an address."""
+    """Whether the task cannot be scheduled for lack of a node or an IP address."""
     return task.status.state < TaskState.ASSIGNED and bool(task.status.err)
 
 
 def _lasting_task(view: View, living: Sequence[Task]) -> Task:
-    """Return the one of a slot's tasks that is going to stay."""
+    """Return the task that will remain in a slot."""
     oldest, *newer = sorted(living, key=lambda task: (task.created_at, task.id))
     successors = [task for task in newer if not is_blocked(task)]
     if not successors:

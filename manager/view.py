@@ -32,12 +32,11 @@ K = TypeVar("K", bound=KeyedObject)
 
 
 class NodeTotals(msgspec.Struct, kw_only=True, gc=False):
-    """What the tasks on a node use together; updated with each change, read-only for deciders.
+    """The total usage of a node's tasks; updated incrementally, read-only for deciders.
 
-    CPU, memory and number of tasks count every task that is assigned to the node, is to run and
-    has not ended. Host-mode ports (protocol, port) and generic resources (units of discrete
-    ones, names of named ones) also count tasks that are still stopping, since no two tasks can
-    have them.
+    CPU, memory and task count include every assigned task that should run and has not ended.
+    Host-mode ports (protocol, port) and generic resources (units of discrete ones, names of
+    named ones) also include stopping tasks, since they are exclusive.
     """
 
     nano_cpus: int = 0
@@ -53,11 +52,11 @@ NO_TOTALS = NodeTotals()
 
 
 class NetworkUse(msgspec.Struct, kw_only=True, gc=False):
-    """Which addresses of a network are taken; updated with each change, read-only for deciders.
+    """A network's allocated IP addresses; updated incrementally, read-only for deciders.
 
     Attributes:
-        taken: addresses, as numbers, of tasks that have not ended and of virtual IPs, with how
-            many hold each (more than one is an error).
+        taken: number of holders by address (as an integer), for live tasks and virtual IPs.
+            More than one is an error.
         last: the address that was assigned last, by IP family.
         waiting: how many new tasks wait for something, by service.
     """
@@ -118,11 +117,11 @@ class View(Protocol):
     def has_pending_tasks(self) -> bool: ...
 
     def pending_tasks(self) -> Iterable[Task]:
-        """Return tasks in state NEW or PENDING that are to run; the scheduler works on them."""
+        """Return the NEW or PENDING tasks that should run, for the scheduler."""
         ...
 
     def attached_tasks(self) -> Sequence[Task]:
-        """Return tasks that represent containers of users; they belong to no service."""
+        """Return the tasks that represent standalone containers; they have no service."""
         ...
 
     def network(self, network: NetworkID) -> Network | None: ...
@@ -158,12 +157,16 @@ class View(Protocol):
 
 def ingress_of(view: View) -> Network | None:
     """Return the ingress network; None if it was removed."""
-    there = (one for one in view.networks() if one.spec.ingress and not one.pending_delete)
+    there = (
+        network
+        for network in view.networks()
+        if network.spec.ingress and not network.pending_delete
+    )
     return next(there, None)
 
 
 def nodes_without_image_sharing(view: View) -> list[Node]:
-    """Return the hosts that are up and get images from registries only."""
+    """Return the live nodes that can pull images only from registries."""
     return [
         node
         for node in view.nodes()
@@ -183,7 +186,7 @@ def managers_in(view: View) -> dict[NodeID, str]:
 
 
 def is_returning(node: Node) -> bool:
-    """Whether it is a manager that has outlived a restore, and has yet to give up its store."""
+    """Whether the node is a manager from before a restore, with its old store."""
     return node.role is NodeRole.MANAGER and node.assigned_role is NodeRole.WORKER
 
 

@@ -1,4 +1,4 @@
-"""Serves the bundled files of the page, compressed as the browser accepts."""
+"""Serves the dashboard's static files, compressed if the browser accepts it."""
 
 import asyncio
 import re
@@ -24,7 +24,7 @@ _PATH = re.compile(r"(assets/)?\w[\w.-]{0,200}", re.ASCII)
 
 
 async def serve_file(call: Call) -> web.StreamResponse:
-    """Answer with the file at the request's path."""
+    """Serve the file at the request's path."""
     name = call.path[1:] or "index.html"
     content_type = CONTENT_TYPES.get(Path(name).suffix)
     if content_type is None or not _PATH.fullmatch(name):
@@ -44,10 +44,10 @@ async def serve_file(call: Call) -> web.StreamResponse:
 
 
 def _read(name: str, accepted: str) -> tuple[bytes, str]:
-    encodings = {"", *(each.strip() for each in accepted.lower().split(","))}
+    encodings = {"", *(part.strip() for part in accepted.lower().split(","))}
     for encoding, suffix in (("gzip", ".gz"), ("", "")):
         if encoding in encodings and (file := STATIC / f"{name}{suffix}").is_file():
             return file.read_bytes(), encoding
     if name == "index.html":
-        raise NotFound("this checkout has not bundled the dashboard: run ./scripts/install")
+        raise NotFound("the dashboard is not built in this checkout: run ./scripts/install")
     raise NotFound("page not found")

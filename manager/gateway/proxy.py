@@ -1,8 +1,8 @@
-"""The API on the port for people: for `docker`, for the page, and for the page's streams.
+"""The API on the user API port: for `docker`, the dashboard and its streams.
 
-Browsers allow six HTTP/1 connections to one origin over all tabs, and cannot hijack any. So the
-page makes long requests over a websocket each: it sends a `_StreamRequest`, gets the status as
-text and then the body as binary messages; its own binary messages are a terminal's input.
+Browsers allow six HTTP/1 connections per origin across all tabs, and cannot hijack them. So the
+dashboard opens a websocket per long request: it sends a `_StreamRequest`, then receives the
+status as text and the body as binary messages. Its own binary messages are terminal input.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ class _StreamRequest(msgspec.Struct, frozen=True):
 
 
 class ProxyHandlers:
-    """Carries requests to the gateway, and its answers back."""
+    """Proxies requests to the gateway, and returns its responses."""
 
     def __init__(
         self, access: AccessControl, connections: Connections, gateway: Gateway
@@ -69,7 +69,7 @@ class ProxyHandlers:
             raise InvalidArgument("/stream is a websocket")
         call.response_started = True
         await socket.prepare(call.request)
-        with contextlib.suppress(ConnectionError, TimeoutError):  # the page is gone
+        with contextlib.suppress(ConnectionError, TimeoutError):  # the browser disconnected
             try:
                 token, request = await _receive_request(socket)
                 client = self._page(call, token)
@@ -144,7 +144,7 @@ async def _relay(socket: web.WebSocketResponse, answer: Response) -> None:
         return
     async with asyncio.TaskGroup() as group:
         output = group.create_task(_send_output(socket, answer.body), name="stream's output")
-        with contextlib.suppress(ConnectionError):  # the process has ended
+        with contextlib.suppress(ConnectionError):  # the process has exited
             async for message in socket:
                 if message.type is WSMsgType.BINARY and answer.hijacked is not None:
                     await reverse_proxy.PlainUpstream(*answer.hijacked).send(message.data)

@@ -1,7 +1,7 @@
-"""Refuses what a deployer may not ask of a host: the `Check`s of the routes.
+"""Enforces the deployer role's limits on host requests: the routes' `Check`s.
 
-A request goes on as it was understood here: its body is encoded again, and containers are named
-by their full ids, since a name may be another container's a moment later.
+A request is forwarded exactly as it was validated: its body is re-encoded, and container names
+are replaced with full ids, since a name can move to another container.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ class _Connection(EngineJSON, frozen=True, kw_only=True):
 
 
 class RequestLimits:
-    """Asks the API about containers, so the limits hold on hosts of any version."""
+    """Inspects containers through the API, so the limits hold on nodes of any version."""
 
     def __init__(self, upstream: Client, hosts: HostResources, store: StoreLimits) -> None:
         self._store = store
@@ -94,14 +94,14 @@ class RequestLimits:
     async def _commit(self, request: Request) -> Request:
         url = URL(request.target, encoded=True)
         found = await self._container_id(url.query.get("container", ""))
-        if repository := url.query.get("repo"):  # a worker has no manager to ask
+        if repository := url.query.get("repo"):  # checked here: a worker has no local manager
             named = parse_reference(repository).tagged()
             named = parse_reference(f"{named.name}:{url.query.get('tag') or named.tag}")
             await self._store.admit_names(NameChanges(given=(named.full,), made=(named.full,)))
         return replace(request, target=url.update_query(container=found).raw_path_qs)
 
     async def _network(self, check: Check, request: Request, name: str) -> Request:
-        """Deployers remove only the networks that they could create."""
+        """Check a network request: deployers remove only what they could create."""
         if check is Check.NEW_NETWORK:
             data = await read_body(request)
             network = await body.decode_paced(data, NetworkSpec)
@@ -114,13 +114,13 @@ class RequestLimits:
         return _with_id(replace(request, body=b""), shown["Id"])
 
     async def _volume(self, check: Check, request: Request, name: str) -> Request:
-        """Deployers remove only the volumes that they could create."""
+        """Check a volume request: deployers remove only what they could create."""
         if check is Check.NEW_VOLUME:
             data = await read_body(request)
             options = (await body.decode_paced(data, _Volume)).driver_opts
             refuse("the volume asks for", (f"the driver option {key}" for key in options))
             return replace(request, body=data)
-        with suppress(NotFound):  # the host answers that, or accepts it with `force`
+        with suppress(NotFound):  # the host returns 404, or accepts it with `force`
             shown = await self._get("/volumes", name)
             options = shown["Options"] or {}
             refuse(f"volume {name} has", (f"the driver option {key}" for key in options))
@@ -142,7 +142,7 @@ class RequestLimits:
                 name, colon, mode = text.partition(":")
                 sources.append(await self._container_id(name) + colon + mode)
             host = await self._with_shared_ids(host, 0)
-        except NotFound as error:  # clients take a 404 for a missing image
+        except NotFound as error:  # clients would read a 404 as a missing image
             raise InvalidArgument(str(error), field="HostConfig") from error
         return replace(new, host_config=replace(host, volumes_from=tuple(sources) or None))
 
@@ -154,17 +154,19 @@ class RequestLimits:
         return host
 
     async def _container_id(self, name: str, depth: int = 0) -> str:
-        """Return the id of a container that has no privileges, nor shares those of another."""
+        """Return a container's id; reject it if it has or shares privileges."""
         shown = await self._get("/containers", name, "json")
         host, mounts = await asyncio.to_thread(_host_config, shown), shown["Mounts"]
         found = [
             *privileges.of_host_config(host),
             *privileges.of_labels(shown["Config"]["Labels"]),
         ]
-        found += [f"the host mount {one['Source']}" for one in mounts if one["Type"] == "bind"]
+        found += [
+            f"the host mount {mount['Source']}" for mount in mounts if mount["Type"] == "bind"
+        ]
         if depth > _MAX_DEPTH:
             found.append("namespaces shared through too many containers")
-        volumes = [one["Name"] for one in mounts if one["Type"] == "volume"]
+        volumes = [mount["Name"] for mount in mounts if mount["Type"] == "volume"]
         subject = f"container {shown['Name'].lstrip('/')} has"
         refuse(subject, found or await self._hosts.host_volumes(volumes))
         if service := shown["Config"]["Labels"].get(SERVICE_NAME_LABEL):
@@ -215,12 +217,12 @@ def _host_config(inspected: Any) -> HostConfig:
 def _published(host: HostConfig) -> Iterator[range]:
     for bindings in host.port_bindings.values():
         for binding in bindings:
-            ends = [parse_integer(each.strip()) or 0 for each in binding.host_port.split("-")]
+            ends = [parse_integer(bound.strip()) or 0 for bound in binding.host_port.split("-")]
             yield range(ends[0], ends[-1] + 1)
 
 
 def _with_id(request: Request, identity: str) -> Request:
-    """Replace the second segment of the path."""
+    """Replace the object name in the request path with its id."""
     path, mark, query = request.target.partition("?")
     version, rest = versions.split_path(path)
     _, kind, _, *tail = rest.split("/")

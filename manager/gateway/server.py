@@ -1,4 +1,4 @@
-"""The HTTP server of the port for people, and its routes."""
+"""The HTTP server of the user API port, and its routes."""
 
 import asyncio
 from pathlib import Path

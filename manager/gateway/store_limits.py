@@ -1,7 +1,7 @@
-"""Refuses what a deployer may not write into the store, and privileges for deployers' images.
+"""Admission control for deployers' store writes, and for privileged use of their images.
 
-It judges the changes, not the request, so it holds for every route that leads to them: updates,
-rollbacks, stacks, apps.
+It checks the changes rather than the request, so it covers every route: updates, rollbacks,
+stacks and apps.
 """
 
 from collections.abc import Iterator, Sequence
@@ -43,7 +43,7 @@ class StoreLimits:
         self._hosts = hosts
 
     async def admit(self, changes: Sequence[Change]) -> Sequence[Change]:
-        """Raise if the caller may not make the changes; return the records to add to them."""
+        """Raise if the changes are forbidden; return extra records to write."""
         by_deployer = caller_is_limited()
         await (self._admit_deployer if by_deployer else self._admit_admin)(changes)
         now = self._clock.now()
@@ -52,13 +52,13 @@ class StoreLimits:
         )
 
     async def shared_privileges(self, service_name: str) -> list[str]:
-        """Return the privileges that a service has through the namespaces that it shares."""
+        """Return the privileges that a service gains through shared namespaces."""
         service = self._view.service_named(service_name)
         spec = service.spec if service is not None else ServiceSpec(name=service_name)
         return await self._shared_privileges(self._view, spec)
 
     async def _admit_admin(self, changes: Sequence[Change]) -> None:
-        """Keep privileges from the images and sidecars that deployers have made."""
+        """Deny privileges to images and sidecars that deployers created."""
         of_services = [change for change in changes if isinstance(change.object, Service)]
         after = Draft(self._view)
         after.apply(of_services)
@@ -93,7 +93,7 @@ class StoreLimits:
                     continue
 
     async def admit_names(self, changes: NameChanges) -> None:
-        """Keep a deployer from the images of privileged services, also those of a rollback."""
+        """Stop deployers from changing privileged services' current or past images."""
         await self._check_names(changes)
         if made := [parse_reference(name) for name in changes.made]:
 
@@ -114,7 +114,7 @@ class StoreLimits:
                 and image in images_of(before.spec)
                 and await self.privileges(before.spec)
             ):
-                continue  # admitted earlier, and out of deployers' reach since
+                continue  # admitted earlier; deployers cannot change it since
             if found := await self.privileges(spec, after):
                 raise deployer_images.refusal(image, f"service {spec.name} has {found[0]}")
 
@@ -127,7 +127,7 @@ class StoreLimits:
     def _kept_specs(self) -> Iterator[ServiceSpec]:
         for service in self._view.services():
             yield from filter(None, (service.spec, service.previous_spec))
-            yield from (one.spec for one in self._view.versions_of_service(service.id))
+            yield from (version.spec for version in self._view.versions_of_service(service.id))
         for version in self._view.all_keyed(AppVersion):
             yield from version.services.values()
 
@@ -146,7 +146,7 @@ class StoreLimits:
             refuse(subject, await self.privileges(other.spec))
 
     async def _check_seeds(self, before: Service | None, after: Service) -> None:
-        """A seed may be the script that a privileged service runs from the same volume."""
+        """Check seeds: one may be a script that a privileged service runs."""
         old, new = (
             {
                 (mount.source, *seed_images(mount))
@@ -166,21 +166,21 @@ class StoreLimits:
                     refuse(subject, await self.privileges(spec))
 
     def _login_moved(self, before: Service | None, after: Service) -> Iterator[str]:
-        """A manager of version 0.1 would send the login to the new registry."""
+        """Flag stored credentials that a 0.1 manager would send to a new registry."""
         if before is None or image_registry(before.spec) == image_registry(after.spec):
             return
         if keeps_login(self._sealer, before, after):
             yield "its stored login at another registry (send yours with --with-registry-auth)"
 
     async def _check_config(self, config: Config) -> None:
-        """A config may be the script that a privileged service runs, also after a rollback."""
+        """Reject changes to a config that a privileged service uses or rolls back to."""
         async for spec in paced(list(self._kept_specs())):
             if config.id in secret_and_config_ids(spec.task_template):
                 subject = f"config {config.name} is for service {spec.name}, which has"
                 refuse(subject, await self.privileges(spec))
 
     async def privileges(self, spec: ServiceSpec, view: View | None = None) -> list[str]:
-        """Return what gives a service power over its host, now or in another `view`."""
+        """Return a service's host privileges, now or in another `view`."""
         own = await self._own_privileges(spec)
         return own or await self._shared_privileges(view or self._view, spec)
 
@@ -192,8 +192,8 @@ class StoreLimits:
 
     async def _own_privileges(self, spec: ServiceSpec) -> list[str]:
         container = spec.task_template.container_spec or ContainerSpec()
-        ports = [one.published_port for one in (*endpoint_of(spec).ports, *host_ports(spec))]
-        volumes = [one.source for one in container.mounts if one.type == "volume"]
+        ports = [port.published_port for port in (*endpoint_of(spec).ports, *host_ports(spec))]
+        volumes = [mount.source for mount in container.mounts if mount.type == "volume"]
         found = [*privileges.of_service(spec), *self._hosts.reserved_ports(ports)]
         networks = (*spec.task_template.networks, *spec.networks)
         found += self._hosts.cluster_host_networks({network.target for network in networks})
@@ -205,10 +205,10 @@ def _container(service: Service | None) -> ContainerSpec:
 
 
 def _secrets_moved(before: Service | None, after: Service) -> Iterator[str]:
-    """Removing a secret counts too: the deployer's own rollback could not bring it back."""
+    """Yield added and removed secrets; a deployer cannot roll back a removal."""
     old, new = (
-        {each.secret_id: each.secret_name for each in _container(one).secrets}
-        for one in (before, after)
+        {secret.secret_id: secret.secret_name for secret in _container(service).secrets}
+        for service in (before, after)
     )
     yield from (f"the secret {name}" for key, name in new.items() if key not in old)
     yield from (f"the removal of the secret {old[key]}" for key in old if key not in new)

@@ -1,1 +1,1 @@
-"""Which nodes have an image, and copies of images that no registry has."""
+"""Locates images on nodes, and replicates images that no registry has."""

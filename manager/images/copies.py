@@ -1,7 +1,7 @@
-"""Keeps each image that services need, and no registry has, on two hosts.
+"""Replicates each image that services need, and no registry has, to two nodes.
 
-Managers' hosts come first, because they are asked for any image. Run by the leader. It looks
-again after some minutes, or when a node comes or goes: a copy that is gone is made again.
+Managers come first, because they are queried for every image. Runs on the leader. It rechecks
+every few minutes and when nodes change, and restores lost copies.
 """
 
 import asyncio
@@ -26,14 +26,14 @@ from shoal.model.objects import Node
 _log = structlog.get_logger(__name__)
 
 SETTLE_SECONDS = 2.0
-"""Tasks that start take the image to their hosts anyway."""
+"""Initial delay: starting tasks pull the image to their nodes anyway."""
 _CHECK_SECONDS, _RETRY_SECONDS = 300.0, 10.0
 _COPY_SECONDS = 600.0
 _OK = 204
 
 
 class ImageCopies:
-    """Has hosts copy images from each other."""
+    """Instructs nodes to copy images from each other."""
 
     def __init__(self, memory: Memory, hosts: ImageHosts, agents: AgentConnector) -> None:
         self._memory = memory
@@ -52,7 +52,7 @@ class ImageCopies:
         return _RETRY_SECONDS if self._next_check else None
 
     async def _named_images(self) -> dict[str, str]:
-        """Return all images that services and versions of apps name: digest to name."""
+        """Return the images used by services and app versions: digest to name."""
         return self._hosts.digests_of_apps() | {
             digest: name
             async for service in paced(self._memory.services())
@@ -60,21 +60,21 @@ class ImageCopies:
         }
 
     async def keep(self, name: str) -> bool:
-        """Copy an image to where it is missing. Return False if that has to be tried again."""
-        if is_data_image(name):  # it is deleted soon, and the user's folder has the files
+        """Replicate an image where needed; return False if a retry is needed."""
+        if is_data_image(name):  # deleted soon, and the user's project directory has the files
             return True
         reference = parse_reference(name)
         asked = [*self._hosts.managers(), *self._hosts.workers_with(reference.digest or "")]
         copies = await self._hosts.ask(asked, reference)
-        if not copies or not all(each.made_here for each in copies):
+        if not copies or not all(copy.made_here for copy in copies):
             return True
         targets = self._missing_on(copies)
         done = [await self._copy(node, name) for node in targets]
         return all(done)
 
     def _missing_on(self, copies: Sequence[Copy]) -> list[Node]:
-        """Return the hosts that shall get a copy."""
-        having = {each.node for each in copies}
+        """Return the nodes that should get a copy."""
+        having = {copy.node for copy in copies}
         hosts = self._hosts.keepers()
         missing = COPIES - sum(node.id in having for node in hosts)
         return [node for node in hosts if node.id not in having][: max(missing, 0)]
@@ -87,7 +87,7 @@ class ImageCopies:
         except (ClusterError, OSError) as error:  # a timeout is an OSError
             _log.warning("image not copied", image=name, node=node.id, reason=str(error))
             return False
-        if status != _OK:  # the host's log says why
+        if status != _OK:  # the reason is in the node's log
             _log.warning("image not copied", image=name, node=node.id, status=status)
             return False
         _log.info("image copied", image=name, node=node.id)

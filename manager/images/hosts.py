@@ -1,7 +1,7 @@
-"""Which hosts of the cluster have an image, and which services need it.
+"""Finds which nodes have an image, and which services need it.
 
-Hosts are asked each time: only they know. What they answered is remembered in memory, to name
-the host of an image that is lost.
+Nodes are queried every time, since only they know. Their responses are cached in memory, to
+report which node had a lost image.
 """
 
 import asyncio
@@ -43,10 +43,10 @@ from shoal.model.states import NodeRole, NodeState, TaskState
 _log = structlog.get_logger(__name__)
 
 _LAYERS, _LAYER_HOSTS = 100, 32
-"""So many layers fit into a request's address, and so many hosts are asked for them."""
+"""Limits: layers that fit into a request URL, and nodes queried for them."""
 COPIES = 2
 _WORKERS = 8
-"""So many hosts with tasks of the image are asked, at most."""
+"""The maximum number of workers queried for an image."""
 
 _REMEMBERED_IMAGES = 1000
 _ANSWER_SECONDS = 3.0
@@ -57,7 +57,7 @@ T = TypeVar("T")
 
 
 class Reader(msgspec.Struct, frozen=True):
-    """A node that wants an image. Hosts remember one that does not show tickets."""
+    """A node that wants an image. If it has no ticket support, holders allowlist it."""
 
     node: NodeID = NOBODY
     has_tickets: bool = False
@@ -70,21 +70,21 @@ _NO_READER = Reader()
 
 
 class Relay(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """A manager's host that relays; its agent does not send `address`."""
+    """A manager node that relays image pulls; `address` is not sent by its agent."""
 
     takes_tickets: bool = False
     address: str = ""
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """A host's copy of an image.
+    """A node's copy of an image.
 
     Attributes:
-        digest: what to ask the host for, see `agent.api.images.sharing`.
-        made_here: no registry has it, as far as the host knows.
-        now: by the host's clock; None from version 0.2.0, which ignores tickets.
-        node: the host; the agent does not send it.
-        address: of its agent's API, with the port; not sent either.
+        digest: the digest to request from the node, see `agent.api.images.sharing`.
+        made_here: no registry has it, as far as the node knows.
+        now: the node's clock; None from version 0.2.0, which ignores tickets.
+        node: the node's id; not sent by the agent.
+        address: the agent API's address and port; not sent either.
     """
 
     digest: str
@@ -96,14 +96,14 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
 
 class _Layers(msgspec.Struct, frozen=True, rename="pascal"):
-    """Since when a host pulls each layer, by digest; 0 if it has it."""
+    """When a node started pulling each layer, by digest; 0 if it has the layer."""
 
     since: dict[str, float]
     now: Instant
 
 
 class ImageHosts:
-    """Asks hosts for images. Their agents listen on `port`."""
+    """Queries nodes for images. Their agents listen on `port`."""
 
     def __init__(self, view: View, agents: AgentConnector, port: int) -> None:
         self._view = view
@@ -112,19 +112,19 @@ class ImageHosts:
         self._had: defaultdict[str, set[NodeID]] = defaultdict(set)
 
     def managers(self) -> list[Node]:
-        return [each for each in self._view.nodes() if each.spec.role == NodeRole.MANAGER.value]
+        return [node for node in self._view.nodes() if node.spec.role == NodeRole.MANAGER.value]
 
     def share_images(self) -> bool:
-        """Whether every host that is up gets images from other hosts."""
+        """Whether every live node supports pulling images from other nodes."""
         return not nodes_without_image_sharing(self._view)
 
     def keepers(self) -> list[Node]:
-        """Return the hosts that can keep copies, in the order in which they get one.
+        """Return the nodes that can hold replicas, in order of preference.
 
-        Workers are among them if there are too few managers.
+        Includes workers if there are too few managers.
         """
         able = [n for n in self._view.nodes() if n.state is NodeState.READY and n.shares_images]
-        managers = [each for each in able if not _is_worker(each)]
+        managers = [node for node in able if not _is_worker(node)]
         if len(managers) >= COPIES:
             return managers
         return [
@@ -133,24 +133,24 @@ class ImageHosts:
         ]
 
     def workers_with(self, digest: str) -> list[Node]:
-        """Return some workers that run tasks with an image, had it, or would keep its copy."""
+        """Return some workers that run, once had, or would replicate an image."""
         running = self._nodes_of(
             task for task in self._tasks_with(digest) if task.status.state is TaskState.RUNNING
         )
         found = {
-            each.id: each
-            for each in (*self.keepers()[:COPIES], *running, *self._nodes_that_had(digest))
-            if _is_worker(each) and each.state is NodeState.READY
+            node.id: node
+            for node in (*self.keepers()[:COPIES], *running, *self._nodes_that_had(digest))
+            if _is_worker(node) and node.state is NodeState.READY
         }
         return list(found.values())[:_WORKERS]
 
     async def find_relay(self, reader: Reader, holders: Sequence[Copy]) -> Relay | None:
-        """Return a manager's host that relays for a node, if any does."""
-        addresses = [each.address for each in holders]
+        """Return a manager node that relays for the reader, if any."""
+        addresses = [holder.address for holder in holders]
         query = urlencode({**reader.query(), "holder": addresses}, doseq=True)
-        useless = {reader.node, *(each.node for each in holders)}
-        hosts = [each for each in self.managers() if each.id not in useless]
-        # Each node has an order of its own, so that the managers share the traffic.
+        useless = {reader.node, *(holder.node for holder in holders)}
+        hosts = [node for node in self.managers() if node.id not in useless]
+        # Each reader gets a different order, to spread the traffic across managers.
         for host in sorted(hosts, key=lambda each: crc32(f"{each.id}{reader.node}".encode())):
             relay = await self._get(host, f"{IMAGE_ALLOW_RELAY.path()}?{query}", Relay)
             if relay is not None:
@@ -158,9 +158,9 @@ class ImageHosts:
         return None
 
     def waiting_for(self, digest: str) -> list[NodeID]:
-        """Return the hosts whose tasks wait for an image, in an order that never changes.
+        """Return the nodes whose tasks wait for an image, in a stable order.
 
-        Who comes later is behind the others, so that two hosts never wait for each other.
+        Later nodes queue behind earlier ones, so that two nodes never wait for each other.
         """
         since: dict[NodeID, datetime] = {}
         for task in self._tasks_with(digest):
@@ -174,14 +174,14 @@ class ImageHosts:
     async def ask_waiting(
         self, host: NodeID, reference: Reference, reader: Reader
     ) -> Copy | None:
-        """Return the copy of a host that pulls an image, or soon will."""
+        """Return the copy on a node that is pulling an image, or is about to."""
         node = self._view.node(host)
         return await self._ask(node, reference, reader, soon=True) if node is not None else None
 
     def services_with(self, digest: str) -> list[str]:
         """Return the names of the services that need an image, now or after a rollback.
 
-        The history of an app without services does not keep users from removing its images.
+        The history of an app without services does not block removing its images.
         """
         names = [
             service.spec.name
@@ -196,13 +196,15 @@ class ImageHosts:
         return list(dict.fromkeys(names))
 
     async def needed(self, digests: Iterable[str]) -> list[str]:
-        """Return the digests and image ids that a service or a kept version of an app names."""
+        """Return the digests and image ids used by a service or a stored app version."""
         names = {name for spec in await self._all_specs() for name in image_names(spec)}
         named = {name.partition("@")[2] for name in names}
         id_prefixes = tuple(
             f"sha256:{found[1]}" for name in names if (found := _IMAGE_ID.fullmatch(name))
         )
-        return [each for each in digests if each in named or each.startswith(id_prefixes)]
+        return [
+            digest for digest in digests if digest in named or digest.startswith(id_prefixes)
+        ]
 
     async def seeded(self, digests: Collection[str]) -> list[str]:
         """Return the digests of data images that no volume needs any more."""
@@ -237,7 +239,7 @@ class ImageHosts:
         return specs
 
     def digests_of_apps(self) -> dict[str, str]:
-        """Return the images of all kept versions of apps: digest to name."""
+        """Return the images of all stored app versions: digest to name."""
         return _digests(self._specs_of_apps())
 
     def _specs_of_apps(self) -> list[ServiceSpec]:
@@ -253,19 +255,19 @@ class ImageHosts:
         versions = self._view.versions_of_service(service.id)
         tasks = self._view.tasks_of_service(service.id) if len(versions) > 1 else ()
         used = {task.spec_version for task in tasks}
-        older = [each.spec for each in versions if each.number in used]
+        older = [version.spec for version in versions if version.number in used]
         specs = (service.spec, service.previous_spec, *older)
         return [spec for spec in specs if spec is not None]
 
     async def ask(
         self, hosts: Iterable[Node], reference: Reference, reader: Reader = _NO_READER
     ) -> list[Copy]:
-        """Return the hosts' copies, except the reader's own."""
+        """Query the nodes for their copies, skipping the reader."""
         async with asyncio.TaskGroup() as group:
             asked = [
-                group.create_task(self._ask(each, reference, reader))
-                for each in hosts
-                if each.id != reader.node
+                group.create_task(self._ask(host, reference, reader))
+                for host in hosts
+                if host.id != reader.node
             ]
         found = [each for task in asked if (each := task.result()) is not None]
         for copy in found:
@@ -275,7 +277,7 @@ class ImageHosts:
     async def with_layers(
         self, digests: Sequence[str], reader: NodeID, since: float
     ) -> list[Copy]:
-        """Return up to two copies of each layer: complete ones, then those of earlier pulls."""
+        """Return up to two sources per layer: complete copies, then earlier pulls."""
         ready = [n for n in self._view.nodes() if n.state is NodeState.READY and n.id != reader]
         digests = digests[:_LAYERS]
         target = f"{IMAGE_LAYERS.path()}?{urlencode({'digests': ','.join(digests)}, safe=':,')}"
@@ -299,9 +301,9 @@ class ImageHosts:
         return found
 
     async def built_steps(self, reader: NodeID) -> list[BuiltStep]:
-        """Return the build caches of the other managers' hosts.
+        """Return the build caches of the other manager nodes.
 
-        Never those of workers: one that was taken over could put its files into every image.
+        Workers are excluded: a compromised one could inject files into every image.
         """
         path = BUILD_STEP_LIST.path()
         async with asyncio.TaskGroup() as group:
@@ -317,7 +319,7 @@ class ImageHosts:
         ]
 
     def why_missing(self, reference: Reference) -> str:
-        """Say that no host has an image, and name those that had it or cannot be asked."""
+        """Explain a missing image, naming unreachable nodes that may have it."""
         text = "no host of the cluster has the image"
         if lost := self._unreachable(self._nodes_that_had(reference.digest or "")):
             return f"{text}: {lost} had it and cannot be reached"
@@ -326,12 +328,12 @@ class ImageHosts:
         return text
 
     def _nodes_that_had(self, digest: str) -> list[Node]:
-        """Return the hosts that once said so, and those whose tasks got a container of it."""
-        said = (self._view.node(each) for each in self._had.get(digest, ()))
+        """Return the nodes that once reported the image or created a container from it."""
+        said = (self._view.node(node_id) for node_id in self._had.get(digest, ()))
         with_container = (
             task for task in self._tasks_with(digest) if task.status.container is not None
         )
-        return [*(each for each in said if each), *self._nodes_of(with_container)]
+        return [*(node for node in said if node), *self._nodes_of(with_container)]
 
     @staticmethod
     def _unreachable(nodes: Iterable[Node]) -> str:
@@ -354,12 +356,12 @@ class ImageHosts:
 
     def _nodes_of(self, tasks: Iterable[Task]) -> Sequence[Node]:
         ids = dict.fromkeys(task.node_id for task in tasks if task.node_id is not None)
-        return [node for each in ids if (node := self._view.node(each)) is not None]
+        return [node for node_id in ids if (node := self._view.node(node_id)) is not None]
 
     async def _ask(
         self, host: Node, reference: Reference, reader: Reader, *, soon: bool = False
     ) -> Copy | None:
-        """Ask one host; None if it does not have the image."""
+        """Query one node; None if it does not have the image."""
         query = urlencode({**reader.query(), "image": reference.full, "soon": int(soon)})
         copy = await self._get(host, f"{IMAGE_ALLOW.path()}?{query}", Copy)
         if copy is None:
@@ -367,18 +369,18 @@ class ImageHosts:
         return msgspec.structs.replace(copy, node=host.id, address=self._address_of(host))
 
     async def _get(self, host: Node, target: str, model: type[T]) -> T | None:
-        """Return a host's answer; None if it refuses or cannot be asked."""
+        """Return a node's response; None if it refuses or is unreachable."""
         if host.state is not NodeState.READY or not host.addr:
             return None
         try:
             async with asyncio.timeout(_ANSWER_SECONDS):
                 status, body = await agent_http.get(self._agents, host.id, target)
             if status != _OK:  # also from agents of earlier versions
-                _log.debug("a host lacks an image", node=host.id, reason=body.decode())
+                _log.debug("image not found on node", node=host.id, reason=body.decode())
                 return None
             return msgspec.json.decode(body, type=model)
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
-            _log.info("a host does not tell its images", node=host.id, reason=str(error))
+            _log.info("cannot query a node's images", node=host.id, reason=str(error))
             return None
 
     def _address_of(self, host: Node) -> str:

@@ -1,12 +1,12 @@
-"""Finds the hosts of the cluster that have an image, for a node that lacks it.
+"""Finds the nodes that have an image, for a node that needs it.
 
-The managers' hosts are asked first, then some that run tasks with the image. The node gets a
-ticket for each that has it. What a name without a digest means is decided by the managers'
-hosts alone: a worker that was taken over could otherwise give everybody its `postgres`.
+Managers are queried first, then some workers that run the image. The requester gets a ticket
+for each source. Only managers resolve a name without a digest: a compromised worker could
+otherwise give everyone its own `postgres`.
 
-Hosts that start tasks with an image at the same moment form a line: each takes it from one
-before it, while that one still gets it. So a registry is asked once, and nobody sends an image
-to more than two.
+Nodes that need an image at the same time form a queue: each pulls from an earlier one, even
+while that one is still pulling. So the registry serves one pull, and no node serves more than
+two.
 """
 
 import asyncio
@@ -62,30 +62,31 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     async def find(
         self, request: images_pb2.FindImageRequest, reader: Reader
     ) -> images_pb2.FindImageResponse:
-        """Return the hosts with an image, and the reader's tickets for them."""
+        """Return the nodes with an image, and the reader's tickets for them."""
         reference = parse_reference(request.image).tagged()
         hosts = self._hosts.managers()
         if reference.digest is not None:
             hosts += self._hosts.workers_with(reference.digest)
         found = await self._hosts.ask(hosts, reference, reader)
         newest = max(found, key=lambda each: each.tagged_at).digest if found else ""
-        digest = reference.digest or newest  # a worker's answer must not change it
-        copies = [each for each in found if each.digest == digest]
+        digest = reference.digest or newest  # a worker's response must not change it
+        copies = [copy for copy in found if copy.digest == digest]
         sources = await self._in_order(reference, reader, copies)
         if not sources:
             raise NotFound(self._hosts.why_missing(reference))
         relay = await self._hosts.find_relay(reader, sources) if request.needs_relay else None
         if relay is not None and reader.has_tickets and not relay.takes_tickets:
-            return await self.find(request, Reader(reader.node))  # it would not pass them on
+            # the relay would not forward tickets
+            return await self.find(request, Reader(reader.node))
         return images_pb2.FindImageResponse(
             digest=digest,
-            addresses=[each.address for each in sources],
-            made_here=bool(copies) and all(each.made_here for each in copies),
+            addresses=[source.address for source in sources],
+            made_here=bool(copies) and all(copy.made_here for copy in copies),
             relay=relay.address if relay is not None else "",
             are_complete=len(sources) == len(copies),
             tickets={
-                each.address: self._ticket(reader.node, digest, each)
-                for each in sources
+                source.address: self._ticket(reader.node, digest, source)
+                for source in sources
                 if reader.has_tickets
             },
         )
@@ -98,7 +99,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
         for copy in await self._hosts.with_layers(request.digests, node, request.since):
             ticket = self._ticket(node, copy.digest, copy)
             reply.sources.add(digest=copy.digest, address=copy.address, ticket=ticket)
-            await asyncio.sleep(0)  # hundreds of signatures must not hold the event loop
+            await asyncio.sleep(0)  # hundreds of signatures must not block the event loop
         return reply
 
     def _ticket(self, reader: NodeID, manifest: str, copy: Copy) -> str:
@@ -114,10 +115,10 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     async def _in_order(
         self, reference: Reference, reader: Reader, copies: list[Copy]
     ) -> list[Copy]:
-        """Return whom the node shall ask, the best first."""
-        having = [each.node for each in copies]
+        """Return the sources that the reader should try, best first."""
+        having = [copy.node for copy in copies]
         waiting = self._hosts.waiting_for(reference.digest) if reference.digest else []
-        lacking = [each for each in waiting if each not in having]
+        lacking = [node for node in waiting if node not in having]
         source = source_in_line(reader.node, having, lacking)
         if source is None or source in having:
             return sorted(copies, key=lambda each: each.node != source)
@@ -129,7 +130,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
         self, request: images_pb2.FindLastCopiesRequest, context: Any
     ) -> images_pb2.FindLastCopiesResponse:
         node = NodeID(peer_of_call(context).node_id)
-        needed = {each: self._hosts.services_with(each) for each in request.digests}
+        needed = {digest: self._hosts.services_with(digest) for digest in request.digests}
         for digest in await self._hosts.seeded([image for image in needed if needed[image]]):
             del needed[digest]
         copies = [
@@ -143,7 +144,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     async def FindNeeded(
         self, request: images_pb2.FindNeededRequest, context: Any
     ) -> images_pb2.FindNeededResponse:
-        await self._catch_up()  # the caller deletes the others, so stale memory must not answer
+        await self._catch_up()  # the caller deletes the rest, so memory must not be stale
         needed = await self._hosts.needed(request.digests)
         return images_pb2.FindNeededResponse(
             digests=needed, seeded=await self._hosts.seeded(needed), knows_seeds=True
@@ -161,21 +162,22 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     ) -> images_pb2.ListBuiltStepsResponse:
         steps = await self._hosts.built_steps(NodeID(peer_of_call(context).node_id))
         return images_pb2.ListBuiltStepsResponse(
-            steps=[images_pb2.BuiltStep(**asdict(each)) for each in steps]
+            steps=[images_pb2.BuiltStep(**asdict(step)) for step in steps]
         )
 
     async def _is_on_another_host(self, digest: str, node: NodeID) -> bool:
         hosts = [*self._hosts.managers(), *self._hosts.workers_with(digest)]
-        others = [each for each in hosts if each.id != node]
+        others = [host for host in hosts if host.id != node]
         return bool(await self._hosts.ask(others, parse_reference(f"image@{digest}")))
 
 
 def source_in_line(
     node: NodeID, having: Sequence[NodeID], waiting: Sequence[NodeID]
 ) -> NodeID | None:
-    """Return from whom a node takes an image; None: from the registry.
+    """Return the node to pull an image from; None means the registry.
 
-    `waiting` are those that lack it, in order. Each host serves two of them, a registry one.
+    `waiting` lists the nodes that lack it, in order. Each node serves two of them, the registry
+    one.
     """
     place = waiting.index(node) if node in waiting else len(waiting)
     sources = [*having, *waiting] if having else [None, *waiting]

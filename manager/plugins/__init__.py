@@ -1,1 +1,1 @@
-"""Has every host run the plugins that the label `shoal.plugins` names."""
+"""Distributes the plugins listed in the `shoal.plugins` label to every node."""

@@ -1,7 +1,7 @@
-"""Stores the cluster's plugins, and gives hosts their orders. Run by the leader.
+"""Stores the cluster's plugins and sends nodes install or remove orders. Leader only.
 
-A host shows in its description that it has obeyed. Until then the order is repeated, for each
-host and plugin apart from the others.
+A node's description shows when it has applied an order. Until then the order is retried,
+independently for each node and plugin.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ _RETRIES = Backoff(first=2.0, cap=30.0)
 
 
 class PluginDistribution:
-    """Carries out what `plan` says."""
+    """Executes the orders that `plan` computes."""
 
     def __init__(
         self, memory: Memory, commit: Commit, jobs: Jobs, agents: AgentConnector, sealer: Sealer
@@ -62,7 +62,9 @@ class PluginDistribution:
         return _READ_SECONDS if is_behind else None
 
     async def _store(self) -> None:
-        changes: list[Change] = [Delete(each) for each in plan.withdrawn(self._memory)]
+        changes: list[Change] = [
+            Delete(withdrawn) for withdrawn in plan.withdrawn(self._memory)
+        ]
         for name, node in plan.changed_at_source(self._memory).items():
             if (content := await self._ask(node, "GET", name, _READ_SECONDS)) is None:
                 continue
@@ -82,7 +84,7 @@ class PluginDistribution:
             )
         if changes:
             done = await self._commit.commit(
-                [Group((each,), "cluster plugin") for each in changes]
+                [Group((change,), "cluster plugin") for change in changes]
             )
             await self._memory.wait_for(done.revision)
 
@@ -110,5 +112,5 @@ class PluginDistribution:
         if status == HTTPStatus.OK:
             return answer
         reason = answer[:500].decode(errors="replace").strip()
-        _log.info("plugin of a host is not in step", node=node, plugin=plugin, reason=reason)
+        _log.info("node's plugin is out of sync", node=node, plugin=plugin, reason=reason)
         return None

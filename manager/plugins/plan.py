@@ -1,4 +1,4 @@
-"""Which plugins the cluster has, and what each host lacks or has too many. Pure."""
+"""Computes the cluster's plugins, and what each node must install or remove. Pure."""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ from shoal.model.states import NodeRole, NodeState
 
 
 class Order(Struct, frozen=True):
-    """A host is to run a revision of a plugin; without one, to remove its copy."""
+    """An order for a node to run a plugin revision or, without one, remove the plugin."""
 
     node: NodeID
     plugin: str
@@ -22,13 +22,13 @@ class Order(Struct, frozen=True):
 
 
 def stored(view: View) -> dict[str, ClusterPlugin]:
-    return {each.name: each for each in view.all_keyed(ClusterPlugin)}
+    return {plugin.name: plugin for plugin in view.all_keyed(ClusterPlugin)}
 
 
 def sources(view: View) -> dict[str, Node]:
-    """Return the manager whose plugin counts, for each that a label names.
+    """Return the source manager of each labelled plugin.
 
-    Never a worker: one that was taken over could run its program on all hosts.
+    Never a worker: a compromised one could run its code on all nodes.
     """
     candidates, known = defaultdict[str, list[Node]](list), stored(view)
     for node in view.nodes():
@@ -41,7 +41,7 @@ def sources(view: View) -> dict[str, Node]:
 
 
 def _rank(plugin: ClusterPlugin | None, node: Node) -> tuple[bool, bool, NodeID]:
-    """A source that is down gives way, but not to one that would bring an old revision back."""
+    """Rank sources: a down one is replaced, but never by an outdated one."""
     is_source = plugin is not None and plugin.source == node.id
     is_current = plugin is None or reported(node, REVISION).get(plugin.name) == plugin.revision
     is_fit = node.state is not NodeState.DOWN and (is_source or is_current)
@@ -49,8 +49,8 @@ def _rank(plugin: ClusterPlugin | None, node: Node) -> tuple[bool, bool, NodeID]
 
 
 def changed_at_source(view: View) -> dict[str, NodeID]:
-    """Return the plugins that are enabled at their source, and not stored as they are there."""
-    known = {name: (each.source, each.revision) for name, each in stored(view).items()}
+    """Return the plugins enabled at their source whose stored copy is outdated."""
+    known = {name: (plugin.source, plugin.revision) for name, plugin in stored(view).items()}
     return {
         name: node.id
         for name, node in sources(view).items()
@@ -64,16 +64,16 @@ def withdrawn(view: View) -> list[ClusterPlugin]:
     """Return the plugins whose label was removed. The loss of a manager withdraws none."""
     named = sources(view)
     return [
-        each
-        for name, each in stored(view).items()
+        plugin
+        for name, plugin in stored(view).items()
         if name not in named
-        and (node := view.node(each.source)) is not None
+        and (node := view.node(plugin.source)) is not None
         and name not in labelled(node.spec.labels)
     ]
 
 
 def orders(view: View) -> Iterator[Order]:
-    """Yield what the hosts that are up have to do."""
+    """Yield the pending orders for ready nodes."""
     known, named = stored(view), sources(view)
     for node in view.nodes():
         if node.state is not NodeState.READY:
