@@ -1,8 +1,8 @@
 """This manager's lease: the session keys of its agents are attached to it.
 
 When the manager dies, the store deletes its sessions with the lease. A manager that cannot
-renew its lease in time closes its sessions itself, before the store can have ended the lease,
-and gets a new lease as soon as the store answers.
+renew its lease in time closes its sessions itself, before the lease can expire in the store,
+and acquires a new lease as soon as the store responds.
 """
 
 import asyncio

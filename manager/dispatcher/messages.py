@@ -19,7 +19,7 @@ def welcome(session: AgentSession) -> dispatcher_pb2.ManagerMessage:
 
 
 def acknowledgement(sequence: int) -> dispatcher_pb2.ManagerMessage:
-    """Return the answer to a status update, or to a heartbeat (sequence 0)."""
+    """Return the acknowledgement of a status update or heartbeat (sequence 0)."""
     if sequence:
         return dispatcher_pb2.ManagerMessage(
             status_ack=dispatcher_pb2.StatusAck(sequence=sequence)

@@ -1,8 +1,8 @@
-"""What the nodes of a cluster network are told about it: its endpoints and services. Pure.
+"""Builds the network assignments sent to nodes: endpoints and services. Pure.
 
-Built once per change and shared by all nodes that have a task on the network. Whatever did not
-change stays the same object, so that comparing with the last assignments is cheap. If only
-tasks changed, only their endpoints are built again; otherwise the whole network is.
+Built once per change and shared by all nodes with a task on the network. Unchanged parts keep
+their identity, so comparing with the last assignments is cheap. If only tasks changed, only
+their endpoints are rebuilt; otherwise the whole network is.
 """
 
 from collections.abc import Iterable, Mapping
@@ -50,7 +50,7 @@ from shoal.model.template import expand
 
 
 class NetworkAssignment(msgspec.Struct, frozen=True, kw_only=True):
-    """One network as all its nodes are told; endpoints and services are mapped by their key."""
+    """One network as sent to all its nodes; endpoints and services are indexed by key."""
 
     network: AssignedNetwork
     endpoints: Mapping[str, NetworkEndpoint]
@@ -58,7 +58,7 @@ class NetworkAssignment(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _BuiltEndpoint(msgspec.Struct, frozen=True):
-    """An endpoint and what it was built from; reused as long as that is the same."""
+    """An endpoint and its inputs; reused while those are unchanged."""
 
     task: Task
     node: Node
@@ -66,16 +66,16 @@ class _BuiltEndpoint(msgspec.Struct, frozen=True):
 
 
 class NetworkAssignments:
-    """The assignments of all networks that were asked for, built again when something changed.
+    """Caches the assignments of requested networks, and rebuilds them after changes.
 
-    If one cannot be built it stays as it was, and the error is added to `failures`.
+    If a rebuild fails, the old assignment is kept and the error is added to `failures`.
     """
 
     def __init__(self) -> None:
         self._assignments: dict[NetworkID, NetworkAssignment | None] = {}
         self._built: dict[NetworkID, dict[str, _BuiltEndpoint]] = {}
         self._stale: dict[NetworkID, dict[TaskID, None] | None] = {}
-        """What changed in a network: these tasks, or None for anything else too."""
+        """The changed tasks of each network; None if it needs a full rebuild."""
         self._failed: set[NetworkID] = set()
         self.failures: list[Failure] = []
 
@@ -90,7 +90,7 @@ class NetworkAssignments:
         if isinstance(obj, Service):
             is_late = event.before is None and bool(view.tasks_of_service(obj.id))
             affected.update(self._networks_listing(obj.id, is_late=is_late))
-        # Whether the task of an owner serves also depends on the task that it replaces.
+        # Whether a sidecar owner's task serves also depends on the task that it replaces.
         is_local = isinstance(obj, Task) and not view.sidecars_of(obj.service_spec.name)
         for network in affected:
             self._mark_stale(network, TaskID(obj.id) if is_local else None)
@@ -108,16 +108,16 @@ class NetworkAssignments:
             known[task] = None
 
     def _networks_listing(self, service: ServiceID, *, is_late: bool) -> Iterable[NetworkID]:
-        """Yield networks that list the service or its tasks, even if it does not name them.
+        """Yield networks whose assignment lists the service or one of its tasks.
 
-        A network with its tasks normally lists the service. Only if the service comes after
-        them, or the network's assignment could not be built, the endpoints are searched.
+        A network with its tasks normally lists the service. Endpoints are searched only if the
+        service arrived after its tasks, or the network's assignment could not be built.
         """
         for network, assignment in self._assignments.items():
             is_listed = assignment is not None and f"{network}/{service}" in assignment.services
             search_tasks = not is_listed and (is_late or network in self._failed)
             built = self._built.get(network, {}).values() if search_tasks else ()
-            if is_listed or any(one.task.service_id == service for one in built):
+            if is_listed or any(entry.task.service_id == service for entry in built):
                 yield network
 
     def of(self, view: View, network: NetworkID) -> NetworkAssignment | None:
@@ -136,7 +136,7 @@ class NetworkAssignments:
     def _rebuilt(
         self, view: View, network: NetworkID, tasks: Iterable[TaskID] | None
     ) -> NetworkAssignment | None:
-        """Update only the changed tasks if possible; otherwise build all of it again."""
+        """Update only the changed tasks if possible; otherwise rebuild everything."""
         before = self._assignments.get(network)
         if before is not None and tasks and network not in self._failed:
             changed = self._with_changed_tasks(view, before, tasks)
@@ -147,7 +147,7 @@ class NetworkAssignments:
     def _with_changed_tasks(
         self, view: View, before: NetworkAssignment, tasks: Iterable[TaskID]
     ) -> NetworkAssignment | None:
-        """Return it with these tasks updated; None if more than their endpoints may change."""
+        """Update these tasks' endpoints; None if a full rebuild is needed."""
         identity = before.network.id
         built, endpoints = self._built[identity], dict(before.endpoints)
         if len(built) != len(endpoints):  # tasks share a fixed address
@@ -155,9 +155,9 @@ class NetworkAssignments:
         found: dict[TaskID, _BuiltEndpoint | None] = {}
         for key in tasks:
             task, known = view.task(key), built.get(key)
-            for each in (task, known.task if known is not None else None):
-                if each is not None and _is_listed_for_tasks_only(
-                    view, each.service_id, identity
+            for version in (task, known.task if known is not None else None):
+                if version is not None and _is_listed_for_tasks_only(
+                    view, version.service_id, identity
                 ):
                     return None
             if task is not None and has_fixed_address(task.service_spec):
@@ -190,13 +190,13 @@ class NetworkAssignments:
         return NetworkAssignment(
             network=assigned_network(network),
             endpoints=distinct_endpoints(
-                view, ((one.task, one.endpoint) for one in built.values())
+                view, ((entry.task, entry.endpoint) for entry in built.values())
             ),
             services={
-                one.key: _reuse_if_equal(
-                    before.services.get(one.key) if before is not None else None, one
+                service.key: _reuse_if_equal(
+                    before.services.get(service.key) if before is not None else None, service
                 )
-                for one in _services(view, network, built.values())
+                for service in _services(view, network, built.values())
             },
         )
 
@@ -206,11 +206,13 @@ def _reuse_if_equal(before: NetworkService | None, after: NetworkService) -> Net
 
 
 def _is_listed_for_tasks_only(view: View, identity: ServiceID, network: NetworkID) -> bool:
-    """Whether a service left the network, and is listed there only because of its tasks."""
+    """Whether a service has left the network but is still listed for its tasks."""
     service = view.service(identity)
     if service is None:
         return False
-    return all(one.target != network for one in service.spec.task_template.networks)
+    return all(
+        attachment.target != network for attachment in service.spec.task_template.networks
+    )
 
 
 def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
@@ -237,7 +239,7 @@ def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
 
 
 def _visible_of_task(obj: StoredObject | None) -> object:
-    """Return what other nodes on its networks are told about a task."""
+    """Return the task fields that other nodes on its networks receive."""
     if not isinstance(obj, Task) or not has_addresses(obj):
         return None
     return (
@@ -261,18 +263,20 @@ def _container_id(task: Task) -> str:
 
 
 def _networks_of_task(obj: StoredObject | None) -> Iterable[NetworkID]:
-    return [one.network_id for one in obj.networks] if isinstance(obj, Task) else ()
+    return (
+        [attachment.network_id for attachment in obj.networks] if isinstance(obj, Task) else ()
+    )
 
 
 def _networks_of_service(obj: StoredObject | None) -> Iterable[NetworkID]:
     if not isinstance(obj, Service):
         return ()
-    named = [NetworkID(one.target) for one in obj.spec.task_template.networks]
+    named = [NetworkID(attachment.target) for attachment in obj.spec.task_template.networks]
     return [*named, *(ip.network_id for ip in obj.endpoint.virtual_ips)]
 
 
 def _visible_of_node(obj: StoredObject | None) -> object:
-    """Return what other nodes are told about a node."""
+    """Return the node fields that other nodes receive."""
     if not isinstance(obj, Node):
         return None
     return (underlay_of(obj), obj.hostname, is_down(obj))
@@ -297,16 +301,16 @@ def networks_of_node(view: View, node: NodeID) -> list[NetworkID]:
     """Return the networks that a node has a task on, sorted."""
     return sorted(
         {
-            one.network_id
+            attachment.network_id
             for task in view.tasks_of_node(node)
             if has_addresses(task)
-            for one in task.networks
+            for attachment in task.networks
         }
     )
 
 
 def assigned_network(network: Network) -> AssignedNetwork:
-    """Return a network as its nodes are told."""
+    """Convert a network to the form sent to its nodes."""
     spec = network.spec
     return AssignedNetwork(
         id=network.id,
@@ -324,17 +328,17 @@ def assigned_network(network: Network) -> AssignedNetwork:
 
 
 def task_networks(task: Task) -> tuple[TaskNetwork, ...]:
-    """Return a task's networks, as its own node is told."""
-    options = {one.target: one.driver_opts for one in task.spec.networks}
+    """Convert a task's networks to the form sent to its node."""
+    options = {attachment.target: attachment.driver_opts for attachment in task.spec.networks}
     return tuple(
         TaskNetwork(
-            network_id=one.network_id,
-            addresses=one.addresses,
-            mac=_mac(task, one),
-            aliases=one.aliases,
-            driver_opts=options.get(one.network_id, {}),
+            network_id=attachment.network_id,
+            addresses=attachment.addresses,
+            mac=_mac(task, attachment),
+            aliases=attachment.aliases,
+            driver_opts=options.get(attachment.network_id, {}),
         )
-        for one in task.networks
+        for attachment in task.networks
     )
 
 
@@ -351,7 +355,7 @@ def _build_endpoint(
     is_same = known is not None and known.task is task and known.node is node
     if is_same and (task.replaces is None or not view.sidecars_of(task.service_spec.name)):
         return known
-    (attachment,) = [one for one in task.networks if one.network_id == network]
+    (attachment,) = [joined for joined in task.networks if joined.network_id == network]
     made = _network_endpoint(view, task, node, attachment)
     if known is not None and known.endpoint == made:
         made = known.endpoint
@@ -388,7 +392,7 @@ def _network_endpoint(
 def _services(
     view: View, network: Network, built: Iterable[_BuiltEndpoint]
 ) -> Iterable[NetworkService]:
-    """Yield services that name the network, and those that left it but have tasks there."""
+    """Yield the services on the network, and former ones that still have tasks."""
     named = {service.id: service for service in view.services_on_network(network.id)}
     listed_for_tasks: dict[ServiceID, Service] = {}
     for built_endpoint in built:
@@ -407,9 +411,9 @@ def network_service(service: Service, network: NetworkID, app: str = "") -> Netw
     """Return a service as it is known on one network."""
     aliases = [
         alias
-        for one in service.spec.task_template.networks
-        if one.target == network
-        for alias in one.aliases
+        for attachment in service.spec.task_template.networks
+        if attachment.target == network
+        for alias in attachment.aliases
     ]
     aliases += shoal_labels.aliases(service.spec.labels)
     return NetworkService(

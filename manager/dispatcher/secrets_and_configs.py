@@ -31,7 +31,7 @@ class ResolvedContainer(msgspec.Struct, frozen=True):
 
 
 def may_read_secrets(task: Task) -> bool:
-    """Whether the task may still read its secrets and configs; otherwise its node gets none."""
+    """Whether the task's node should still receive its secrets and configs."""
     return task.wanted and task.status.state <= TaskState.RUNNING
 
 
@@ -45,20 +45,20 @@ def resolve_secrets_and_configs(
     resolved = msgspec.structs.replace(
         container,
         secrets=tuple(
-            msgspec.structs.replace(one, secret_id=resolver.id_on_node(one.secret_id))
-            for one in container.secrets
+            msgspec.structs.replace(ref, secret_id=resolver.id_on_node(ref.secret_id))
+            for ref in container.secrets
         ),
         configs=tuple(
-            msgspec.structs.replace(one, config_id=resolver.id_on_node(one.config_id))
-            for one in container.configs
+            msgspec.structs.replace(ref, config_id=resolver.id_on_node(ref.config_id))
+            for ref in container.configs
         ),
     )
     if not may_read_secrets(task):
         return ResolvedContainer(resolved)
     return ResolvedContainer(
         resolved,
-        tuple(resolver.payload(one.secret_id, one.secret_name) for one in container.secrets),
-        tuple(resolver.payload(one.config_id, one.config_name) for one in container.configs),
+        tuple(resolver.payload(ref.secret_id, ref.secret_name) for ref in container.secrets),
+        tuple(resolver.payload(ref.config_id, ref.config_name) for ref in container.configs),
     )
 
 
@@ -78,7 +78,7 @@ class _Resolver(msgspec.Struct, frozen=True):
         return f"{identity}.{self.task.id}" if templated else identity
 
     def payload(self, identity: str, name: str) -> Payload:
-        """Return the content of a secret or config, or the reason why there is none."""
+        """Return the content of a secret or config, or the error that prevents it."""
         found = self._find(identity)
         if found is None:
             return Payload(id=identity, error=f"{name} does not exist any more")
@@ -103,17 +103,17 @@ class _Resolver(msgspec.Struct, frozen=True):
         return self.open_secret(found) if isinstance(found, Secret) else found.data
 
     def _secret(self, target: str) -> str:
-        for one in self.container.secrets:
-            if one.file is not None and one.file.name == target:
-                found = self.view.secret(SecretID(one.secret_id))
+        for reference in self.container.secrets:
+            if reference.file is not None and reference.file.name == target:
+                found = self.view.secret(SecretID(reference.secret_id))
                 if found is not None:
                     return self._data(found).decode()
         raise InvalidArgument(f"secret target {target} not found")
 
     def _config(self, target: str) -> str:
-        for one in self.container.configs:
-            if one.file is not None and one.file.name == target:
-                found = self.view.config(ConfigID(one.config_id))
+        for reference in self.container.configs:
+            if reference.file is not None and reference.file.name == target:
+                found = self.view.config(ConfigID(reference.config_id))
                 if found is not None:
                     return found.data.decode()
         raise InvalidArgument(f"config target {target} not found")

@@ -1,7 +1,7 @@
-"""Which volumes decide whether a data image is still needed. Pure.
+"""Decides whether a data image is still needed to seed volumes. Pure.
 
-A data image holds large untracked files of a project. It is deleted once every volume that it
-was uploaded for has them, so that they do not stay on the disks twice more.
+A data image holds a project's large untracked files. It is deleted once every volume that it
+was uploaded for has been seeded, to avoid two extra copies on disk.
 """
 
 from collections.abc import Iterable
@@ -21,8 +21,8 @@ def volumes_to_ask(
 ) -> list[tuple[Node, str]]:
     """Return the volumes that are seeded from an image, each with its node.
 
-    Empty if the image is needed whatever they say: a volume does not exist yet, a task is about
-    to start, or a global service will need it on nodes that join later.
+    Empty if the image is needed regardless: a volume does not exist yet, a task is about to
+    start, or a global service will need it on nodes that join later.
     """
     names: set[str] = set()
     for spec in specs:
@@ -35,7 +35,7 @@ def volumes_to_ask(
 
 
 def is_done_with(state: SeedState | None, image: str) -> bool:
-    """Whether a volume has the image's files, or will never take them. None: no answer."""
+    """Whether a volume is seeded from the image or never will be. None: unknown."""
     return state is not None and (content_digest(image) in state.applied or state.is_written)
 
 

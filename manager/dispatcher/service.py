@@ -1,9 +1,9 @@
 """The dispatcher's gRPC service: one stream for each agent, for assignments and reports.
 
-Runs on every manager, leader or not. It decides nothing: it sends each agent the part of the
-cluster's state that concerns its node, and stores the statuses that the agent reports.
-Assignments are stamped with (incarnation, epoch, revision), so that older ones never replace
-newer ones. The node's certificate tells which node an agent speaks for.
+Runs on every manager, leader or not. It makes no decisions: it sends each agent its node's part
+of the cluster state, and stores the statuses that the agent reports. Assignments are stamped
+with (incarnation, epoch, revision), so that older ones never replace newer ones. An agent's
+certificate identifies its node.
 """
 
 import asyncio
@@ -79,7 +79,7 @@ class Dispatcher(DispatcherServicer):
         await self.serve_agent(_caller(context), request_iterator, context.write)
 
     async def serve_agent(self, node: NodeID, requests: Requests, write: Write) -> None:
-        """Serve one agent until a side ends the stream or a newer session replaces this one."""
+        """Serve one agent until the stream closes or a newer session replaces it."""
         session = await self._register(node, requests)
         try:
             session.set_heartbeat(self._sender.heartbeat())
@@ -203,7 +203,9 @@ class Dispatcher(DispatcherServicer):
                             session.last_sent = None
                             session.wake()
                         case other:
-                            raise InvalidArgument(f"{other} is not said within a session")
+                            raise InvalidArgument(
+                                f"unexpected {other} message within a session"
+                            )
         finally:
             session.end()
 

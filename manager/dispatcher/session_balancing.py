@@ -1,8 +1,8 @@
 """Session balancing: spreads the agents' sessions evenly over the managers.
 
-A cluster's first manager has all sessions, and one that was restarted has none. So a manager
-with more sessions than another ends some; those agents connect to another manager within a few
-tenths of a second. Runs on every manager.
+A cluster's first manager has all sessions, and a restarted one has none. So a manager with more
+sessions than another closes some; those agents reconnect to another manager within a few tenths
+of a second. Runs on every manager.
 """
 
 from collections import Counter
@@ -21,23 +21,23 @@ from shoal.model.states import NodeState
 _log = structlog.get_logger(__name__)
 
 PAUSE_SECONDS = 3.0
-"""Pause between two checks, so that agents that were disconnected have a new session."""
+"""Delay between checks, so that disconnected agents have time to open a new session."""
 RETRY_SECONDS = 60.0
-"""Pause after a check that could end no session although another manager has fewer."""
+"""Delay after a check that found an imbalance but could not close any session."""
 MOST_ENDED_AT_ONCE = 50
-"""How many sessions to end at a time; each costs a few writes and a full set of assignments."""
+"""How many sessions to close at once; each costs a few writes and full assignments."""
 LEAVE_ALONE_SECONDS = 600.0
-"""How long to leave an agent alone that came back: it may reach no other manager."""
+"""How long a moved agent is exempt from balancing: it may reach no other manager."""
 
 
 def surplus_sessions(held: Mapping[NodeID, int], me: NodeID) -> int:
-    """Return how many sessions to end, from how many each reachable manager has."""
+    """Return how many sessions to close, given each reachable manager's count."""
     difference = held[me] - min(held.values())
     return min(MOST_ENDED_AT_ONCE, max(1, difference // len(held))) if difference > 1 else 0
 
 
 class SessionBalancer:
-    """Ends sessions that other managers have room for.
+    """Closes surplus sessions, so that their agents move to other managers.
 
     Args:
         memory: the cluster.
@@ -54,7 +54,7 @@ class SessionBalancer:
         self._moved_at: dict[NodeID, float] = {}
 
     async def reconcile(self) -> float | None:
-        """End surplus sessions; return the seconds until the next check, None if balanced."""
+        """Close surplus sessions; return seconds to the next check, None if balanced."""
         sessions = (node.session for node in self._memory.nodes() if node.session is not None)
         held = Counter(session.manager for session in sessions)
         fewer = {
@@ -78,7 +78,7 @@ class SessionBalancer:
         return PAUSE_SECONDS if chosen else RETRY_SECONDS
 
     def _movable(self, now: float) -> list[AgentSession]:
-        """Return the sessions that may end: never that of this manager's own host."""
+        """Return the sessions that may be closed: never the local agent's."""
         self._moved_at = {
             node: at for node, at in self._moved_at.items() if now - at < LEAVE_ALONE_SECONDS
         }

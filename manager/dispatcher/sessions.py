@@ -49,8 +49,7 @@ _log = structlog.get_logger(__name__)
 DELETE_SECONDS = 2.0
 RETRY_SECONDS = 0.3
 MOVE_SECONDS = 2.0
-"""How long to keep the key of a session that was ended for balancing; normally the agent has a
-new session long before."""
+"""How long to keep the key of a session closed for balancing, while its agent reconnects."""
 UNKNOWN_OUTCOME_SECONDS = 10.0
 """How long a write with unknown outcome may still happen: more than etcd's own limit (7 s)."""
 
@@ -65,15 +64,15 @@ class StoredKey(msgspec.Struct, frozen=True):
 
 
 class AgentSession:
-    """One agent's session: what it was sent, what it has applied, when it was last heard.
+    """One agent's session: assignments sent and applied, and the time of its last message.
 
     Attributes:
         applied: what the agent had applied when it registered, possibly from other managers.
         shares_images: the agent gets images from other hosts.
-        reported: what is stored of the node's last description.
+        reported: the stored writes of the node's last description.
         last_sent: the last assignments that were sent.
         stale: whether the assignments may have changed since.
-        moves_to_other_manager: whether the session ended so that another manager gets it.
+        moves_to_other_manager: whether the session was closed for balancing.
     """
 
     def __init__(
@@ -105,7 +104,7 @@ class AgentSession:
         return 2 * self.heartbeat
 
     def set_heartbeat(self, heartbeat: float) -> bool:
-        """Set the seconds between heartbeats; return whether that is a change."""
+        """Set the heartbeat interval in seconds; return whether it changed."""
         changed, self.heartbeat = heartbeat != self.heartbeat, heartbeat
         if changed:
             self.heartbeat_changed.set()
@@ -122,7 +121,7 @@ class AgentSession:
         self.woken.set()
 
     def end_for_other_manager(self) -> None:
-        """End the session for another manager to get; the node keeps its key until then."""
+        """Close the session for balancing; its key stays while the agent reconnects."""
         self.moves_to_other_manager = True
         self.end()
 
@@ -159,7 +158,6 @@ class Sessions:
         manager_lease.on_loss(self.end_all)
 
     def open(self) -> Iterable[AgentSession]:
-        """Return the open sessions."""
         return tuple(self._open.values())
 
     def of(self, node: NodeID) -> AgentSession | None:
@@ -181,11 +179,11 @@ class Sessions:
         shares_images: bool = False,
         volumes: HostVolumes | None = None,
     ) -> AgentSession:
-        """Open a session for a node and end its older one. `routes` are its host's own routes.
+        """Open a node's session, replacing any older one. `routes` are its host's routes.
 
-        Waits until this manager knows all that the agent has applied, or it could tell the
-        agent to stop tasks that this manager does not know yet. What was applied in an earlier
-        incarnation of the cluster does not count.
+        Waits until this manager has reached the revision that the agent has applied; otherwise
+        it could make the agent stop tasks that it does not know yet. Revisions from an earlier
+        incarnation of the cluster are ignored.
         """
         lease = self._manager_lease.lease
         if lease is None:
@@ -195,7 +193,8 @@ class Sessions:
             await self._memory.wait_for(applied.revision)
         elif applied.incarnation > self._incarnation():
             raise Unavailable(
-                "this manager is of a cluster that was forced anew without it", retry_after=5.0
+                "the cluster was recreated with --force-new-cluster without this manager",
+                retry_after=5.0,
             )
         self._opening[node] = self._opening.get(node, 0) + 1
         try:
@@ -224,7 +223,7 @@ class Sessions:
         try:
             revision = await self._write(node, report_writes, stored_key)
         except BaseException:
-            # The key may be in the store, or get there later: delete it.
+            # The key may be in the store already, or be written later: delete it.
             until = self._time() + UNKNOWN_OUTCOME_SECONDS
             self._delete_later(msgspec.structs.replace(stored_key, until=until))
             raise
@@ -270,15 +269,15 @@ class Sessions:
         writes = _report_writes(session.node, report, routes, session.shares_images, volumes)
         await self._kv.txn(
             (ModRevisionIs(session_key(session.node).encode(), session.revision),),
-            tuple(each for each in writes if each not in session.reported),
+            tuple(put for put in writes if put not in session.reported),
         )
         session.reported = writes
 
     async def leave(self, node: NodeID) -> None:
-        """Store that the node has left the cluster, and end its session if it is here.
+        """Record that the node left the cluster, and close its session if it is here.
 
         Raises:
-            Unavailable, OutcomeUnknown: it is not stored, or not known to be. Call again.
+            Unavailable, OutcomeUnknown: the write failed or its outcome is unknown. Retry.
         """
         key = describe_key(node)
         await self._barrier.wait()
@@ -314,7 +313,7 @@ class Sessions:
             await self._woken.wait()
             self._woken.clear()
             due, self._keys_to_delete = self._keys_to_delete, []
-            left = [each for each in due if not await self._delete_key(each)]
+            left = [key for key in due if not await self._delete_key(key)]
             if left:
                 self._keys_to_delete.extend(left)
                 await asyncio.sleep(RETRY_SECONDS)
@@ -325,7 +324,7 @@ class Sessions:
         self._woken.set()
 
     async def _delete_key(self, stored_key: StoredKey) -> bool:
-        """Delete a key if it still has this value; return whether it needs no other attempt."""
+        """Delete a key if it still has this value; return False if a retry is needed."""
         if stored_key.lease != self._manager_lease.lease:
             return True  # the store deletes it with the old lease
         guard = ValueIs(stored_key.key, stored_key.value)
@@ -342,7 +341,7 @@ class Sessions:
         session.last_heard = self._time()
 
     def seconds_until_silent(self, session: AgentSession) -> float:
-        """Return the seconds until the agent counts as silent; 0 or less if it does."""
+        """Return the seconds until the heartbeat timeout; 0 or less if it has passed."""
         return session.last_heard + session.silence_limit - self._time()
 
     def end_all(self) -> None:

@@ -1,9 +1,9 @@
 """Stores the task statuses that agents report.
 
-Reports that arrive during a write go into the next one together, so that batches grow with the
-load and a single report does not wait. A report is written only if its task exists, its session
-is still the node's, and the state is not older than the stored one. It is acknowledged once it
-is stored or known to be useless.
+Reports that arrive during a write are batched into the next one, so batches grow with the load
+and a single report does not wait. A report is written only if its task exists, its session is
+still current, and its state is not older than the stored one. It is acknowledged once it is
+stored or found to be obsolete.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ class StatusWriter:
         self._woken = asyncio.Event()
 
     async def store(self, reports: Sequence[Report]) -> None:
-        """Return when all reports are stored or refused for good."""
+        """Return when all reports are stored or discarded."""
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append(_Waiting(reports, done))
         self._woken.set()
@@ -65,16 +65,16 @@ class StatusWriter:
             await self._woken.wait()
             self._woken.clear()
             batch, self._waiting = self._waiting, []
-            await self._write([report for one in batch for report in one.reports])
-            for one in batch:
-                if not one.done.done():
-                    one.done.set_result(None)
+            await self._write([report for entry in batch for report in entry.reports])
+            for entry in batch:
+                if not entry.done.done():
+                    entry.done.set_result(None)
 
     async def _write(self, reports: list[Report]) -> None:
         left = self._newest(reports)
         while left:
             prepared = [self._prepare(i, report) for i, report in enumerate(left)]
-            usable = [one for one in prepared if one is not None]
+            usable = [item for item in prepared if item is not None]
             if not usable:
                 return
             try:
@@ -91,7 +91,7 @@ class StatusWriter:
         return list({report.task: report for report in reports}.values())
 
     def _prepare(self, position: int, report: Report) -> Prepared | None:
-        """Return the write for one report; None if the report is useless."""
+        """Return the write for one report; None if the report is obsolete."""
         task = self._memory.task(report.task)
         node = self._memory.node(report.node)
         session = self._memory.part(session_key(report.node))
@@ -110,7 +110,7 @@ class StatusWriter:
             [
                 ModRevisionIs(guard, report.session_revision),
                 ModRevisionIs(object_key(task).encode(), task.guard),
-                # A write that was given up may still happen; it must not replace newer reports.
+                # A timed-out write may still be applied; it must not overwrite newer reports.
                 ModRevisionIs(key.encode(), stored.revision if stored is not None else 0),
             ],
             [

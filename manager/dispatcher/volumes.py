@@ -1,4 +1,4 @@
-"""Tells each node which of its volumes services claim, and which are outdated copies. Pure."""
+"""Builds each node's lists of claimed volumes and outdated copies. Pure."""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, Volume
 
 
 class VolumeAssignments:
-    """Builds the volumes of all nodes at once, and again after a change that concerns them."""
+    """Caches the volume assignments of all nodes, and rebuilds them after relevant changes."""
 
     def __init__(self) -> None:
         self._by_node: dict[NodeID, AssignedVolumes] | None = None
@@ -67,7 +67,7 @@ def assigned_volumes(view: View) -> dict[NodeID, AssignedVolumes]:
     claimed = defaultdict[NodeID, list[ClaimedVolume]](list)
     for node, volume in (*_named(view), *_anonymous(view)):
         claimed[node].append(volume)
-    # A hold's target is about to get new files, which must not be marked.
+    # A hold's target is about to receive new files, which must not be marked outdated.
     replaced = {(h.target, name) for h in view.all_keyed(VolumeHold) for name in h.volumes}
     outdated = defaultdict[NodeID, list[OutdatedVolume]](list)
     for (node, name), copy in outdated_copies(view).items():
@@ -82,7 +82,7 @@ def assigned_volumes(view: View) -> dict[NodeID, AssignedVolumes]:
 
 
 def _named(view: View) -> Iterator[tuple[NodeID, ClaimedVolume]]:
-    """A volume that no slot has used yet is claimed on every node that the service may use."""
+    """Yield named volumes. An unused one is claimed on every eligible node."""
     is_shared = shared_plugins(view)
     for service in view.services():
         spec = service.spec

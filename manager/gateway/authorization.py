@@ -1,4 +1,4 @@
-"""The one way from the port for people to the API: checks each request against the role."""
+"""The only path from the user API port to the API: authorizes each request by role."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -27,7 +27,7 @@ from shoal.model.api.route_table import find_route
 from shoal.model.errors import PermissionDenied, Unauthenticated, Unavailable
 
 _EXPIRY_CHECK_SECONDS = 60.0
-_LAST_ANSWER_SECONDS = 0.5  # for those who have just removed themselves
+_LAST_ANSWER_SECONDS = 0.5  # lets users who removed themselves get the response
 _NEVER_PASSED = frozenset(
     {"host", "connection", "upgrade", "content-length", "transfer-encoding", "expect"}
     | {"authorization", "cookie", "accept-encoding", CALLER.lower(), HOP.lower()}
@@ -39,7 +39,7 @@ _PASSED_FOR_ALL = (
 
 
 class Client(NamedTuple):
-    """Who sends a request. `authenticate` tells who they are now, or raises."""
+    """The sender of a request. `authenticate` returns the current principal, or raises."""
 
     authenticate: Callable[[], Principal]
     via: str
@@ -48,7 +48,7 @@ class Client(NamedTuple):
 
 
 class Gateway:
-    """Sends requests in somebody's name, for as long as they keep their role."""
+    """Forwards requests on behalf of users, for as long as they keep their role."""
 
     def __init__(
         self, access: AccessControl, upstream: UnixClient, limits: RequestLimits
@@ -64,7 +64,7 @@ class Gateway:
         path = versions.split_path(request.target.partition("?")[0])[1]
         route, parts = find_route(request.method, path)
         if request.method not in ("GET", "HEAD") or route.hijacks:
-            # A manager that is cut off would not know that somebody was removed.
+            # A partitioned manager would not know that a user was removed.
             await self._operations.barrier.wait()
             principal = client.authenticate()
         role = principal.role
@@ -77,10 +77,12 @@ class Gateway:
             request = await self._limited(route, request, name)
         if request.upgrade:
             request = replace(request, body=await read_body(request))
-        headers = [one for one in request.headers if one[0].lower() not in _NEVER_PASSED]
+        headers = [
+            header for header in request.headers if header[0].lower() not in _NEVER_PASSED
+        ]
         headers.append((CALLER, encode_caller(principal.caller(client.via, client.address))))
         if client.via == "dashboard" and request.method == "GET":
-            headers.append((LOCAL_READ, "local"))  # the page says when that may be stale
+            headers.append((LOCAL_READ, "local"))  # the page warns when that may be stale
         self._under_way.append((client, role))
         try:
             async with self._upstream.send(replace(request, headers=tuple(headers))) as answer:
@@ -90,7 +92,7 @@ class Gateway:
             self._under_way.remove((client, role))
 
     async def end_revoked(self) -> None:
-        """End streams and shells of those who have lost their access, until cancelled."""
+        """Close the streams and shells of users who lose access, until cancelled."""
         kinds = (AccessSettings, User, OidcProvider, EndedSession)
         with self._operations.memory.woken_by(*kinds) as changed:
             while True:
@@ -107,7 +109,7 @@ class Gateway:
 
     async def _limited(self, route: Route, request: Request, name: str) -> Request:
         if "=" in URL(request.target, encoded=True).query.get("ps_args", ""):
-            raise PermissionDenied("ps_args: only admins give columns other names")
+            raise PermissionDenied("ps_args: only admins may rename columns")
         request = replace(
             request,
             headers=tuple(
@@ -125,7 +127,7 @@ class Gateway:
 
 
 def _checked_json(data: bytes) -> bytes:
-    """A parser that skipped the body of an upgrade must not find a second request in it."""
+    """Re-encode an upgrade's body, so that it cannot smuggle a second request."""
     return msgspec.json.encode(body.parse(data)) if data.strip() else b""
 
 
@@ -158,4 +160,4 @@ async def _masked(chunks: AsyncIterator[bytes], stream: MaskedStream) -> AsyncIt
         if rest := await asyncio.to_thread(stream.end):
             yield rest
     except ValueError as error:
-        raise Unavailable(f"the answer cannot be masked: {error}") from error
+        raise Unavailable(f"the response cannot be masked: {error}") from error

@@ -1,4 +1,4 @@
-"""What keeps other pages out, above all those of services on the managers' other ports."""
+"""Cross-origin protection, especially against services on the managers' other ports."""
 
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import PermissionDenied
@@ -13,7 +13,7 @@ HEADERS = {
     "Permissions-Policy": "camera=(), geolocation=(), microphone=()",
     "Cache-Control": "no-store",
 }
-"""On every answer. HSTS is missing on purpose: it would hold for all ports of the host."""
+"""Sent with every response. No HSTS, on purpose: it would apply to all ports of the host."""
 
 PAGE_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline';"
@@ -28,7 +28,7 @@ def own_origin(call: Call) -> str:
 
 
 def check_same_origin(call: Call) -> None:
-    """Refuse what another page sent. Another port is the same *site*, so that is not enough."""
+    """Reject cross-origin requests; same-site is not enough, as it ignores ports."""
     headers = call.request.headers
     if "Sec-Fetch-Site" in headers:
         is_own = headers["Sec-Fetch-Site"] in ("same-origin", "none")
@@ -39,6 +39,6 @@ def check_same_origin(call: Call) -> None:
 
 
 def check_no_browser(call: Call) -> None:
-    """Refuse browsers, which show their certificate for whichever page asks."""
+    """Reject browsers, which present their client certificate for any page."""
     if "Sec-Fetch-Site" in call.request.headers or "Origin" in call.request.headers:
         raise PermissionDenied("this address is for docker clients; the dashboard is at /")

@@ -1,4 +1,4 @@
-"""The TLS connections of the port for people.
+"""The TLS connections of the user API port.
 
 asyncio's own TLS cannot half-close, which `docker run` and `docker exec` need. So `TlsStream`
 decrypts, and the HTTP server gets one end of a socket pair.
@@ -29,7 +29,7 @@ _HANDSHAKE_SECONDS = 10.0
 
 
 class Peer(NamedTuple):
-    """A client's IP address, and its verified certificate in DER if it showed one."""
+    """A client's IP address, and its verified certificate in DER if it presented one."""
 
     address: str
     certificate: bytes | None
@@ -42,7 +42,7 @@ class _Credentials(NamedTuple):
 
 
 class Connections:
-    """Leads connections to the HTTP server, and knows who is at their other end."""
+    """Relays TLS connections to the HTTP server, and tracks their peers."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -71,7 +71,7 @@ class Connections:
                 async with asyncio.timeout(_HANDSHAKE_SECONDS):
                     await client.handshake()
                 await self._relay(client, Peer(address, client.peer_certificate), http)
-            except OSError as error:  # so are ssl.SSLError and TimeoutError
+            except OSError as error:  # includes ssl.SSLError and TimeoutError
                 _log.debug("TLS client refused", peer=address, reason=str(error))
             await client.end()
         except Exception:  # noqa: BLE001 - an error in one connection must not end the others
@@ -100,7 +100,7 @@ class Connections:
                 served.close()
 
     def _context(self) -> ssl.SSLContext:
-        """Ask for certificates only if somebody has one: browsers pass the question on."""
+        """Request client certificates only if a user has one: browsers prompt for it."""
         settings, asks = self._settings.get(), self._settings.has_client_certificates()
         key = (settings.certificate, asks)
         if key not in self._contexts:

@@ -1,4 +1,4 @@
-"""What belongs to the hosts though no spec shows it: certain volumes, networks and ports."""
+"""Finds host-level resources that a spec does not reveal: volumes, networks and ports."""
 
 import asyncio
 from collections.abc import Collection, Container, Iterable, Mapping
@@ -44,7 +44,7 @@ class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class HostResources:
-    """Describes them in the words of `shoal.model.access.privileges`."""
+    """Describes host resources as privileges, like `shoal.model.access.privileges`."""
 
     def __init__(self, backend: Backend, config: HostConfig) -> None:
         self._backend = backend
@@ -53,12 +53,12 @@ class HostResources:
         self._ports: list[int] = [getattr(config, port.setting) for port in ports]
 
     def reserved_ports(self, published: Container[int]) -> list[str]:
-        """A service on the dashboard's port would have its origin, and so its sessions."""
+        """Find Shoal's ports. A service on the dashboard's could steal its sessions."""
         reserved = (*self._ports, self._backend.access.settings.get().port)
         return [f"Shoal's port {port}" for port in reserved if port in published]
 
     async def host_volumes(self, names: Iterable[str]) -> list[str]:
-        """Find the names that stand for a directory or a device on any host, up or down."""
+        """Find the volumes that mount a directory or device on any node, up or down."""
         if not (wanted := list(filter(None, names))):
             return []
         found = _matching(known_host_mounts(self._memory), wanted)
@@ -71,7 +71,7 @@ class HostResources:
         return [f"the volume {name}, which is a host mount" for name in found]
 
     def cluster_host_networks(self, names: Container[str]) -> list[str]:
-        """Find the cluster's networks, by id or name, that are on the hosts' own links."""
+        """Find the cluster networks, by id or name, that attach to a host's own link."""
         return [
             privilege
             for network in self._memory.networks()
@@ -80,7 +80,7 @@ class HostResources:
         ]
 
     async def host_networks(self, names: Collection[str]) -> list[str]:
-        """The same for a container, which may also name a local network, or a short id."""
+        """The same for a container, which may also use a local network or a short id."""
         if not (wanted := tuple(set(names) - BUILT_IN_NETWORKS)):
             return []
         known = [_Network(n.id, n.name, n.spec.driver) for n in self._memory.networks()]
@@ -97,7 +97,7 @@ class HostResources:
         ]
 
     def _check_absent_nodes(self, wanted: Collection[str]) -> None:
-        """A node before version 0.3 has not reported which of its volumes are host mounts."""
+        """Fail if an offline node before 0.3 has a volume that may be a host mount."""
         view = self._memory
         for node in view.nodes():
             if node.state is NodeState.READY or details_of(view, node.id) is not None:
@@ -110,7 +110,7 @@ class HostResources:
                 )
 
     async def _ask_hosts(self, objects: str, kind: type[Answer], concern: str) -> list[Answer]:
-        """Return each ready host's list of volumes or networks."""
+        """Return each ready node's list of volumes or networks."""
         try:
             async with asyncio.TaskGroup() as group:
                 nodes = (node for node in self._memory.nodes() if node.state is NodeState.READY)

@@ -1,4 +1,4 @@
-"""Keeps the port for people open while the dashboard is on or somebody has a certificate.
+"""Keeps the user API port open while the dashboard is on or a user has a certificate.
 
 Nothing else of this package is imported before it is needed.
 """
@@ -31,7 +31,7 @@ _RENEWAL_CHECK_SECONDS = 86400.0
 
 
 def limit_writes(backend: Backend, config: HostConfig) -> None:
-    """Have writes checked, also while the port is closed: deployers' images outlast them."""
+    """Enable write checks even while the port is closed: deployer images persist."""
     backend.operations.writer.admit = partial(_admit, backend, config)
     backend.operations.writer.privileges = partial(_privileges, backend, config)
 
@@ -57,7 +57,7 @@ def _limits(backend: Backend, config: HostConfig) -> StoreLimits:
 
 
 async def listen_when_wanted(backend: Backend, config: HostConfig) -> None:
-    """Run until cancelled."""
+    """Open and close the port as the settings change, until cancelled."""
     access = backend.access
     with access.operations.memory.woken_by(AccessSettings, User) as changed:
         while True:
@@ -81,19 +81,19 @@ async def _listen(backend: Backend, config: HostConfig, port: int) -> None:
             reason = access.listener.error
             if f" {port}/" not in reason:  # looking for the port's owner is slow
                 reason = await asyncio.to_thread(_describe, error, port)
-                _log.warning("dashboard does not listen", reason=reason)
+                _log.warning("dashboard cannot listen", reason=reason)
             access.listener.report(host, None, reason)
             await asyncio.sleep(_RETRY_SECONDS)
             return
         with contextlib.closing(listening):
-            _log.info("dashboard listens", port=port)
+            _log.info("dashboard listening", port=port)
             access.listener.report(host, port)
             await _keep_certificate_current(access, port)
         access.listener.report(host, None)
 
 
 async def _keep_certificate_current(access: AccessControl, port: int) -> None:
-    """Return when the port is no longer wanted."""
+    """Renew the certificate as needed; return when the port is no longer wanted."""
     with access.operations.memory.woken_by(AccessSettings, User, Node) as changed:
         while access.settings.wanted_port() == port:
             changed.clear()

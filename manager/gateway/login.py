@@ -1,4 +1,4 @@
-"""The routes below `/auth/`: each way to log in ends in a session's token."""
+"""The routes below `/auth/`: every sign-in method returns a session token."""
 
 import ipaddress
 import math
@@ -27,11 +27,11 @@ from shoal.model.errors import InvalidArgument, PermissionDenied, Throttled, Una
 _log = structlog.get_logger(__name__)
 
 _MAX_BYTES = 16 << 10
-# One address stays below what one name may have, so it cannot lock a user out.
+# The per-address limit is below the per-name limit, so one address cannot lock a user out.
 _PER_NAME_AND_ADDRESS = Rate(burst=5, per_second=1 / 30)
 _PER_ADDRESS = Rate(burst=30, per_second=1 / 2)
 _PER_NAME = Rate(burst=30, per_second=1 / 10)
-# Logins, logouts and new passwords are audited; nobody may flush the log with them.
+# Logins, logouts and new passwords are audited; this keeps them from flooding the log.
 _SESSIONS_PER_NAME = Rate(burst=100, per_second=1 / 60)
 
 
@@ -54,7 +54,7 @@ def bearer_token(call: Call) -> str:
 
 
 class LoginHandlers:
-    """Each manager counts failed attempts for itself."""
+    """The sign-in handlers. Each manager counts failed attempts separately."""
 
     def __init__(self, access: AccessControl, connections: Connections) -> None:
         self._access = access
@@ -92,7 +92,7 @@ class LoginHandlers:
         return call.empty()
 
     async def change_password(self, call: Call) -> web.StreamResponse:
-        """Change one's own password, and get a new session: all others end."""
+        """Change the caller's password and start a new session, ending all others."""
         principal = self._sessions.check(bearer_token(call)).principal
         name, login = principal.name, await _read_login(call)
         if not login.new_password:
@@ -112,7 +112,7 @@ class LoginHandlers:
         return call.json({"url": url, "ticket": ticket})
 
     async def oidc_callback(self, call: Call) -> web.StreamResponse:
-        """Hand the provider's answer to the page, which has the ticket."""
+        """Pass the provider's response to the page, which holds the ticket."""
         query = {name: call.text(name) for name in ("code", "state", "error")}
         location = f"/#/login?{URL.build(query=query).raw_query_string}"
         return web.Response(status=303, headers={"Location": location})

@@ -178,7 +178,7 @@ async def test_a_manager_of_an_earlier_incarnation_serves_nobody_of_the_later() 
     async with running() as lab:
         await lab.become(Cluster(id=ClusterID("c"), incarnation=1))
         later = Stamp(incarnation=2, epoch=1, revision=1)
-        with pytest.raises(Unavailable, match="forced anew without it"):
+        with pytest.raises(Unavailable, match="--force-new-cluster without this manager"):
             await lab.sessions.register(NODE, NodeReport(), later)
 
 
