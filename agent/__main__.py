@@ -1,7 +1,7 @@
 """Starts the agent: builds all its parts, runs them, and stops them in order.
 
-The host process calls `main` after the fork; `python -m agent` runs an agent alone, for
-development. Containers go on running when the agent stops.
+The supervisor calls `main` after the fork; `python -m agent` runs an agent alone, for
+development. Containers keep running when the agent stops.
 """
 
 import argparse
@@ -98,8 +98,8 @@ _INITS = ("/usr/bin/tini-static", "/usr/sbin/docker-init", "/usr/bin/docker-init
 def main(config: HostConfig, control_fd: int) -> None:
     """Run the agent until SIGTERM or SIGINT.
 
-    `control_fd` is the connection to the host process, -1 without one.
-    `MACHINE_SHUTDOWN_SIGNAL` stops the containers too.
+    `control_fd` is the connection to the supervisor, or -1. `MACHINE_SHUTDOWN_SIGNAL` also
+    stops the containers.
     """
     logging.set_up_logging("agent")
     startup = StartupMemory()
@@ -138,19 +138,19 @@ async def _run(config: AgentConfig, control_fd: int) -> None:
         if shutting_down:
             await stop_containers()
         else:
-            _end_after(_END_SECONDS)
+            _exit_after(_END_SECONDS)
         cancel_waits()
 
 
-def _end_after(seconds: float) -> None:
-    """A part that hangs must not keep the agent alive."""
+def _exit_after(seconds: float) -> None:
+    """Force an exit after `seconds`, in case a component hangs."""
     asyncio.get_running_loop().call_later(seconds, os._exit, 1)
 
 
 async def _serve(
     config: AgentConfig, control_fd: int, stack: AsyncExitStack
 ) -> Callable[[], Awaitable[None]]:
-    """Start all parts, each after those it needs; the stack stops them in reverse order.
+    """Start all components in dependency order; the stack stops them in reverse.
 
     Returns the function that stops all containers, for a shutdown of the machine.
     """
@@ -217,7 +217,7 @@ async def _serve(
 
 
 async def _adopt_containers(engine: Engine, dns: ContainerDns, images: ImageStore) -> None:
-    """Take over the containers of the previous agent, then free what none of them uses."""
+    """Adopt the previous agent's containers, then free unused resources."""
     await engine.adopt()
     await dns.close_unclaimed()
     await images.delete_hidden()
@@ -259,7 +259,7 @@ def _connect(
     dns: DnsServiceDiscovery,
     endpoints: HostNetworkEndpoints,
 ) -> None:
-    """Give engine and images what they need of DNS and the cluster, which come after them."""
+    """Wire DNS and the cluster into engine and images, which are created first."""
     images.other_hosts.find_cluster = lambda: _cluster_images(membership)
     engine.network_endpoints.dns, engine.network_endpoints.cluster = dns, endpoints
     engine.networks.in_cluster = lambda: membership.identity is not None
@@ -290,11 +290,13 @@ def _start_background(
 async def _stop_containers(
     engine: Engine, supervisor: SupervisorClient | None, membership: "asyncio.Task[None]"
 ) -> None:
-    """Leave the cluster's session first: managers must not place replacements on this host."""
+    """Close the session, so no new tasks are placed here, then stop containers."""
     membership.cancel()
-    graces = (grace_at_shutdown(each) for each in engine.registry if each.state.running)
+    graces = (
+        grace_at_shutdown(container) for container in engine.registry if container.state.running
+    )
     seconds = max(STOP_CONTAINERS_SECONDS, max(graces, default=0) + _AFTER_GRACE_SECONDS)
-    _end_after(seconds + _END_SECONDS)
+    _exit_after(seconds + _END_SECONDS)
     if supervisor is not None and seconds > STOP_CONTAINERS_SECONDS:
         try:
             await supervisor.need_time(seconds)

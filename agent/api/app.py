@@ -40,7 +40,7 @@ from shoal.common.engine_http.router import Router
 
 
 class ClusterAPI(Cluster, ManagerClient, Protocol):
-    """What handlers need of the cluster; implemented by `agent.api.cluster.ClusterGateway`."""
+    """The cluster interface for handlers; see `agent.api.cluster.ClusterGateway`."""
 
     def manager_version(self) -> str:
         """Return the version of the manager that has this node's session; "" without one."""
@@ -56,7 +56,7 @@ def build(
     subnet: tuple[str, str],
     clock: Clock,
 ) -> Router:
-    """Return all routes; `subnet` is subnet and gateway of the network `bridge`."""
+    """Return all routes; `subnet` is the `bridge` network's subnet and gateway."""
     router = ContainerRouter(engine.find, engine.execs.get, gateway)
     images.names.admit = partial(name_checks.admit_names, gateway)
     images.names.admit_use = partial(name_checks.admit_use, gateway)

@@ -85,7 +85,7 @@ class ArchiveHandlers:
 async def _send_archive(
     call: Call, archive: AsyncIterator[bytes], headers: dict[str, str]
 ) -> web.StreamResponse:
-    """Send the archive; an error before its first bytes becomes an ordinary error response."""
+    """Stream the archive; an error before the first byte is a normal response."""
     first = await anext(archive, b"")
     stream = await call.stream(_TAR, headers)
     await stream.write(first)

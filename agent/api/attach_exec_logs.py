@@ -38,7 +38,7 @@ _log = structlog.get_logger(__name__)
 
 _EXIT_SECONDS = 5.0
 _STREAMS = {STDOUT: frames.STDOUT, STDERR: frames.STDERR}
-# Since this version a websocket gets only the streams that it asks for.
+# Since this version, a websocket gets only the streams it requests.
 _STREAM_CHOICE_VERSION = (1, 42)
 
 
@@ -67,7 +67,7 @@ class StreamHandlers:
 
     @handles(docker_routes.CONTAINER_ATTACH_WEBSOCKET)
     async def attach_websocket(self, call: Call) -> web.StreamResponse:
-        """Attach by websocket; stdout and stderr are one stream, which a browser can read."""
+        """Attach over a websocket, with stdout and stderr merged for browsers."""
         container = self._attachable(call)
         options = replace(_attach_options(call, container), raw=True)
         if call.version < _STREAM_CHOICE_VERSION:
@@ -111,7 +111,7 @@ class StreamHandlers:
         if await copy_streams(client, attachment, options):
             with contextlib.suppress(TimeoutError):  # it closed its output but still runs
                 async with asyncio.timeout(_EXIT_SECONDS):
-                    while container.state.running:  # the client asks for the code next
+                    while container.state.running:  # the client requests the exit code next
                         await container.next_change()
 
     async def _send_logs(
@@ -162,7 +162,7 @@ class StreamHandlers:
 
     @asynccontextmanager
     async def _container_end(self, container: Container) -> AsyncIterator[asyncio.Event]:
-        """Return an event that is set when the container does not run.
+        """Yield an event that is set once the container is not running.
 
         A task's container may also be waiting for its start: `docker service logs --follow`
         shows it from the beginning.
@@ -196,9 +196,8 @@ class StreamHandlers:
         one = self._engine.execs.get(call.parts["id"])
         request = await call.optional_body(ExecStart) or ExecStart()
         self._engine.execs.check_startable(one)
-        # As under Docker, `tty` of the start request decides whether the stream has frames, not
-        # that of the exec: docker-py creates an exec with a terminal, starts it without one and
-        # expects frames.
+        # As in Docker, the start request's `tty` decides on framing, not the exec's: docker-py
+        # creates an exec with a terminal, starts it without one and expects frames.
         if request.detach:
             attachment = await self._engine.execs.start(one, request.console_size)
             await attachment.detach()
@@ -226,7 +225,7 @@ class StreamHandlers:
             self._engine.execs.hang_up(one)
         try:
             async with asyncio.timeout(_EXIT_SECONDS):
-                await self._engine.execs.wait(one)  # the client asks for the code next
+                await self._engine.execs.wait(one)  # the client requests the exit code next
         except TimeoutError:
             _log.debug("exec closed its output but still runs", exec=one.id)
         return connection.close()
@@ -283,4 +282,4 @@ class _LogFormatter(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _tail(text: str) -> int | None:
-    return parse_integer(text)  # None means all, as under Docker for anything but a number
+    return parse_integer(text)  # None means all; Docker treats any non-number that way

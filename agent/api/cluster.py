@@ -1,9 +1,8 @@
 """Forwards requests about the cluster to the manager on this host.
 
-If this host is no manager, such requests are refused with Docker's errors. `swarm init`, `join`
-and `leave` are handled here, because they work without a manager. All other requests are
-forwarded byte by byte, including streams and upgraded connections, without being parsed.
-`Cluster` is the interface for the rest of the API.
+On a non-manager, these requests fail with Docker's errors. `swarm init`, `join` and `leave` are
+handled here, because they work without a manager. All others are forwarded unparsed, including
+streams and upgraded connections. `Cluster` is the interface for the rest of the API.
 """
 
 import asyncio
@@ -71,16 +70,16 @@ class ClusterInfo(msgspec.Struct, frozen=True):
 
 
 class Cluster(Protocol):
-    """What the API needs of the cluster that this host may be in."""
+    """The API's interface to the cluster, if this host is in one."""
 
     async def serve(self, call: Call) -> web.StreamResponse:
         """Forward a request about the cluster to this host's manager."""
         ...
 
     async def forward(self, call: Call, not_found: ClusterError) -> web.StreamResponse:
-        """Forward a request to a manager, which finds the host that has the object.
+        """Forward a request to a manager, which finds the node with the object.
 
-        Raises `not_found` if this host is no manager, or if the request already came from one.
+        Raises `not_found` if this node is not a manager, or the request came from one.
         """
         ...
 
@@ -89,7 +88,7 @@ class Cluster(Protocol):
         ...
 
     def events(self, query: Mapping[str, str]) -> AbstractAsyncContextManager[JSONLines | None]:
-        """Yield the cluster's events as lines of JSON; None if this host is no manager.
+        """Yield the cluster's events as JSON lines; None on a non-manager.
 
         On entry the subscription is active: no later event is missed.
         """
@@ -109,10 +108,10 @@ class ManagerClient(Protocol):
         ...
 
     async def ask(self, method: str, target: str, body: bytes = b"") -> Any:
-        """Send a request to this host's manager; return the decoded answer.
+        """Send a request to this host's manager; return the decoded response.
 
         Raises:
-            Unavailable: this host is no manager; with Docker's message.
+            Unavailable: this node is not a manager; with Docker's message.
             ClusterError: the manager's error.
         """
         ...
@@ -126,7 +125,7 @@ class MembershipCommands(Protocol):
     """How this host joins and leaves a cluster; implemented by `JoinAndLeave`."""
 
     async def init(self, body: bytes) -> tuple[int, bytes]:
-        """Create a cluster; return status and JSON of the answer."""
+        """Create a cluster; return the response's status and JSON."""
         ...
 
     async def join(self, request: JoinRequest) -> None: ...
@@ -144,7 +143,7 @@ class Membership(Protocol):
     def agent(self) -> ClusterAgent | None: ...
 
     async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
-        """Update the list of managers; one of them has sent it, with its incarnation or 0."""
+        """Update the list of managers; `incarnation` is the sender's, or 0."""
         ...
 
     @property
@@ -153,7 +152,7 @@ class Membership(Protocol):
         ...
 
     def swarm_section(self) -> dict[str, Any]:
-        """Return the `Swarm` section of `info`, as far as this node itself knows it."""
+        """Return the `Swarm` section of `info`, from local state only."""
         ...
 
     def last_assignments(self) -> Assignments:
@@ -179,7 +178,7 @@ class ClusterGateway:
         self._commands = commands
 
     def stop_waiting(self) -> None:
-        """Refuse requests for a manager that is gone: they would delay this host's restart."""
+        """Fail requests for a stopped manager, which would delay this host's restart."""
         self._manager.stop_waiting()
 
     @handles(docker_routes.SWARM_INIT, stream=True)
@@ -218,7 +217,7 @@ class ClusterGateway:
     async def serve(self, call: Call) -> web.StreamResponse:
         call.is_forwarded = True
         self._check_is_manager()
-        body = None if call.wants_upgrade else await call.raw_body()  # so it can be sent again
+        body = None if call.wants_upgrade else await call.raw_body()  # buffered for retries
         return await reverse_proxy.forward(call, self._manager, body=body)
 
     @property
@@ -280,10 +279,10 @@ class ClusterGateway:
         """Return warnings about cluster subnets that overlap with routes of this host."""
         assignments = self._membership.last_assignments()
         subnets = {
-            one.subnet: f"network {network.name}"
+            pool.subnet: f"network {network.name}"
             for network in assignments.networks.values()
             if network.driver == "overlay"  # others use subnets outside the cluster
-            for one in network.subnets
+            for pool in network.subnets
         }
         subnets |= {
             peer.subnet: f"the containers of {peer.address}" for peer in assignments.mesh.peers
@@ -291,7 +290,7 @@ class ClusterGateway:
         if assignments.mesh.subnet:
             subnets[assignments.mesh.subnet] = "this host's containers"
         found = RouteConflicts(subnets).of(self._membership.routes())
-        return [f"WARNING: {each}" for each in found]
+        return [f"WARNING: {conflict}" for conflict in found]
 
     @asynccontextmanager
     async def events(self, query: Mapping[str, str]) -> AsyncIterator[JSONLines | None]:

@@ -1,7 +1,7 @@
 """Handles `/events`: the events of this host and, on a manager, of the cluster, in one stream.
 
-With `since` or `until`, a client first gets past events in order of time, up to the last 256 of
-host and cluster each. If either source breaks off, the stream ends; clients reconnect with
+With `since` or `until`, a client first gets past events in time order, up to the last 256 each
+of host and cluster. If either source disconnects, the stream ends; clients reconnect with
 `since`.
 """
 
@@ -70,7 +70,7 @@ class EventHandlers:
                     sent = {line for _, line in past_events}
 
                     async def write(line: bytes) -> None:
-                        if line not in sent:  # it happened while past events were read
+                        if line not in sent:  # skip events already sent as past events
                             await stream.write(line)
 
                     events = (event async for event in reader if is_wanted(event))
@@ -138,7 +138,7 @@ async def _until_disconnected(lines: JSONLines | None) -> AsyncIterator[bytes]:
         async for line in lines:
             yield line
     except Unavailable as error:
-        _log.info("event stream of the manager broke off", reason=str(error))
+        _log.info("manager's event stream disconnected", reason=str(error))
 
 
 def _line(event: Event) -> bytes:

@@ -1,4 +1,4 @@
-"""`/shoal/host-paths`: tells a deploy what this host has at the sources of its binds."""
+"""`/shoal/host-paths`: reports the state of bind mount sources on this host."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.volumes.local_volumes import is_network_filesystem
 
 _SECONDS = 6.0
-"""For a file system to answer; managers wait longer for the whole request."""
+"""Timeout for a file system; managers wait longer for the whole request."""
 
 
 class HostPathHandlers:
@@ -36,7 +36,7 @@ class HostPathHandlers:
 
 
 async def path_states(plugins: HostPlugins, paths: Sequence[str]) -> dict[str, PathState]:
-    """Return what the host has at each path."""
+    """Return the state of each path on this host."""
     if len(paths) > MAX_PATHS or any(path[:1] != "/" or "\0" in path for path in paths):
         raise InvalidArgument(f"path: give at most {MAX_PATHS} absolute paths", field="path")
     remote = await plugins.remote_mounts()
@@ -46,7 +46,7 @@ async def path_states(plugins: HostPlugins, paths: Sequence[str]) -> dict[str, P
 
 
 async def _state(plugins: HostPlugins, remote: RemoteMounts, path: str) -> PathState:
-    """Only a child process touches a remote mount, so its content is taken for granted."""
+    """Inspect a path. On a remote mount, a child process only checks existence."""
     try:
         async with asyncio.timeout(_SECONDS):
             if not await run_in_dedicated_thread(partial(remote.hold, path)):
@@ -65,7 +65,7 @@ async def _state(plugins: HostPlugins, remote: RemoteMounts, path: str) -> PathS
 
 
 def local_path_state(path: Path) -> PathState:
-    """Look at a path outside remote mounts. Blocking."""
+    """Inspect a path outside remote mounts. Blocking."""
     try:
         mode = path.stat().st_mode
     except (FileNotFoundError, NotADirectoryError):

@@ -10,7 +10,7 @@ from shoal.model.api import docker_routes
 
 
 class BuildKitHandlers:
-    """Handlers of BuildKit's clients."""
+    """Handlers for BuildKit clients."""
 
     def __init__(self, server: BuildKitServer) -> None:
         self._server = server

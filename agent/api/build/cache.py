@@ -1,6 +1,6 @@
 """Handles `/build/prune`, and describes the build cache for `/system/df`.
 
-The images of steps are pruned here, too, but `/system/df` counts them as images.
+Intermediate images are pruned here too, but `/system/df` counts them as images.
 """
 
 from datetime import datetime, timedelta
@@ -37,7 +37,7 @@ class BuildCacheHandlers:
 
     @handles(docker_routes.BUILD_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:
-        """Remove unused caches. `all` is about kinds of caches that we do not have."""
+        """Remove unused caches. `all` is ignored: Shoal has no such cache types."""
         filters, now = call.filters(_FILTERS), self._clock.now()
         rules = PruneRules(
             filters=_selectors(filters),
@@ -50,9 +50,9 @@ class BuildCacheHandlers:
         removed = []
         if PruneFilters(Filters(labels), now).matches({}):  # caches have no labels
             removed = await self._caches.prune(rules)
-        freed = sum(each.size for each in removed)
+        freed = sum(cache.size for cache in removed)
         self._events.publish("builder", "prune", "", {"reclaimed": str(freed)})
-        deleted = [each.id for each in removed]
+        deleted = [cache.id for cache in removed]
         return call.json({"CachesDeleted": deleted or None, "SpaceReclaimed": freed})
 
 
@@ -72,7 +72,7 @@ def cache_row(usage: CacheUsage) -> dict[str, Any]:
 
 
 def _selectors(filters: Filters) -> tuple[str, ...]:
-    """Return the filters as BuildKit writes them: all in one text must match."""
+    """Convert the filters to BuildKit's syntax, where commas mean AND."""
     selectors = []
     for name in (*_TEXTS, *_MARKS):
         values = filters.get(name)

@@ -48,7 +48,7 @@ class BuildProgress:
         self.stream: Stream | None = None
 
     def for_stage(self) -> "BuildProgress":
-        """Return this output: stages are built one after another."""
+        """Return this same output, since stages are built sequentially."""
         return self
 
     async def write(self, text: str) -> None:
@@ -58,10 +58,10 @@ class BuildProgress:
         await self.write(f"Step {step.number}/{step.count} : {step.text}\n")
 
     async def step_ended(self, *, is_cached: bool = False, error: str = "") -> None:
-        """Do nothing: the next step or the end of the build says it."""
+        """Do nothing: the next step or the end of the build implies it."""
 
     async def step_cancelled(self) -> None:
-        """Do nothing, for the same reason."""
+        """Do nothing, as for `step_ended`."""
 
     async def warn(self, text: str) -> None:
         await self.write_command_output(f"[WARNING]: {text}\n", is_error=True)
@@ -83,11 +83,11 @@ class BuildProgress:
         )
 
     async def image_exported(self, image_id: str) -> None:
-        """Name the result of a build by BuildKit."""
+        """Send the image id that a BuildKit build produced."""
         await self._send({"id": "moby.image.id", "aux": {"ID": image_id}})
 
     async def succeeded(self, image_id: str) -> web.StreamResponse:
-        """End the response. `image_id` is empty if the result is no image."""
+        """End the response. `image_id` is empty if the result is not an image."""
         stream = await self.start_stream()
         if self._quiet and image_id:
             await stream.json({"stream": f"{image_id}\n"})
@@ -99,8 +99,8 @@ class BuildProgress:
             raise error
         stream = await self.start_stream()
         pending, self._pending = self._pending, []
-        for each in pending:
-            await stream.json(each)
+        for message in pending:
+            await stream.json(message)
         code = {"code": error.code} if isinstance(error, CommandFailed) else {}
         detail = {**code, "message": str(error)}
         await stream.json({"errorDetail": detail, "error": str(error)})

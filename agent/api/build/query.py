@@ -57,7 +57,7 @@ def parse_build_request(call: Call) -> BuildRequest:
 
 
 def parse_outputs(call: Call) -> tuple[BuildOutputOption, ...]:
-    """Return where the result goes; empty: to this host's images."""
+    """Return the build outputs; empty means this host's image store."""
     return _json_parameter(call, "outputs", tuple[BuildOutputOption, ...]) or ()
 
 
@@ -122,7 +122,7 @@ def _json_parameter(call: Call, name: str, kind: type[T]) -> T | None:
 
 
 def _auths(header: str) -> Mapping[str, RegistryAuth]:
-    """Return credentials by registry; none if the header is invalid, as under Docker."""
+    """Return credentials by registry; like Docker, ignore an invalid header."""
     try:
         return decode_auths(header)
     except InvalidArgument:

@@ -1,4 +1,4 @@
-"""Starts the builder. Its code takes megabytes, so the first build imports it."""
+"""Starts the builder lazily: its code takes megabytes, so the first build imports it."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -29,7 +29,7 @@ class Builds:
 
     async def __aenter__(self) -> Self:
         await self.cache_mounts.open()
-        if any(self._config.builds.glob("*")):  # the builder removes what a dead agent has left
+        if any(self._config.builds.glob("*")):  # the builder cleans up after a crashed agent
             await self.load()
         return self
 

@@ -12,7 +12,7 @@ from proto.buildkit import control_pb2
 from shoal.model.validate.container_settings import HOST_GATEWAY
 
 UPLOAD_REQUEST = "upload-request"
-"""As `remote`: the context comes in a second request, whose build id begins with this."""
+"""A `remote` value: the context follows in a second request, with this build id prefix."""
 
 _CLIENT_SESSION = "client-session"
 _NAMED_OUTPUTS = ("moby", "image", "docker", "oci")
@@ -21,9 +21,9 @@ _NAMED_OUTPUTS = ("moby", "image", "docker", "oci")
 def solve_request(
     request: BuildRequest, dockerfile: str, remote: str, outputs: Sequence[BuildOutputOption]
 ) -> Any:
-    """Return the `SolveRequest`, without ids. The other arguments are the query's."""
+    """Build the `SolveRequest`, without ids, from the query's parameters."""
     host = request.host_config
-    ulimits = (f"{each.name}={each.soft}:{each.hard}" for each in host.ulimits or ())
+    ulimits = (f"{ulimit.name}={ulimit.soft}:{ulimit.hard}" for ulimit in host.ulimits or ())
     contexts = {"": UPLOAD, UPLOAD_REQUEST: UPLOAD, _CLIENT_SESSION: ""}
     options = {
         "filename": "" if dockerfile == "." else dockerfile,

@@ -22,21 +22,21 @@ class _Upload:
 
 
 class ContextUploads:
-    """The uploads for which one of the two requests is open, by the id of their build."""
+    """Pending context uploads, by build id."""
 
     def __init__(self) -> None:
         self._uploads = WeakValueDictionary[str, _Upload]()
 
     async def offer(self, build_id: str, archive: AsyncIterable[bytes]) -> None:
-        """Give an archive to a build, and wait until that has ended.
+        """Hand an archive to a build, and wait for the build to finish.
 
         Raises:
-            NotFound: no such build starts.
-            Conflict: it has an archive already.
+            NotFound: the build does not start in time.
+            Conflict: the build already has an archive.
         """
         upload = self._uploads.setdefault(build_id, _Upload())
         if upload.is_offered:
-            raise Conflict(f"the context of the build {build_id} is being uploaded already")
+            raise Conflict(f"the context of the build {build_id} is already being uploaded")
         upload.is_offered = True
         upload.archive.put_nowait(archive)
         try:
