@@ -193,8 +193,8 @@ async def _serve(
     gateway = ClusterGateway(config.manager_socket, membership, commands)
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
-    RestoreHandlers(membership, commands, engine.volumes, config.manager_socket).add_routes(
-        router
+    router.bind_all(
+        RestoreHandlers(membership, commands, engine.volumes, config.manager_socket)
     )
     server, activity = await _api_server(config, engine, images, network, router, stack)
     coroutines = {

@@ -54,7 +54,7 @@ def _agent_router(nothing: Any) -> Router:
         ChartHandlers(nothing),
         MetricsHandler(nothing, nothing, ""),
         LogSearchHandler(nothing, ""),
-        RestoreHandlers(nothing, nothing, Path()),
+        RestoreHandlers(nothing, nothing, nothing, Path()),
         Recorder(nothing, "", nothing, nothing),
     )
     return router
