@@ -46,7 +46,7 @@ class LogSearchHandler:
             if not self._logs(search) and not self._engine.log_archive.may_have(
                 search.services
             ):
-                # Most hosts have no task of a service: they start no process until they do.
+                # Most nodes have no task of a given service: start no process until they do.
                 stream = await call.stream(CONTENT_TYPE)
                 await stream.json(LogPage())
                 if not search.follow:
@@ -66,7 +66,8 @@ class LogSearchHandler:
     def _counted(self) -> Iterator[None]:
         if self._searches >= MAX_SEARCHES:
             raise Unavailable(
-                f"{MAX_SEARCHES} log searches run on this host already: close some of them"
+                f"{MAX_SEARCHES} log searches are already running on this node: close some"
+                " of them"
             )
         self._searches += 1
         try:
@@ -81,12 +82,14 @@ class LogSearchHandler:
         )
 
     def _logs(self, search: LogSearch) -> tuple[ContainerLog, ...]:
-        return tuple(filter(None, (_log_of(each, search) for each in self._engine.registry)))
+        return tuple(
+            filter(None, (_log_of(container, search) for container in self._engine.registry))
+        )
 
     async def _changes(
         self, search: LogSearch, events: Subscription
     ) -> AsyncIterator[ContainerLog]:
-        """Yield the logs of the search's containers as they start and end."""
+        """Yield the logs of the search's containers as they start and exit."""
         async for event in events:
             if not search.follow or event.action not in ("start", "die"):
                 continue
@@ -108,9 +111,9 @@ def _log_of(container: Container, search: LogSearch) -> ContainerLog | None:
 async def _relay(
     running: RunningSearch, changes: AsyncIterator[ContainerLog], stream: Stream
 ) -> None:
-    """Pass pages to the client and changes to the program, until one of them ends.
+    """Relay pages to the client and changes to the search process, until one ends.
 
-    A manager that follows then asks again, and gets an error that lasts as the answer.
+    A following manager then retries, and receives a persistent error as the response.
     """
 
     async def pass_changes() -> None:

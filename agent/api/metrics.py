@@ -24,7 +24,7 @@ _FRESH_SECONDS = 1.0
 
 
 class MetricsHandler:
-    """Answers scrapes. Anybody may send them, so those within a second get the same answer."""
+    """Serves scrapes. They are unauthenticated, so the response is cached for a second."""
 
     def __init__(self, meter: Counters, manager: ManagerClient, hostname: str) -> None:
         self._meter = meter
@@ -54,6 +54,6 @@ class MetricsHandler:
             async with asyncio.timeout(_MANAGER_SECONDS):
                 answer = await self._manager.ask("GET", shoal_routes.MANAGER_METRICS.path())
         except (ClusterError, TimeoutError) as error:
-            _log.debug("no metrics of the manager", reason=str(error))
+            _log.debug("failed to read the manager's metrics", reason=str(error))
             return [sample("manager_up", 0)]
         return [sample("manager_up", 1), *msgspec.convert(answer, list[Sample])]

@@ -1,4 +1,4 @@
-"""Routes of the Engine API that this agent does not support; each explains that."""
+"""Engine API routes that this agent does not support."""
 
 from aiohttp import web
 
@@ -9,7 +9,7 @@ from shoal.model.errors import Unimplemented
 
 
 class NotImplementedHandlers:
-    """Answers 501 with the reason."""
+    """Responds with 501 and the reason."""
 
     @handles(
         docker_routes.CHECKPOINT_LIST,
@@ -25,7 +25,7 @@ class NotImplementedHandlers:
 
     @handles(docker_routes.PLUGIN_UNKNOWN_ACTION)
     async def plugin_action(self, call: Call) -> web.StreamResponse:
-        raise _error(call, "a plugin has enable, disable, upgrade, set and push")
+        raise _error(call, "the plugin actions are enable, disable, upgrade, set and push")
 
 
 def _error(call: Call, reason: str) -> Unimplemented:

@@ -1,4 +1,4 @@
-"""Handles this host's charts, and starts the background work that measures it."""
+"""Serves this host's charts, and starts the background work that collects metrics."""
 
 import random
 from collections.abc import Coroutine
@@ -33,7 +33,7 @@ def observe_host(
     activity: RecentActivity,
     clock: Clock,
 ) -> dict[str, Coroutine[Any, Any, None]]:
-    """Add the routes; return background work by name, whose failures do not end the agent."""
+    """Add the routes; return the supervised background loops by name."""
     recorder = ChartRecorder(
         Meter(engine, config, clock), ChartFile(config.state / "charts"), clock
     )

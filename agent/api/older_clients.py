@@ -1,6 +1,6 @@
-"""Adapts container requests and answers to older API versions. Pure.
+"""Adapts container requests and responses to older API versions. Pure.
 
-A field that is newer than the client's version is ignored, or refused if the client would rely
+A field that is newer than the client's version is ignored, or rejected if the client would rely
 on it. The messages are Docker's.
 """
 
@@ -40,7 +40,7 @@ def from_version(version: Version, request: ContainerCreate) -> ContainerCreate:
 
 
 def to_version(version: Version, shape: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Convert an inspected container to an API version; older ones list its own aliases too."""
+    """Adapt an inspected container; before 1.45, aliases include id and hostname."""
     if version >= (1, 45):
         return shape
     own_aliases = (shape["Id"][:12], shape["Config"]["Hostname"])

@@ -49,10 +49,10 @@ class PluginHandlers:
         enabled = filters.boolean("enabled")
         return call.json(
             [
-                each.to_wire()
-                for each in self._owner.plugins
-                if enabled in (None, each.enabled)
-                and filters.exact("capability", *each.config.kinds)
+                plugin.to_wire()
+                for plugin in self._owner.plugins
+                if enabled in (None, plugin.enabled)
+                and filters.exact("capability", *plugin.config.kinds)
             ]
         )
 

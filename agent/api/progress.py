@@ -8,9 +8,9 @@ from shoal.common.engine_http.call import Call, Stream
 
 
 class ProgressStream:
-    """A progress stream that starts with the second step, the first with a registry's data.
+    """A progress stream that starts at the second step, once the registry has responded.
 
-    As under Docker, an error before that becomes an ordinary error response.
+    As in Docker, an earlier error becomes an ordinary error response.
     """
 
     def __init__(self, call: Call, headers: Mapping[str, str] | None = None) -> None:

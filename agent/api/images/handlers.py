@@ -65,7 +65,7 @@ class ImageHandlers:
     async def save(self, call: Call) -> web.StreamResponse:
         names = [call.parts["name"]] if "name" in call.parts else call.texts("names")
         if not names:
-            raise InvalidArgument("names must name the images to save", field="names")
+            raise InvalidArgument("names: specify the images to save", field="names")
         platform = _platform(call)
         for name in names:
             if platform is not None:
@@ -99,14 +99,14 @@ class ImageHandlers:
         stream = await call.stream("application/json")
         for each in loaded:
             await stream.json({"stream": each.line + "\n"})
-        for image in {each.image.id: each.image for each in loaded}.values():
+        for image in {entry.image.id: entry.image for entry in loaded}.values():
             self._publish("load", image)
         return stream.response
 
     @handles(docker_routes.IMAGE_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         image = self._find_image(call, since=(1, 49))
-        # It asks for the newest version, but recreates containers by a field that 1.45 lacks.
+        # Compose 1 requests the newest version, but needs a field that 1.45 removed.
         is_compose_1 = call.request.headers.get("User-Agent", "").startswith(
             "docker-compose/1."
         )
@@ -129,7 +129,7 @@ class ImageHandlers:
         return call.json(rows)
 
     def _find_image(self, call: Call, since: Version) -> Image:
-        """Return the image in the path; it must be for the requested platform, if there is one.
+        """Return the image named in the path, checking the requested platform if any.
 
         API versions before `since` have no parameter `platform`.
         """
@@ -143,7 +143,7 @@ class ImageHandlers:
     async def tag(self, call: Call) -> web.StreamResponse:
         repo, tag = call.text("repo"), call.text("tag")
         if not repo:
-            raise InvalidArgument("repo names no repository", field="repo")
+            raise InvalidArgument("repo: a repository name is required", field="repo")
         source = find_in_repository(self._store.find, call.parts["name"])
         name = with_tag(repo, tag)
         await self._store.tag(call.parts["name"], name)
@@ -180,7 +180,7 @@ class ImageHandlers:
                 if is_step or (only_dangling and image.repo_tags):
                     continue
                 if holds_project_files(image) and not image.repo_tags:
-                    continue  # a deploy may be about to name it; see `unused_project_files`
+                    continue  # a deploy may be about to tag it; see `unused_project_files`
                 if chosen.matches(image.config.labels or {}, _made_at(image)):
                     removed += await self._removal.remove_unused(image)
         await self._store.puller.remove_unfinished()
@@ -200,9 +200,9 @@ class ImageHandlers:
 
 
 def _made_at(image: Image) -> datetime | None:
-    """Return when an image was created, or named if that was later and it was made here.
+    """Return the creation time, or a later tag time for a locally built image.
 
-    Images of BuildKit's clients say they are as old as their input.
+    Images from BuildKit clients report the age of their inputs.
     """
     named = parse_rfc3339(image.tagged_at) if image.parent else None
     created = parse_rfc3339(image.created)
@@ -210,7 +210,7 @@ def _made_at(image: Image) -> datetime | None:
 
 
 def _platform(call: Call) -> Platform | None:
-    """Return the platform that `save` or `load` asks for; older API versions have none."""
+    """Return the platform requested by `save` or `load`; None before API 1.48."""
     given = call.texts("platform") if call.version >= (1, 48) else []
     if len(given) > 1:
         raise InvalidArgument("multiple platform parameters not supported", field="platform")

@@ -60,7 +60,7 @@ def select(
 
 
 def rows(images: Sequence[Image], version: Version, *, shared: bool) -> list[dict[str, Any]]:
-    """Return the images' rows for an API version; `shared`: with the size they share."""
+    """Return the images' rows for an API version; `shared` adds shared sizes."""
     sizes = shared_sizes(images) if shared else {}
     return [_row(image, version) | {"SharedSize": sizes.get(image.id, -1)} for image in images]
 
@@ -97,7 +97,7 @@ def shared_sizes(images: Sequence[Image]) -> dict[str, int]:
 
 
 def _stacks(image: Image) -> list[tuple[str, ...]]:
-    """Return each layer with those below it, as only equal stacks share their storage."""
+    """Return each layer's chain; only identical chains share storage."""
     return [image.layers[: number + 1] for number in range(len(image.layers))]
 
 

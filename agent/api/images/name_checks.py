@@ -1,4 +1,4 @@
-"""Takes the questions of `agent.images.name_guard` to this host's manager."""
+"""Forwards the checks of `agent.images.name_guard` to this host's manager."""
 
 import asyncio
 
@@ -17,13 +17,13 @@ _ANSWER_SECONDS = 3.0
 
 
 async def admit_names(manager: ManagerClient, changes: NameChanges) -> None:
-    """On a worker, a deployer names images only by commits, which a manager has checked."""
+    """Check name changes. On a worker they come from commits, checked already."""
     if manager.is_manager:
         await manager.ask("POST", IMAGE_NAMES_CHECK.path(), msgspec.json.encode(changes))
 
 
 async def admit_use(manager: ManagerClient, image: str, use: str) -> None:
-    """A manager that is down must not keep root from running what repairs it."""
+    """Check an image's use; allow it if the manager is down, so root can repair."""
     if not manager.is_manager:
         return
     try:
@@ -33,4 +33,8 @@ async def admit_use(manager: ManagerClient, image: str, use: str) -> None:
     except PermissionDenied:
         raise
     except (ClusterError, TimeoutError) as error:
-        _log.warning("manager does not tell who named an image", image=image, reason=str(error))
+        _log.warning(
+            "failed to check with the manager who tagged an image",
+            image=image,
+            reason=str(error),
+        )

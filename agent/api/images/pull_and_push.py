@@ -45,7 +45,7 @@ class RegistryHandlers:
 
     @handles(docker_routes.REGISTRY_LOGIN)
     async def login(self, call: Call) -> web.StreamResponse:
-        """Let the registry check the credentials; they are not stored here."""
+        """Validate the credentials with the registry; they are not stored here."""
         credentials = await call.body(Login)
         if not credentials.identity_token and not (
             credentials.username and credentials.password
@@ -61,7 +61,7 @@ class RegistryHandlers:
         filters = call.filters({"is-automated", "is-official", "stars"})
         term = call.text("term")
         if not term.strip():
-            raise InvalidArgument("term must say what to search for", field="term")
+            raise InvalidArgument("term: a search term is required", field="term")
         official = filters.boolean("is-official")
         stars = max(filters.integers("stars"), default=0)
         if filters.boolean("is-automated"):
@@ -71,9 +71,9 @@ class RegistryHandlers:
         found = await search.search(term, call.number("limit", 0), auth, settings)
         return call.json(
             [
-                msgspec.structs.replace(each, is_automated=False)
-                for each in found
-                if each.star_count >= stars and official in (None, each.is_official)
+                msgspec.structs.replace(result, is_automated=False)
+                for result in found
+                if result.star_count >= stars and official in (None, result.is_official)
             ]
         )
 
@@ -93,7 +93,7 @@ class RegistryHandlers:
             names = await self._store.puller.tags(name, auth)
         progress = ProgressStream(call)
         try:
-            pulls = [partial(self._store.pull, each, auth, platform) for each in names]
+            pulls = [partial(self._store.pull, tagged, auth, platform) for tagged in names]
             images = [await run_with_progress(pull, progress.report) for pull in pulls]
         except ClusterError as error:
             if progress.stream is None:
@@ -106,10 +106,10 @@ class RegistryHandlers:
 
     @handles(docker_routes.DISTRIBUTION_INSPECT)
     async def distribution(self, call: Call) -> web.StreamResponse:
-        """Describe an image by the digest that `docker service create` then asks for.
+        """Describe an image, with the digest that `docker service create` will pin.
 
-        An image that was made on a manager counts before one of that name at a registry, unless
-        some hosts have an earlier version, which asks registries only.
+        An image built on a manager takes precedence over a registry's image of that name,
+        unless some nodes run an older version, which only queries registries.
         """
         auth = parse_auth(call.request.headers.get("X-Registry-Auth", ""))
         name = call.parts["name"]
@@ -142,8 +142,10 @@ class RegistryHandlers:
             await stream.json(progress_of(step))
 
         try:
-            for each in self._pusher.tags(reference):
-                pushed = await run_with_progress(partial(self._pusher.push, each, auth), report)
+            for tagged in self._pusher.tags(reference):
+                pushed = await run_with_progress(
+                    partial(self._pusher.push, tagged, auth), report
+                )
                 line = f"{pushed.tag}: digest: {pushed.digest} size: {pushed.size}"
                 await stream.json({"status": line})
                 aux = {"Tag": pushed.tag, "Digest": pushed.digest, "Size": pushed.size}

@@ -1,7 +1,7 @@
-"""Passes a node's request for a part of an image on to a host that the node cannot reach.
+"""Relays a node's request for a manifest or blob to a node that it cannot reach.
 
-Runs on managers' hosts, which store nothing of it. The host with the image is told who reads,
-and checks that node's ticket.
+Runs on managers' hosts, which store nothing. The node that holds the image receives the
+reader's node ID and checks its ticket.
 """
 
 from http import HTTPStatus
@@ -23,7 +23,7 @@ _RESPONSE_HEADERS = ("Content-Length", "Content-Range", "Content-Type", "Docker-
 async def relay(
     request: web.BaseRequest, path: str, holder: Endpoint, reader: str
 ) -> web.StreamResponse:
-    """Answer a request of the node `reader` with what the holder answers for `path`."""
+    """Proxy a request for `path` from the node `reader` to the holder."""
     headers = {READER_HEADER: reader}
     if "Range" in request.headers:
         headers["Range"] = request.headers["Range"]
@@ -48,7 +48,7 @@ async def relay(
         if not response.prepared:
             return web.Response(status=HTTPStatus.BAD_GATEWAY, text=str(error))
         if request.transport is not None:
-            request.transport.close()  # the reader goes on with the next host
+            request.transport.close()  # the reader falls back to the next node
         return response
     await response.write_eof()
     return response

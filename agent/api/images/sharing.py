@@ -1,7 +1,7 @@
 """Serves this host's images to other nodes: the pull half of the OCI distribution API.
 
-Only by digest, because managers decide what a name means. A node gets the parts of the manifest
-that its ticket names (`agent.images.read_access`).
+Only by digest, because managers resolve names. A node may read the parts of the manifest that
+its ticket names (`agent.images.read_access`).
 """
 
 import asyncio
@@ -36,7 +36,7 @@ _DIGEST = "Docker-Content-Digest"
 
 
 class ImageSharingHandlers:
-    """Handlers for other nodes, and for the managers that send them here."""
+    """Handlers for other nodes, and for the managers that direct them here."""
 
     def __init__(self, images: ImageStore, access: ReadAccess) -> None:
         self._images = images
@@ -46,10 +46,10 @@ class ImageSharingHandlers:
 
     @handles(shoal_routes.IMAGE_ALLOW)
     async def allow(self, call: Call) -> web.StreamResponse:
-        """Tell a manager the digest to ask for, and the time for its ticket.
+        """Give a manager an image's digest, and this host's time for the ticket.
 
-        With `soon`, also of an image that this host is about to pull. A `node` for which the
-        manager signs no `ticket` gets a grant.
+        With `soon`, the image may be one that this host is about to pull. If the manager signs
+        no `ticket`, the `node` gets a grant instead.
         """
         name = call.text("image")
         try:
@@ -67,14 +67,14 @@ class ImageSharingHandlers:
         image = self._images.find(name)
         origin = origin_of(image, parse_reference(name).tagged())
         return {
-            # A name that came with a copy is never newer than where it was given.
+            # A name copied from a peer is never newer than the original tag.
             "TaggedAt": "" if origin is Origin.PEER else image.tagged_at,
             "MadeHere": origin is not Origin.REGISTRY,
         }
 
     @handles(shoal_routes.IMAGE_ALLOW_RELAY)
     async def allow_relay(self, call: Call) -> web.StreamResponse:
-        """Tell a manager that this host relays; a node without a `ticket` gets grants."""
+        """Confirm that this node relays; a node without a `ticket` gets grants."""
         if not call.flag("ticket"):
             for holder in call.request.query.getall("holder", ()):
                 self._access.granted_relays.add(call.text("node"), holder)
@@ -82,7 +82,7 @@ class ImageSharingHandlers:
 
     @handles(shoal_routes.IMAGE_LAYERS)
     async def layers(self, call: Call) -> web.StreamResponse:
-        """Tell a manager since when this host pulls each of these layers; 0 if it has it."""
+        """Report when this node started pulling each layer; 0 if it has the layer."""
         found = {}
         for digest in filter(None, call.text("digests").split(",")):
             documents.check_sha256(digest)
@@ -98,13 +98,13 @@ class ImageSharingHandlers:
 
     @handles(shoal_routes.BUILD_STEP_ALLOW)
     async def allow_step(self, call: Call) -> web.StreamResponse:
-        """Confirm that the image of a step is here. Managers need no ticket for it."""
+        """Confirm that a build step's image is here. Managers need no ticket for it."""
         offered_digest(self._images, f"image@{call.parts['digest']}")
         return call.empty(204)
 
     @handles(shoal_routes.IMAGE_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:
-        """Get an image from another host, because managers want it to be on two."""
+        """Copy an image from another node, so that two nodes have it."""
         name = call.text("image")
         required_digest(name)
         await self._images.other_hosts.copy(name)
@@ -136,7 +136,7 @@ class ImageSharingHandlers:
 
     @handles(docker_routes.BLOB_GET, docker_routes.BLOB_HEAD)
     async def blob(self, call: Call) -> web.StreamResponse:
-        """Send a layer or a configuration, or the part of it that the `Range` header names."""
+        """Send a layer or image config, or the byte range in the `Range` header."""
         if HOLDER_HEADER in call.request.headers:
             return await self._relay(call, "blobs")
         digest = call.parts["digest"]
@@ -165,7 +165,7 @@ class ImageSharingHandlers:
     async def _send(
         self, call: Call, file: GrowingFile, size: int, headers: Mapping[str, str]
     ) -> web.StreamResponse:
-        """Send a file, maybe while this host downloads it.
+        """Send a file, possibly while this host is still downloading it.
 
         aiohttp's `FileResponse` takes four times as long with TLS: it reads 16 kB at a time.
         """
@@ -188,9 +188,9 @@ class ImageSharingHandlers:
                 async for chunk in file.chunks(begin, end):
                     await response.write(chunk)
         except Unavailable as error:
-            _log.info("others must get a layer elsewhere", reason=str(error))
+            _log.info("layer transfer to a peer aborted", reason=str(error))
             if call.request.transport is not None:
-                call.request.transport.close()  # the reader goes on with the next host
+                call.request.transport.close()  # the reader falls back to the next node
             return response
         await response.write_eof()
         return response
@@ -219,7 +219,7 @@ def _token(call: Call) -> str:
 
 
 def _peer(call: Call) -> Peer | None:
-    """Return the node that asks; None on the host's socket."""
+    """Return the requesting node; None on the unix socket."""
     transport = call.request.transport
     if transport is None or transport.get_extra_info("ssl_object") is None:
         return None

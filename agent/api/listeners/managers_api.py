@@ -1,8 +1,8 @@
 """The Engine API for managers: mutual TLS on TCP, open while this host is in a cluster.
 
-Managers use it for `docker logs`, `exec` and `inspect` that users ask for on other hosts. A
+Managers use it for `docker logs`, `exec` and `inspect` requests made on other nodes. A
 manager's certificate is accepted only while its node is in the manager list of the last
-assignment, so a demotion takes effect at once.
+assignment, so a demotion takes effect immediately.
 """
 
 from typing import Protocol
@@ -56,19 +56,19 @@ class ManagersApi:
                 await self._membership.wait_until_left(current)
 
     def guard(self, call: Call) -> None:
-        """Refuse a request unless it comes from a manager of this host's cluster.
+        """Reject a request unless it comes from a manager of this host's cluster.
 
-        Workers may read images, as far as `agent.api.images.sharing` lets them.
+        Workers may read images, subject to `agent.api.images.sharing`.
         """
         peer = peer_of_transport(call.request.transport)
         agent, current = self._membership.agent, self._membership.identity
         if agent is None or current is None:
-            raise PermissionDenied("this host is in no cluster")
+            raise PermissionDenied("this host is not part of a cluster")
         route, _ = find_route(call.request.method, call.path)
         if peer.cluster_id == current.get().cluster_id and route.workers:
             return
-        managers = {each.node_id for each in agent.state().managers}
+        managers = {manager.node_id for manager in agent.state().managers}
         if peer.cluster_id != current.get().cluster_id or peer.role is not Role.MANAGER:
-            raise PermissionDenied(f"node {peer.node_id} is no manager of this cluster")
+            raise PermissionDenied(f"node {peer.node_id} is not a manager of this cluster")
         if peer.node_id not in managers:
-            raise PermissionDenied(f"node {peer.node_id} is not a manager any more")
+            raise PermissionDenied(f"node {peer.node_id} is no longer a manager")

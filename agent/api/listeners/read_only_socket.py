@@ -1,11 +1,11 @@
 """The read-only API socket: lists, inspection, logs, statistics and events, without secrets.
 
 It is for proxies and dashboards, which would otherwise need `docker.sock` and thereby root
-access. Some reading requests are refused too, because they give access to more: join tokens and
-the unlock key (`/swarm`), configs, and the files of containers and images.
+access. Some reads are rejected too, because they grant further access: join tokens and the
+unlock key (`/swarm`), configs, and the files of containers and images.
 
-It has no handlers of its own. It forwards each request to `docker.sock` and masks the answer,
-so nothing can bypass the masking, whether this host, a manager or another host answers.
+It has no handlers of its own. It forwards each request to `docker.sock` and masks the response,
+so nothing bypasses the masking, whichever node or manager responds.
 """
 
 from pathlib import Path
@@ -58,7 +58,7 @@ class ReadOnlyApi:
 
 
 async def _forward_answer(call: Call, answer: Response) -> web.StreamResponse:
-    """Forward the answer while it arrives, masked."""
+    """Stream the response to the client, masked."""
     headers = {k.title(): v for k, v in answer.headers.items() if k not in _CONNECTION_HEADERS}
     response = web.StreamResponse(status=answer.status, headers=headers)
     is_json = "json" in answer.headers.get("content-type", "")
@@ -77,13 +77,13 @@ async def _forward_answer(call: Call, answer: Response) -> web.StreamResponse:
         if masking is not None:
             await response.write(masking.end())
     except (Unavailable, ValueError) as error:
-        _log.warning("answer of the API broke off", path=call.path, reason=str(error))
-        raise ConnectionResetError("the answer broke off") from error
+        _log.warning("API response was interrupted", path=call.path, reason=str(error))
+        raise ConnectionResetError("the response was interrupted") from error
     return response
 
 
 def check_allowed(call: Call) -> None:
-    """Refuse requests that the read-only socket does not allow.
+    """Reject requests that the read-only socket does not allow.
 
     Raises:
         PermissionDenied: the request changes something, or could reveal secrets.
@@ -94,7 +94,7 @@ def check_allowed(call: Call) -> None:
             f"{call.request.method} {call.path}: this socket is read-only; use docker.sock"
         )
     if "=" in call.text("ps_args"):  # renamed columns would not be masked
-        raise PermissionDenied("ps_args: the read-only socket gives columns no other names")
+        raise PermissionDenied("ps_args: the read-only socket does not allow renaming columns")
 
 
 def _read_route(call: Call) -> Route:

@@ -34,7 +34,7 @@ _HANDSHAKE_SECONDS = 10.0
 
 
 class Certificates:
-    """The TLS context of the configured certificate files, read again when a file changes."""
+    """The TLS context of the configured certificate files, reloaded when one changes."""
 
     def __init__(self, config: HostConfig, clock: Clock) -> None:
         self._config = config
@@ -43,7 +43,7 @@ class Certificates:
         self._file_versions: object = None
 
     def context(self) -> ssl.SSLContext:
-        """Return the context of the present files, or the last valid one if they are invalid.
+        """Return a context for the current files, or the last valid one.
 
         Raises:
             InvalidArgument: no valid files were found yet; the error names the file.
@@ -72,15 +72,15 @@ class Certificates:
 class TcpAccess(TaskOwner):
     """Listens on all configured `hosts` while it is open.
 
-    It keeps `callers` up to date: the client of each of its connections to `docker.sock`, by
-    the address of that connection's near end.
+    It maintains `callers`: the client behind each of its connections to `docker.sock`, keyed by
+    that connection's local address.
     """
 
     def __init__(
         self, config: HostConfig, path: Path, callers: dict[bytes, Caller], clock: Clock
     ) -> None:
         super().__init__()
-        self._hosts = [parse_host(each) for each in config.hosts]
+        self._hosts = [parse_host(url) for url in config.hosts]
         self._certificates = Certificates(config, clock)
         self._path = path
         self._callers = callers
@@ -106,7 +106,7 @@ class TcpAccess(TaskOwner):
                 )
             except (InvalidArgument, OSError) as error:
                 if str(error) != last_reason:
-                    _log.warning("API does not listen on TCP yet", reason=str(error))
+                    _log.warning("API cannot listen on TCP yet", reason=str(error))
                 last_reason = str(error)
                 await asyncio.sleep(_RETRY_SECONDS)
                 continue
@@ -150,7 +150,7 @@ class TcpAccess(TaskOwner):
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as near:
-            near.bind("")  # the kernel picks an address that no other socket has
+            near.bind("")  # autobind: the kernel picks a unique address
             near.connect(str(self._path))
             return await asyncio.open_unix_connection(sock=near.dup())
 

@@ -2,8 +2,7 @@
 
 Users mount `docker.sock` into containers (reverse proxies, dashboards). If each agent created a
 new socket file, those containers would keep a dead one. So the host process keeps every
-listening socket open and the next agent takes it over; requests wait in the meantime. Used by
-`agent.__main__`.
+listening socket open and the next agent takes it over; requests wait in the meantime.
 """
 
 import os
@@ -51,7 +50,7 @@ class ListeningSockets:
         }
 
     async def open(self, path: Path, group: int) -> socket.socket:
-        """Return the listening socket at this path: the kept one if its file still exists."""
+        """Return a listening socket at this path, reusing a kept one if still valid."""
         existing = self._kept.pop(_name(path), None)
         if existing is not None:
             os.chown(path, -1, group)
@@ -81,6 +80,6 @@ class ListeningSockets:
 
 
 def _name(path: Path) -> str:
-    """Return the name to keep a socket under; the inode tells whether its file was replaced."""
+    """Return a socket's descriptor name, with the inode to detect a replaced file."""
     inode = path.stat().st_ino if path.is_socket() else 0
     return f"{_PREFIX}{path.name}-{inode}"

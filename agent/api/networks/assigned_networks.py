@@ -16,7 +16,7 @@ from shoal.model.assignment import (
 Json = dict[str, Any]
 
 _NEVER = "0001-01-01T00:00:00Z"
-"""Stands for the creation time, which only managers know."""
+"""Placeholder for the creation time, which only managers know."""
 
 
 def networks_of(assignments: Assignments) -> list[AssignedNetwork]:
@@ -34,7 +34,7 @@ def network_json(assignments: Assignments, network: AssignedNetwork) -> Json:
         "Scope": "swarm",
         "Driver": network.driver,
         "EnableIPv4": True,
-        "EnableIPv6": any(":" in one.subnet for one in network.subnets),
+        "EnableIPv6": any(":" in pool.subnet for pool in network.subnets),
         "IPAM": {
             "Driver": "default",
             "Options": None,

@@ -49,13 +49,13 @@ class ClusterNetworks:
             else:
                 return found
         return [
-            network_json(self._cluster.assignments(), one)
-            async for one in paced(list(self._assigned_networks()))
-            if _matches(one, filters)
+            network_json(self._cluster.assignments(), network)
+            async for network in paced(list(self._assigned_networks()))
+            if _matches(network, filters)
         ]
 
     async def find(self, text: str, scope: str = "", *, verbose: bool) -> list[Json]:
-        """Return the network that the manager finds; without a manager all possible matches."""
+        """Look up a network via the manager, or else return all assigned matches."""
         if not self._cluster.is_manager:
             return self._matching_assigned(text, verbose=verbose)
         query = {"verbose": "1" if verbose else "0", "scope": scope}
@@ -85,19 +85,19 @@ class ClusterNetworks:
     async def has_name(self, name: str) -> bool:
         """Whether the cluster has a network of exactly this name, as far as is known here."""
         found = await self.find(name[:NAME_LENGTH], verbose=False)
-        return any(one["Name"] == name for one in found)
+        return any(network["Name"] == name for network in found)
 
     async def create(self, body: bytes) -> Json:
-        """Let the manager create a network; return its answer."""
+        """Create a network via the manager; return its response."""
         answer: Json = await self._cluster.ask("POST", "/networks/create", body)
         return answer
 
     async def remove(self, identity: str) -> None:
-        """Let the manager remove a network, unless it is in use."""
+        """Remove a network via the manager, unless it is in use."""
         await self._cluster.ask("DELETE", build_target("/networks", identity))
 
     async def prune(self, filters: str) -> list[str]:
-        """Let the manager remove unused networks; return their names, none on a worker."""
+        """Prune unused networks via the manager; return their names, none on a worker."""
         if not self._cluster.is_manager:
             return []
         target = build_target("/networks/prune", query={"filters": filters} if filters else {})

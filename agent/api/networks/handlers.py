@@ -84,9 +84,9 @@ class NetworkHandlers:
     async def _find(self, text: str, scope: str, *, verbose: bool) -> Json:
         """Return the one network that matches, with all details."""
         local = self._local.find(text) if scope in ("", "local") else []
-        for one in local:
-            if one["Id"] == text:
-                return one
+        for network in local:
+            if network["Id"] == text:
+                return network
         if scope == "local":
             return _best_match(text, local)
         try:
@@ -104,11 +104,11 @@ def _for_cluster(spec: NetworkSpec) -> bool:
 
 
 def _best_match(text: str, found: Sequence[Json]) -> Json:
-    """Return the best match: by id, then by name, then by the start of an id."""
+    """Return the best match: by id, then by name, then by id prefix."""
     for field, matches in (
-        ("ID", [one for one in found if one["Id"] == text]),
-        ("name", [one for one in found if one["Name"] == text]),
-        ("ID prefix", [one for one in found if one["Id"].startswith(text)]),
+        ("ID", [network for network in found if network["Id"] == text]),
+        ("name", [network for network in found if network["Name"] == text]),
+        ("ID prefix", [network for network in found if network["Id"].startswith(text)]),
     ):
         if len(matches) > 1:
             raise InvalidArgument(

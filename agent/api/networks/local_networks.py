@@ -33,7 +33,7 @@ _OPTIONS = {
 
 
 class LocalNetworks:
-    """The built-in networks and the users'; `subnet` and `gateway` are those of `bridge`."""
+    """Built-in and user-defined networks; `subnet` and `gateway` are those of `bridge`."""
 
     def __init__(
         self,
@@ -52,18 +52,20 @@ class LocalNetworks:
 
     async def list_matching(self, filters: Filters) -> list[Json]:
         """Return the networks that match the filters."""
-        return [each async for each in paced(self._all()) if self._matches(each, filters)]
+        return [
+            network async for network in paced(self._all()) if self._matches(network, filters)
+        ]
 
     def find(self, text: str) -> list[Json]:
-        """Return all networks with this id, name, or start of an id."""
+        """Return all networks with this id, name or id prefix."""
         return [
-            each | {"Containers": self._containers_json(each)}
-            for each in self._all()
-            if text == each["Name"] or each["Id"].startswith(text)
+            network | {"Containers": self._containers_json(network)}
+            for network in self._all()
+            if text == network["Name"] or network["Id"].startswith(text)
         ]
 
     def check_free(self, name: str) -> None:
-        """Refuse a name that a network of this host already has."""
+        """Reject a name that a network on this host already has."""
         self._networks.check_free(name)
 
     def configured(self, spec: NetworkSpec) -> NetworkSpec:
@@ -72,7 +74,7 @@ class LocalNetworks:
         return msgspec.structs.replace(full, config_from=NetworkReference())
 
     async def create(self, spec: NetworkSpec) -> Json:
-        """Create a network; return the answer for the client."""
+        """Create a network; return the response for the client."""
         network = await self._networks.create(spec)
         warnings = (*local_warnings(spec), *await self._networks.subnet_warnings(spec))
         return {"Id": network.id, "Warning": "; ".join(warnings)}
@@ -156,7 +158,7 @@ class LocalNetworks:
 
 def _user_network_json(network: UserNetwork) -> Json:
     spec = network.spec
-    auxiliary = {each.subnet: dict(each.auxiliary_addresses) for each in spec.ipam.config}
+    auxiliary = {pool.subnet: dict(pool.auxiliary_addresses) for pool in spec.ipam.config}
     pools = []
     for pool in network.network.pools:
         shown: Json = {"Subnet": pool.subnet, "Gateway": pool.gateway}
@@ -166,7 +168,7 @@ def _user_network_json(network: UserNetwork) -> Json:
             shown["AuxiliaryAddresses"] = auxiliary[pool.subnet]
         pools.append(shown)
     if spec.config_only:
-        pools = [msgspec.to_builtins(each) for each in spec.ipam.config]
+        pools = [msgspec.to_builtins(config) for config in spec.ipam.config]
     return _network_json(
         Name=network.name,
         Id=network.id,
