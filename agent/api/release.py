@@ -1,4 +1,4 @@
-"""`/shoal/release`: what managers and `shoal upgrade check` ask of a host about versions."""
+"""`/shoal/release`: this host's versions, for managers and `shoal upgrade check`."""
 
 import asyncio
 from collections.abc import Callable

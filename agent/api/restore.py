@@ -1,4 +1,4 @@
-"""Handles what a restore needs of a host; all of it works without a running manager."""
+"""The host's routes for restoring a backup; all work without a running manager."""
 
 import asyncio
 from pathlib import Path
@@ -74,7 +74,7 @@ class RestoreHandlers:
                 statuses=last.statuses,
                 report=report,
             )
-        # The report has the volumes of plugins, but only so many.
+        # The report includes plugin volumes, but its length is limited.
         names = {*(volume.name for volume in self._volumes), *self._volumes.report.local}
         outdated = dict(self._volumes.outdated)
         return replace(
@@ -85,8 +85,8 @@ class RestoreHandlers:
 
 
 async def _snapshot(call: Call) -> bytes:
-    """Read all of it first: no manager is stopped for an upload that breaks off."""
-    # Not `raw_body`: over a slow link a large backup takes longer than that allows.
+    """Read the whole upload first, so that a broken one never stops a manager."""
+    # Not `raw_body`: a large backup over a slow link would exceed its timeout.
     chunks, size = [], 0
     async for chunk in call.chunks(1 << 16):
         chunks.append(chunk)

@@ -1,4 +1,4 @@
-"""`/shoal/start-check`: tells a dry run what would keep a task from starting on this node."""
+"""`/shoal/start-check`: lists, for a dry run, why a task could not start on this node."""
 
 import asyncio
 import os
@@ -25,7 +25,7 @@ from shoal.model.errors import ClusterError, InvalidArgument
 
 
 class StartCheckHandlers:
-    """Lists what would keep a task from starting on this host."""
+    """Lists the problems that would prevent a task from starting on this host."""
 
     def __init__(self, plugins: HostPlugins) -> None:
         self._plugins = plugins
@@ -56,7 +56,7 @@ def _parse(text: str) -> NodeNeeds:
 
 
 def _obstacles(needs: NodeNeeds, cpus: int) -> Iterator[str]:
-    """Run the checks that a start would run."""
+    """Run a container start's checks, and yield the failures."""
     checks: list[Callable[[], object]] = [partial(check_cpu_limit, needs.nano_cpus, cpus)]
     if needs.device_requests:
         checks.append(lambda: cdi.edits_for(needs.device_requests, cdi.read_devices()))

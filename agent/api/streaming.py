@@ -34,7 +34,7 @@ class AttachOptions(msgspec.Struct, frozen=True, kw_only=True):
         raw: send output without frames that name the stream: there is only one, or the client
             does not want them.
         detach_keys: the bytes that detach the client from a terminal.
-        ends_with_input: a client whose input ends has left, and waits for no more output.
+        ends_with_input: treat end of input as a disconnect, and stop sending output.
     """
 
     terminal: bool

@@ -45,7 +45,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 
 
 class HostInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """What `docker info` shows about this host.
+    """The host details that `docker info` shows.
 
     Attributes:
         identity: the host's permanent id.
@@ -213,7 +213,7 @@ class SystemHandlers:
         if "volume" in types:
             usage["Volumes"] = await self._volumes()
         if "build-cache" in types:
-            usage["BuildCache"] = [cache_row(each) for each in await self._caches.usage()]
+            usage["BuildCache"] = [cache_row(cache) for cache in await self._caches.usage()]
         return call.json(usage)
 
     def _image_rows(self, version: Version) -> list[dict[str, Any]]:
@@ -233,7 +233,7 @@ class SystemHandlers:
         ]
 
     async def _volumes(self) -> list[dict[str, Any]]:
-        """Return the volumes with their sizes, without mounted ones, as under Docker."""
+        """Return the volumes with their sizes; like Docker, skip those with options."""
         users = self._engine.volume_users()
         return [
             volume.to_wire()

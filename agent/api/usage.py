@@ -1,4 +1,4 @@
-"""Handles what managers ask a host while somebody looks at the dashboard."""
+"""Host usage and health routes, which managers query while the dashboard is open."""
 
 import asyncio
 import os
@@ -36,11 +36,11 @@ def add_usage_route(
     probe: PeerProbe,
     directory: str,
 ) -> RecentActivity:
-    """Add the route for the host with this state directory; the caller runs the result."""
+    """Add the usage route; the caller must run the returned activity tracker."""
     activity = RecentActivity(lambda: engine.registry, SystemClock())
 
     async def measure() -> HostUsage:
-        # A Traefik that hangs must not make this host look silent.
+        # A hung Traefik must not make this node look unresponsive.
         with suppress(TimeoutError):
             async with asyncio.timeout(_REFRESH_SECONDS):
                 await activity.refresh()
@@ -101,11 +101,11 @@ def _measure(engine: Engine, images: ImageStore, audit: HostLog, directory: str)
         inventory_changes=engine.events.inventory_changes,
         images=len(images.list()),
         failing_tasks=tuple(
-            one.record.owner
-            for one in engine.registry
-            if one.record.owner
-            and one.state.running
-            and one.health
-            and one.health.failing_streak
+            container.record.owner
+            for container in engine.registry
+            if container.record.owner
+            and container.state.running
+            and container.health
+            and container.health.failing_streak
         ),
     )

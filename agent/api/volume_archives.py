@@ -77,7 +77,7 @@ class VolumeArchiveHandlers:
             await archives.pack(Path(volume.mountpoint), stream.write)
         except FailedPrecondition as error:
             _log.warning("volume not read", volume=volume.name, reason=str(error))
-            # The answer must not end properly: the client would keep an incomplete archive.
+            # Abort the response, or the client would keep an incomplete archive.
             if call.request.transport is not None:
                 call.request.transport.abort()
             raise ConnectionResetError(str(error)) from error
@@ -87,10 +87,11 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_RESTORE)
     async def replace(self, call: Call) -> web.StreamResponse:
-        """The old files stay until all new ones are on disk. A new volume gets the labels."""
+        """Replace a volume's files atomically. A new volume gets the labels."""
         name = call.text("name")
         labels = {
-            key: value for key, _, value in (one.partition("=") for one in call.texts("label"))
+            key: value
+            for key, _, value in (label.partition("=") for label in call.texts("label"))
         }
         await self._check_replaceable(call)
         staged = await asyncio.to_thread(self._volumes.new_staging_directory)
@@ -157,12 +158,12 @@ class VolumeArchiveHandlers:
         has_files = not await asyncio.to_thread(is_empty, Path(volume.mountpoint))
         users = tuple(
             VolumeUser(
-                id=one.id,
-                name=one.record.name.lstrip("/"),
-                service=one.record.config.labels.get(_SERVICE, ""),
+                id=container.id,
+                name=container.record.name.lstrip("/"),
+                service=container.record.config.labels.get(_SERVICE, ""),
             )
-            for one in map(self._engine.find, self._engine.users_of(name))
-            if one.state.running
+            for container in map(self._engine.find, self._engine.users_of(name))
+            if container.state.running
         )
         disk = await asyncio.to_thread(shutil.disk_usage, volume.mountpoint)
         return VolumeUse(

@@ -113,7 +113,7 @@ class VolumeHandlers:
         return call.empty()
 
     async def _wait_for_release(self, name: str) -> None:
-        """`docker service rm` returns a moment before this host learns of it."""
+        """Wait briefly: `docker service rm` returns before this node is notified."""
         for _ in range(_RELEASE_POLLS):
             if not self._volumes.services_of(name) or self._engine.users_of(name):
                 return
@@ -129,7 +129,7 @@ class VolumeHandlers:
             is_disposable = volume.anonymous and volume.name not in self._volumes.outdated
             if users[volume.name] or not (include_named or is_disposable):
                 continue
-            if volume.options:  # as under Docker: a mounted volume takes no space here
+            if volume.options:  # as in Docker: a mounted volume takes no space here
                 continue
             if pruning.matches(volume.labels):
                 size = await self._engine.sizes.of(Path(volume.mountpoint))

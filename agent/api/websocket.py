@@ -31,7 +31,7 @@ class Websocket:
         socket = web.WebSocketResponse(compress=False)
         if not socket.can_prepare(call.request).ok:
             raise InvalidArgument(
-                f"{call.path} is for websockets: the request asks for no upgrade to one"
+                f"{call.path} is for websockets: the request has no websocket upgrade header"
             )
         await socket.prepare(call.request)
         call.response_started = True
@@ -51,7 +51,7 @@ class Websocket:
                 return data
 
     async def wait_closed(self) -> None:
-        """Wait until the client disconnects, if its data is not used."""
+        """Wait until the client disconnects, discarding its data."""
         while await self.read():
             pass
 

@@ -1,1 +1,1 @@
-"""Names the callers of this host, and records what they do on it (docs/design/audit.md)."""
+"""Identifies API callers and records their actions on this host (docs/design/audit.md)."""

@@ -40,7 +40,7 @@ class _PublicFields(msgspec.Struct, frozen=True, rename="pascal"):
 def action_of(route: Route) -> tuple[str, str] | None:
     """Return the kind of object and the verb for a route; None if it is not recorded.
 
-    The verb is empty if the route stands for several.
+    The verb is empty if the route covers several actions.
     """
     if route.audit:
         kind, action = route.audit.split()
@@ -53,7 +53,7 @@ def action_of(route: Route) -> tuple[str, str] | None:
 
 
 def name_and_detail(call: Call) -> tuple[str, str]:
-    """Return what the request calls its object, and what else may be told of it."""
+    """Return the name of the request's object, and details that are safe to log."""
     try:
         fields = body.decode(call.kept_body or b"{}", _PublicFields)
     except InvalidArgument:
@@ -71,7 +71,7 @@ def _details(call: Call, fields: _PublicFields) -> Iterator[str]:
     if fields.privileged or host.privileged:
         yield "privileged"
     command = [fields.cmd] if isinstance(fields.cmd, str) else fields.cmd
-    # Not the arguments, nor a variable in the program's place: people put passwords there.
+    # Omit arguments and leading variables: users put passwords there.
     program = next(iter(command), "").partition(" ")[0].partition("=")[0]
     sources = [bind.partition(":")[0] for bind in host.binds] + [m.source for m in host.mounts]
     values = {

@@ -22,14 +22,14 @@ _MAX_UNWRITTEN = 1000
 
 
 class _OldPart(msgspec.Struct):
-    """The first bytes of a file, and the latest time of their entries."""
+    """The already scanned start of a file: its size and its newest entry's time."""
 
     size: int = 0
     newest: datetime = EPOCH
 
 
 class HostLog:
-    """Appends entries and reads them. While the disk is full, they wait in memory."""
+    """Appends and reads entries. While the disk is full, they are buffered in memory."""
 
     def __init__(self, directory: Path) -> None:
         self._current = directory / "actions.jsonl"
@@ -79,7 +79,7 @@ class HostLog:
 
 
 def _entries(file: BinaryIO, old: _OldPart, since: datetime) -> Iterator[Entry]:
-    """Skip what an earlier reader has found too old: an open page asks after each action."""
+    """Yield entries, skipping the part that an earlier read found too old."""
     at, newest = (old.size, old.newest) if old.newest < since else (0, EPOCH)
     file.seek(at)
     for line in file:

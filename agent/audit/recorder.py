@@ -1,6 +1,6 @@
 """Runs each request of the agent's API, and records those that are actions on this host.
 
-A request that is forwarded is recorded where it is carried out.
+A forwarded request is recorded on the node that executes it.
 """
 
 import asyncio
@@ -86,7 +86,7 @@ class Recorder:
                 record()
 
     def _begin(self, route: BoundRoute, call: Call) -> Entry | None:
-        """Return what is known before the request runs; later its container may be gone."""
+        """Start the entry before the request runs, while its container still exists."""
         found, caller = action_of(route), current_caller()
         if found is None or (caller == SHOAL and found[0] in ("shoal", "swarm")):
             return None

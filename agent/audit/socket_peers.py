@@ -1,8 +1,8 @@
-"""Names the caller of a request by the other end of its connection.
+"""Identifies a request's caller from the peer of its connection.
 
-The kernel says which process has connected to `docker.sock`; its control group says whether it
-is in a container. Only managers may name somebody else in a header: that of this host at the
-socket, and the others on the port that is for them alone.
+The kernel reports which process connected to `docker.sock`, and its cgroup shows whether it is
+in a container. Only managers may name another caller in a header: the local one on the socket,
+and others on the manager-only port.
 """
 
 import asyncio
@@ -26,10 +26,10 @@ _NO_LOGIN = 0xFFFFFFFF
 
 
 class SocketPeers:
-    """Names callers. `container_name` takes a full id, and returns "" for an unknown one.
+    """Identifies callers. `container_name` maps a full id to a name, or to "".
 
     Attributes:
-        on_tcp: the clients whose bytes `agent.api.listeners.tcp_access` copies to the socket.
+        on_tcp: the TCP clients that `agent.api.listeners.tcp_access` proxies to the socket.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class SocketPeers:
         self._users = {0: "root"}
 
     async def identify(self, call: Call) -> Caller:
-        """Return who sent the request."""
+        """Return the request's caller."""
         transport = call.request.transport
         if transport is None:
             raise ConnectionResetError("the client has closed the connection")
@@ -60,7 +60,7 @@ class SocketPeers:
         if CALLER in call.request.headers and self._is_manager(pid):
             return await forwarded_caller(call)
         if (await forwarded_caller(call)).is_limited:
-            # Its manager has died meanwhile; the request must not pass for one of root's.
+            # Its manager has died; the request must not be treated as root's.
             raise Unavailable("the manager that sent this request is gone; try again")
         if transport not in self._peers:
             kind, name = await self._name(pid, uid)
@@ -79,7 +79,7 @@ class SocketPeers:
         if not pid:  # the process is outside of this agent's PID namespace
             return CallerKind.USER, await self._user(uid)
         groups = _process_file(pid, "cgroup")
-        if not groups:  # it may have been in a container, so it must not pass for the user
+        if not groups:  # it may have been in a container, so do not attribute it to the user
             return CallerKind.USER, f"ended process of uid {uid}"
         for found in _CONTAINER_ID.findall(groups):
             if name := self._container_name(found.decode()):

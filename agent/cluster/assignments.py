@@ -42,17 +42,17 @@ def merge(before: Assignments, difference: Difference, *, complete: bool) -> Ass
         volumes=difference.volumes if difference.volumes is not None else base.volumes,
         networks=_merged(
             base.networks,
-            {one.id: one for one in difference.networks},
+            {network.id: network for network in difference.networks},
             difference.removed_networks,
         ),
         endpoints=_merged(
             base.endpoints,
-            {one.key: one for one in difference.endpoints},
+            {endpoint.key: endpoint for endpoint in difference.endpoints},
             difference.removed_endpoints,
         ),
         services=_merged(
             base.services,
-            {one.key: one for one in difference.services},
+            {service.key: service for service in difference.services},
             difference.removed_services,
         ),
     )

@@ -1,8 +1,8 @@
-"""Certificate renewal: asks a manager's CA service for a new certificate for this node.
+"""Certificate renewal: requests a new node certificate from a manager's CA service.
 
-If the certificate has expired because the host was off, managers refuse ordinary calls. Then
-the join port makes it valid again first. When to renew is decided by
-`shoal.common.cluster.certificate_renewal`, which calls `CertificateClient.renew`.
+If the certificate expired while the host was off, managers reject ordinary calls, so it is
+first renewed through the join port. `shoal.common.cluster.certificate_renewal` decides when to
+renew, and calls `CertificateClient.renew`.
 """
 
 from collections.abc import Callable, Sequence
@@ -17,7 +17,7 @@ from shoal.model.errors import ClusterError, Unauthenticated, Unavailable
 
 
 class CertificateClient:
-    """Asks one manager after another; `managers` returns their addresses, the best first."""
+    """Tries each manager in turn; `managers` returns their addresses, best first."""
 
     def __init__(
         self, current: CurrentIdentity, managers: Callable[[], Sequence[str]], clock: Clock
@@ -39,7 +39,7 @@ class CertificateClient:
         )
 
     async def _renew_expired(self) -> None:
-        """Have an expired certificate made valid again by the first manager that can."""
+        """Renew an expired certificate with the first manager that accepts it."""
         expired = self._current.get()
         last_error: ClusterError = Unavailable("no manager is known to this node")
         for address in self._managers():

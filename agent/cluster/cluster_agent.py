@@ -1,8 +1,8 @@
 """This host as a running node: keeps a session with a manager and runs the assigned tasks.
 
-`agent.cluster.host_cluster` makes a `ClusterAgent` when the host has an identity, calls
-`restore` before the engine adopts its containers, keeps `run` going, and drops it after
-`leave`. Without a reachable manager the tasks go on as the journal says.
+`agent.cluster.host_cluster` creates a `ClusterAgent` once the host has an identity, calls
+`restore` before the engine adopts containers, runs `run`, and drops it after `leave`. Without a
+reachable manager, tasks keep running from the journal.
 """
 
 import asyncio
@@ -33,16 +33,16 @@ _log = structlog.get_logger(__name__)
 
 RECONNECT = Backoff(first=0.1, factor=2.0, cap=2.0, jitter=0.5)
 WELCOME_LIMIT = Backoff(first=0.75, factor=2.0, cap=12.0, jitter=0.0)
-"""Seconds in which a manager has to welcome this node; more after each failure in a row.
+"""Timeout for a manager's welcome message; it grows with each consecutive failure.
 
-It starts low: a manager that has just lost its store lets callers wait, and a node may be
-without a session for only 3.5 s. It ends high, since managers can be far away or under load.
+It starts low: a manager that just lost its store blocks callers, and a node may be without a
+session for only 3.5 s. It ends high, since managers can be far away or under load.
 """
 MOST_DENIALS = 2
-"""After so many refusals in a row, by any managers, the node counts as removed."""
+"""After this many consecutive denials by any managers, the node counts as removed."""
 
 Connect = Callable[[str, Identity, float], AbstractAsyncContextManager[MessageStream]]
-"""Connects to the manager at an address; Unavailable if it takes more than these seconds."""
+"""Connects to the manager at an address; raises Unavailable after the timeout."""
 
 LocalState = Literal["pending", "active", "error"]
 
@@ -63,7 +63,7 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
 
     def swarm_section(self) -> dict[str, Any]:
-        """Return the `Swarm` section of `docker info`, as far as it is known here."""
+        """Return the `Swarm` section of `docker info`, from local state only."""
         return {
             "NodeID": self.node_id,
             "LocalNodeState": self.local_state,
@@ -84,7 +84,7 @@ class ClusterAgent:
         connect: connects to a manager.
         managers: the managers to try first if the journal has none.
         describe: returns this node's description; called for each session and each status.
-        rng: chooses managers and spreads delays.
+        rng: chooses managers and adds jitter to delays.
         on_assignments: called with new assignments after they were applied.
     """
 
@@ -148,19 +148,23 @@ class ClusterAgent:
         return tuple(map(self.direct, self._managers.addresses()))
 
     def set_managers(self, managers: Sequence[ManagerAddress]) -> None:
-        """Use these managers' addresses until the next assignments bring others."""
+        """Use these managers' addresses until the next assignments replace them."""
         self._first_managers = tuple(managers)
         self._managers.replace(managers)
 
     async def follow(self, managers: Sequence[ManagerAddress], incarnation: int) -> None:
-        """Use these managers, unless their incarnation is over; 0 if they have named none."""
+        """Use these managers, unless their incarnation is stale; 0 means unknown."""
         applied = self._worker.stamp.incarnation
         if 0 < incarnation < applied:
             return
         self.set_managers(managers)
         if 0 < applied < incarnation:
             if self._session is not None:
-                self._session.end(Unavailable("the cluster was restored or forced anew"))
+                self._session.end(
+                    Unavailable(
+                        "the cluster was restored or recreated with --force-new-cluster"
+                    )
+                )
             stamp = Stamp(incarnation=incarnation, epoch=0, revision=0)
             await self._worker.raise_stamp(stamp, ManagerSet(managers=tuple(managers)))
 
@@ -175,7 +179,7 @@ class ClusterAgent:
         )
 
     def description_changed(self) -> None:
-        """Tell the manager soon that this node's description has changed."""
+        """Notify the manager soon that this node's description has changed."""
         if self._session is not None:
             self._session.wake()
 
@@ -226,19 +230,19 @@ class ClusterAgent:
             await asyncio.sleep(next(delays))
 
     def _new_delays(self) -> tuple[Iterator[float], Iterator[float]]:
-        """Return new series of pauses between attempts and of time limits for each attempt."""
+        """Return fresh sequences of reconnect delays and per-attempt timeouts."""
         return RECONNECT.delays(self._rng), WELCOME_LIMIT.delays(self._rng)
 
     async def _run_session(self, address: str, identity: Identity, time_limit: float) -> bool:
-        """Run one session until it ends or the identity changes; return whether it went well.
+        """Run one session until it ends or the identity changes; return success.
 
-        A session that fails because of this host does not count as good, or it would be opened
-        again at once and for ever; for example if the journal cannot be written.
+        A local failure, such as an unwritable journal, does not count as success, or the
+        session would reconnect in a tight loop.
         """
         if not address:
             self._error = "no manager is known"
             return False
-        # In a task of its own: a session that fails may swallow a cancellation of that moment.
+        # A separate task, because a failing session may swallow a simultaneous cancellation.
         async with asyncio.TaskGroup() as group:
             running = self._run_session_until_renewed(address, identity, time_limit)
             session = group.create_task(running, name="session")

@@ -32,7 +32,7 @@ from shoal.model.assignment import Assignments, ManagerAddress
 
 
 class InMemorySecrets:
-    """What managers send that must not be written to disk: credentials, secrets and configs."""
+    """Assigned data that must never be written to disk: credentials, secrets, configs."""
 
     def __init__(self, credentials: Credentials, dependencies: SecretsAndConfigs) -> None:
         self.credentials = credentials
@@ -79,7 +79,7 @@ class ClusterAgentFactory:
             self._images,
             current,
             lambda: agent.manager_addresses(),
-            lambda: [each.node_id for each in agent.state().managers],
+            lambda: [manager.node_id for manager in agent.state().managers],
         )
         files = in_memory_secrets.dependencies
         proxies = Proxies(

@@ -1,8 +1,7 @@
-"""Gets the images of tasks: from this host, from other hosts of the cluster, from a registry.
+"""Fetches task images from this host, other nodes, or a registry.
 
-A manager tells which hosts have an image, and signs a ticket for each. Whatever they send is
-checked against its digest, so it does not matter which of them answers, and what they lack
-comes from the registry.
+A manager lists the nodes that have an image, and signs a ticket for each. All content is
+verified by digest, so any of them may serve it; missing parts come from the registry.
 """
 
 import asyncio
@@ -43,15 +42,15 @@ from shoal.model.formats.registry_auth import RegistryAuth
 _log = structlog.get_logger(__name__)
 
 _STEPS_SECONDS = 6.0
-"""Longer than a manager waits for a silent host, so that the others' steps arrive."""
+"""Longer than a manager's timeout for one node, so that the other nodes' steps arrive."""
 
 _ON_A_MANAGER = "; to do without a registry, build or load the image on a manager"
 
 
 class _Holders(msgspec.Struct, frozen=True, kw_only=True):
-    """The hosts that have an image, and the digest to ask them for.
+    """The nodes that have an image, and the digest to request from them.
 
-    `hint` says what would help if neither they nor the registry can be reached.
+    `hint` is the advice to show if neither they nor the registry can be reached.
     """
 
     digest: str = ""
@@ -73,7 +72,7 @@ class _SharedPull:
 
 
 class _SharedPulls:
-    """The pulls under way. One that has ended is forgotten: the next task tries anew."""
+    """The pulls in progress. A finished pull is dropped, so the next task retries."""
 
     def __init__(self) -> None:
         self._pulls: dict[tuple[str, RegistryAuth | None], _SharedPull] = {}
@@ -82,7 +81,7 @@ class _SharedPulls:
     def joined(
         self, name: str, auth: RegistryAuth | None, progress: Callable[[Progress], None]
     ) -> Iterator[_SharedPull]:
-        """Share the pull of an image with all who want it at the same time."""
+        """Share one pull of an image among all concurrent callers."""
         pull = self._pulls.setdefault((name, auth), _SharedPull())
         pull.listeners.append(progress)
         try:
@@ -128,11 +127,11 @@ class NodeImages:
     ) -> Image:
         """Pull an image. It is known by `name` afterwards, as after `docker pull`.
 
-        An image that no registry has gets no name here: what names mean is decided where it
-        was made. It is found by its digest.
+        An image that no registry has is not tagged here, since the node that built it owns its
+        names. It is found by its digest.
 
         Raises:
-            NotFound: neither a host nor a registry has it, or the registry cannot be asked.
+            NotFound: neither a node nor a registry has it, or the registry is unreachable.
             PermissionDenied: the trust policy does not accept it.
         """
         with self._shared_pulls.joined(name, auth, progress) as shared:
@@ -177,7 +176,7 @@ class NodeImages:
         return image
 
     async def _pull_uploaded(self, name: str, progress: Callable[[Progress], None]) -> Image:
-        """Get files of a project from other hosts; no registry has them."""
+        """Pull uploaded project files from other nodes; no registry has them."""
         holders = await self._ask_for_holders(name)
         if not holders.peers.endpoints:
             raise Unavailable(holders.hint.removeprefix("; "))
@@ -189,7 +188,8 @@ class NodeImages:
         reference, holders = parse_reference(name), await self._find_holders(name)
         if not holders.digest or (reference.digest and not holders.peers.made_here):
             return None
-        if not holders.peers.endpoints:  # a registry's image of this name would be another one
+        # a registry image with this name would be a different image
+        if not holders.peers.endpoints:
             raise Unavailable(f"{reference.familiar} is not on this host{holders.hint}")
         pinned = replace(reference, digest=holders.digest).full
         return await self._images.puller.describe(pinned, peers=holders.peers)
@@ -200,9 +200,9 @@ class NodeImages:
         try:
             reply = await self._ask(lambda stub: stub.FindLastCopies, request)
         except (PermissionDenied, Unimplemented) as error:  # the manager has an earlier version
-            _log.info("managers do not tell what is a last copy", reason=str(error))
+            _log.info("cannot query managers for last copies", reason=str(error))
             return {}
-        return {each.digest: tuple(each.services) for each in reply.copies}
+        return {copy.digest: tuple(copy.services) for copy in reply.copies}
 
     async def needed_digests(self, digests: Collection[str]) -> set[str]:
         """Implement `agent.images.other_hosts.ClusterImages`."""
@@ -214,7 +214,7 @@ class NodeImages:
         request = images_pb2.FindNeededRequest(digests=digests)
         reply = await self._ask(lambda stub: stub.FindNeeded, request)
         if not reply.knows_seeds:
-            raise Unimplemented("the manager has a version that knows no uploaded files")
+            raise Unimplemented("the manager's version does not support uploaded files")
         return {digest: digest not in reply.seeded for digest in reply.digests}
 
     async def is_elsewhere(self, digest: str) -> bool:
@@ -230,10 +230,10 @@ class NodeImages:
         request = images_pb2.CheckSharingRequest()
         try:
             return (await self._ask(lambda stub: stub.CheckSharing, request)).by_all
-        except Unavailable:  # nor can the client change a service now
+        except Unavailable:  # the client cannot change a service now either
             return True
         except ClusterError as error:  # a manager of an earlier version does not know the call
-            _log.info("managers do not tell whether hosts share images", reason=str(error))
+            _log.info("cannot query managers for image sharing support", reason=str(error))
             return False
 
     async def built_steps(self) -> Sequence[BuiltStep]:
@@ -244,17 +244,17 @@ class NodeImages:
             async with asyncio.timeout(_STEPS_SECONDS):
                 reply = await self._list_built_steps()
         except TimeoutError:
-            _log.warning("managers do not tell their build caches in time")
+            _log.warning("build cache query to managers timed out")
             return ()
         return [
             BuiltStep(
-                key=each.key,
-                image_id=each.image_id,
-                manifest=each.manifest,
-                built_at=each.built_at,
-                address=each.address,
+                key=step.key,
+                image_id=step.image_id,
+                manifest=step.manifest,
+                built_at=step.built_at,
+                address=step.address,
             )
-            for each in reply.steps
+            for step in reply.steps
         ]
 
     async def _list_built_steps(self) -> images_pb2.ListBuiltStepsResponse:
@@ -266,14 +266,16 @@ class NodeImages:
                     lambda to: images_pb2_grpc.ImagesStub(to).ListBuiltSteps,
                     images_pb2.ListBuiltStepsRequest(),
                 )
-            except ClusterError as error:  # it may be the only one of an earlier version
-                _log.info("a manager tells no build caches", at=address, reason=str(error))
+            except ClusterError as error:  # the other managers may run a newer version
+                _log.info(
+                    "cannot query a manager for build caches", at=address, reason=str(error)
+                )
         return images_pb2.ListBuiltStepsResponse()
 
     def endpoint(self, address: str) -> Endpoint:
         """Implement `agent.images.other_hosts.ClusterImages`."""
         context = client_context(self._current.get())
-        context.check_hostname = False  # any node will do: the digests are what is checked
+        context.check_hostname = False  # any node will do: content is verified by digest
         return Endpoint(url=URL(f"https://{address}"), is_mirror=True, peer_tls=context)
 
     def signers(self) -> Signers:
@@ -293,7 +295,7 @@ class NodeImages:
         method: "Callable[[images_pb2_grpc.ImagesAsyncStub], UnaryMethod[Request, Response]]",
         request: Request,
     ) -> Response:
-        """Ask the managers' service `Images`."""
+        """Call the managers' `Images` service."""
         return await ask_in_turn(
             self._current,
             self._managers(),
@@ -302,13 +304,15 @@ class NodeImages:
         )
 
     async def _find_holders(self, name: str) -> _Holders:
-        """Ask a manager; no peers if no host has the image, or no manager can tell."""
+        """Query a manager; no peers if no node has the image or the query fails."""
         try:
             return await self._ask_for_holders(name)
         except NotFound as error:
             return _Holders(hint=f"; {error}{_ON_A_MANAGER}")
         except ClusterError as error:  # a manager of an earlier version does not know the call
-            _log.info("managers do not tell who has an image", image=name, reason=str(error))
+            _log.info(
+                "cannot query managers for image locations", image=name, reason=str(error)
+            )
             return _Holders()
 
     async def _ask_for_holders(self, name: str) -> _Holders:
@@ -319,7 +323,7 @@ class NodeImages:
         if reply.relay:
             _log.info("image comes through a manager", image=name, relay=reply.relay)
         sources = reply.addresses if reply.relay else reachable
-        endpoints = tuple(self._source(reply, each) for each in sources)
+        endpoints = tuple(self._source(reply, source) for source in sources)
         addresses = " and ".join(reply.addresses)
         return _Holders(
             digest=reply.digest,
@@ -334,18 +338,18 @@ class NodeImages:
         try:
             sources = (await self._ask(lambda stub: stub.FindLayers, request)).sources
         except ClusterError as error:  # a manager of an earlier version does not know the call
-            _log.info("managers do not tell who has a layer", reason=str(error))
+            _log.info("cannot query managers for layer locations", reason=str(error))
             return {}
-        reachable = await self._reachable.among(sorted({each.address for each in sources}))
+        reachable = await self._reachable.among(sorted({source.address for source in sources}))
         hosts = {address: self.endpoint(address) for address in reachable}
         found: dict[str, list[Endpoint]] = {}
-        for each in sources:
-            if host := hosts.get(each.address):
-                found.setdefault(each.digest, []).append(replace(host, ticket=each.ticket))
+        for source in sources:
+            if host := hosts.get(source.address):
+                found.setdefault(source.digest, []).append(replace(host, ticket=source.ticket))
         return found
 
     def _source(self, found: images_pb2.FindImageResponse, holder: str) -> Endpoint:
-        """Return the endpoint for reading from one of the hosts that a manager has named."""
+        """Return the endpoint for reading from a node that a manager listed."""
 
         async def renew_ticket() -> str:
             try:
