@@ -13,7 +13,7 @@ from shoal.common.host.config import HostConfig
 
 
 class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """Where this agent keeps its files, and how its kernel objects are called.
+    """This agent's file locations and the names of its kernel objects.
 
     Attributes:
         socket: of the Engine API.

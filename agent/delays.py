@@ -1,6 +1,6 @@
-"""Tells a task what one of its steps waits for, however deep in the engine that happens.
+"""Reports to a task what its current step is waiting for, from anywhere in the engine.
 
-The agent's stop cancels such waits, because they may last for minutes.
+Stopping the agent cancels such waits, because they may last for minutes.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ _waits: dict[object, tuple[asyncio.Task[object], Sequence[object]]] = {}
 
 @contextmanager
 def reporting_delays(listener: Callable[[str], None]) -> Iterator[None]:
-    """Call `listener` with the reason for each delay in the block, and with "" at its end."""
+    """Call `listener` with the reason for each delay in the block, and "" after it."""
     listeners = [listener]
     token = _listeners.set(listeners)
     try:
@@ -49,11 +49,11 @@ def cancelled_at_stop() -> Iterator[None]:
 
 
 def cancel_waits(earlier: Collection[object] = ()) -> None:
-    """From now on, cancel each marked wait that lasts; the next agent cleans up after it.
+    """From now on, cancel marked waits that linger; the next agent cleans up.
 
-    One with a listener is left to that owner's end: a task would only try its step again.
+    A wait with a listener is left for its owner to cancel: a task would only retry the step.
     """
-    lasting = (_waits[each] for each in earlier if each in _waits)
+    lasting = (_waits[wait] for wait in earlier if wait in _waits)
     for task in {task for task, listeners in lasting if not listeners}:
         task.cancel()
     asyncio.get_running_loop().call_later(_STOP_SECONDS, cancel_waits, list(_waits))
@@ -77,7 +77,7 @@ def delayed_by(reason: str) -> Iterator[None]:
 async def mount_deadline(
     mounts: Sequence[str], seconds: float = MOUNT_SECONDS
 ) -> AsyncIterator[None]:
-    """Limit the wait for a child process that may touch these remote mounts, if any."""
+    """Time out a child process that may block on these remote mounts, if any."""
     if not mounts:
         yield
         return

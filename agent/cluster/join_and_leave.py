@@ -60,7 +60,7 @@ class JoinRequest(SwarmJSON, frozen=True, kw_only=True):
 
 
 class JoinAndLeave:
-    """The commands that change which cluster this host is in. They run one at a time.
+    """The commands that change this host's cluster membership. They run one at a time.
 
     Args:
         config: the host's configuration, without advertised addresses.
@@ -116,13 +116,13 @@ class JoinAndLeave:
         return status, answer
 
     async def _force_new(self, request: InitRequest, me: Identity) -> bytes:
-        """Have this host's manager go on alone; return the node id as JSON once it is ready."""
+        """Make this host the only manager; return the node id as JSON once ready."""
         check_force_new_cluster(request, me.role, self._cluster.config, self._cluster.removed)
         await self._cluster.manager.force_new_cluster(spec_of_init(request))
         return msgspec.json.encode(me.node_id)
 
     async def join(self, request: JoinRequest) -> None:
-        """Join an existing cluster; a manager returns once it is ready."""
+        """Join an existing cluster; when joining as a manager, wait until it is ready."""
         async with self._lock:
             self._check_in_no_cluster()
             if not request.remote_addrs:
@@ -154,8 +154,8 @@ class JoinAndLeave:
             except TimeoutError as error:
                 advertise.forget_addresses(self._config)
                 raise Unavailable(
-                    f"no manager at {request.remote_addrs[0]} answered within "
-                    f"{JOIN_SECONDS:.0f} s"
+                    f"no manager at {request.remote_addrs[0]} responded within"
+                    f" {JOIN_SECONDS:.0f} s"
                 ) from error
             except ClusterError:
                 advertise.forget_addresses(self._config)
@@ -233,9 +233,9 @@ class JoinAndLeave:
 
 
 async def _first_assignments(event: asyncio.Event) -> None:
-    """Wait for the first assignments: then `docker node ls` shows the new node as ready.
+    """Wait for the first assignments, so `docker node ls` shows the node as ready.
 
-    The host is a node already; if its managers are slow, this ends and the rest follows later.
+    The host has already joined; if the managers are slow, the wait just times out.
     """
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(FIRST_ASSIGNMENTS_SECONDS):

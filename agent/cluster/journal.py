@@ -1,8 +1,8 @@
-"""The agent's journal: what it must know before it reaches a manager, in one JSON file.
+"""The agent's journal: the state it needs before it reaches a manager, in one JSON file.
 
 It holds the assigned tasks and their last statuses, the highest stamp applied, mesh, published
 ports and managers; never secrets, configs or registry credentials. After a restart the agent
-goes on with these tasks as if it had just got them. Only `agent.cluster.worker` writes it.
+resumes these tasks as if they had just been assigned. Only `agent.cluster.worker` writes it.
 """
 
 from collections.abc import Mapping
@@ -35,7 +35,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def without_secrets(assignments: Assignments) -> Assignments:
-    """Return the assignments without what must not be written to disk."""
+    """Return the assignments without secrets, configs and registry credentials."""
     return replace(
         assignments,
         tasks={
@@ -70,7 +70,7 @@ class Journal:
             return Entry()
 
     def save(self, content: Entry) -> None:
-        """Write the journal. If the disk is full, `StateFiles` keeps it until it has room."""
+        """Write the journal. On a full disk, `StateFiles` holds it until there is room."""
         try:
             self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._files.keep(self._path, msgspec.json.encode(content), replace_file)

@@ -1,4 +1,4 @@
-"""What a node tells the managers when it leaves. It leaves even if none answers."""
+"""Notifies the managers when a node leaves. It leaves even if none responds."""
 
 import asyncio
 
@@ -35,7 +35,7 @@ async def leave_managers(agent: ClusterAgent, identity: Identity) -> None:
 
 
 async def announce_leave(agent: ClusterAgent, current: CurrentIdentity) -> None:
-    """Tell the managers that this node leaves, so that they need not wait for it."""
+    """Notify the managers that this node is leaving, so they need not wait for it."""
     try:
         async with asyncio.timeout(LEAVE_SECONDS):
             await ask_in_turn(
@@ -45,4 +45,4 @@ async def announce_leave(agent: ClusterAgent, current: CurrentIdentity) -> None:
                 dispatcher_pb2.LeaveRequest(),
             )
     except (ClusterError, TimeoutError) as error:
-        _log.warning("managers not told that this node leaves", reason=str(error))
+        _log.warning("failed to notify managers that this node is leaving", reason=str(error))

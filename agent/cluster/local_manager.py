@@ -63,7 +63,7 @@ class _Version(SwarmJSON, frozen=True, kw_only=True):
 
 
 class _Settings(SwarmJSON, frozen=True, kw_only=True):
-    """The part of the answer to `GET /swarm` that is needed here."""
+    """The needed part of the response to `GET /swarm`."""
 
     version: _Version
     spec: ClusterSpec
@@ -84,7 +84,7 @@ class LocalManager:
         return self._control
 
     async def create_cluster(self, body: bytes, routes: Sequence[str]) -> tuple[int, bytes]:
-        """Start the manager and have it create a cluster; return its answer to `swarm init`.
+        """Start the manager and have it create a cluster; return its response.
 
         The cluster's hosts get subnets that do not overlap `routes`, this host's own.
         """
@@ -95,16 +95,16 @@ class LocalManager:
             async with asyncio.timeout(CREATE_SECONDS):
                 return await self._request("founding.sock", "POST", target, body)
         except TimeoutError as error:
-            raise Unavailable("founding the cluster took too long, see the log") from error
+            raise Unavailable("creating the cluster took too long, see the log") from error
 
     async def restore_anew(
         self, target: str, snapshot: bytes, own: HostState, address: str
     ) -> bytes:
-        """Restore on a host that is in no cluster, and stays so after a failure."""
+        """Restore on a host outside any cluster; on failure it stays outside."""
         wanted = advertise.RequestedAddresses(advertise=address)
         config = await asyncio.to_thread(advertise.choose_addresses, self._config, wanted)
         try:
-            await self.stop_removed()  # those of an interrupted attempt hold the ports
+            await self.stop_removed()  # an interrupted attempt may still hold the ports
             check_free(config, (*MANAGER_PORTS, AGENT_PORT))
             return await self.send_backup(target, snapshot, own)
         except ClusterError:
@@ -116,7 +116,7 @@ class LocalManager:
     async def restore_in_place(
         self, target: str, snapshot: bytes, own: HostState, address: str
     ) -> bytes:
-        """Restore on a manager, which goes on with its store if the backup is refused."""
+        """Restore on a manager, which keeps its store if the backup is rejected."""
         config = advertise.with_advertised_addresses(self._config)
         if address not in ("", config.address, config.manager_address):
             raise InvalidArgument(f"a manager keeps its address, {config.address}")
@@ -128,7 +128,7 @@ class LocalManager:
             raise
 
     async def send_backup(self, target: str, snapshot: bytes, own: HostState) -> bytes:
-        """Start a manager that restores or verifies a snapshot; return its answer."""
+        """Start a manager that restores or verifies a snapshot; return its response."""
         await self._host.stop_manager()
         await asyncio.to_thread(request_restore, self._config, own)
         await self._host.start_manager()
@@ -147,9 +147,9 @@ class LocalManager:
         await self._host.stop_manager()
 
     async def force_new_cluster(self, wanted: ClusterSpec) -> None:
-        """Have the manager go on alone after a lost quorum; return once it is ready.
+        """Restart the manager as the only one after a lost quorum; wait until ready.
 
-        The settings in `wanted` replace those that the cluster has.
+        The settings in `wanted` replace the cluster's.
         """
         request_force_new_cluster(self._config.state)
         await self._host.stop_manager()
@@ -161,8 +161,8 @@ class LocalManager:
                     await self._update_settings(wanted)
         except TimeoutError as error:
             raise Unavailable(
-                "forcing the cluster anew takes long and goes on in the background: see "
-                "`docker info`, and the host's log for the reason"
+                "--force-new-cluster is taking long and continues in the background: see"
+                " `docker info`, and the host's log for the reason"
             ) from error
 
     async def _update_settings(self, wanted: ClusterSpec) -> None:
@@ -177,7 +177,7 @@ class LocalManager:
                 return
             if status < _SERVER_ERROR:
                 raise _error(status, body)
-            # The manager does not lead yet, or the settings have just changed.
+            # The manager is not the leader yet, or the settings have just changed.
             await asyncio.sleep(_POLL_SECONDS)
 
     async def start(self, known: Sequence[str]) -> None:
@@ -187,7 +187,7 @@ class LocalManager:
         await self._host.start_manager()
 
     def set_managers(self, known: Sequence[str]) -> None:
-        """Tell the manager whom it can ask when it has to join the store, or to join again."""
+        """Save the addresses that the manager uses to join or rejoin the store."""
         if known and sorted(known) != self._saved_managers:
             try:
                 save_managers(self._config.state, sorted(known))
@@ -216,15 +216,15 @@ class LocalManager:
         return True
 
     async def stop_removed(self) -> None:
-        """Stop manager and etcd of a node that was removed from the cluster; keep etcd's data.
+        """Stop manager and etcd of a removed node, keeping etcd's data.
 
-        That may be the newest there is, if the cluster was restored from an older backup.
+        That data may be the newest copy, if the cluster was restored from an older backup.
         """
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=False)
 
     async def stop(self) -> None:
-        """Stop manager and etcd for good, and delete all their data."""
+        """Stop manager and etcd permanently, and delete all their data."""
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=True)
         await asyncio.to_thread(_remove_tree, self._config.manager_secrets)
@@ -245,7 +245,7 @@ class LocalManager:
 def check_force_new_cluster(
     request: InitRequest, role: Role, config: HostConfig, removed: str
 ) -> None:
-    """Refuse options that `--force-new-cluster` cannot change: addresses, ports and so on."""
+    """Reject options that `--force-new-cluster` cannot change, such as addresses."""
     check_cluster(with_cluster_defaults(spec_of_init(request)))
     if removed:
         raise Unavailable(f"{removed}: leave with `docker swarm leave --force` first")
@@ -265,23 +265,23 @@ def check_force_new_cluster(
     }
     for field in (field for field, given in refused.items() if given):
         raise InvalidArgument(
-            f"{field}: a cluster that is forced anew keeps its addresses and its nodes; change "
-            f"what can be changed afterwards, with `docker node update`",
+            f"{field}: --force-new-cluster keeps the cluster's addresses and its nodes;"
+            " change node settings afterwards with `docker node update`",
             field=field,
         )
 
 
 def check_restore_in_place(role: Role, removed: str, *, force: bool) -> None:
-    """Refuse to restore a backup on a node, unless it is a manager and the user insists."""
+    """Reject a restore on a cluster node, unless it is a manager and `force` is set."""
     if role is not Role.MANAGER or removed:
         raise FailedPrecondition(
-            "this host is in a cluster, and not as a manager: restore on a host that is in"
-            " none, and this one will follow with its containers"
+            "this host is in a cluster, and not as a manager: restore on a host outside any"
+            " cluster, and this node will reconnect with its containers"
         )
     if not force:
         raise FailedPrecondition(
-            "this host is a manager: add --force to replace its cluster's state by the backup."
-            " Whatever was created or changed since is lost"
+            "this host is a manager: add --force to replace its cluster's state with the"
+            " backup. Everything created or changed since the backup is lost"
         )
 
 

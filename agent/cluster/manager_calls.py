@@ -1,4 +1,4 @@
-"""Calls from this node to the managers: asks one after another until one answers."""
+"""Calls from this node to the managers: tries each in turn until one responds."""
 
 from collections.abc import Callable, Sequence
 from typing import TypeVar
@@ -10,7 +10,7 @@ from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.errors import Unavailable
 
 CALL_SECONDS = 10.0
-"""How long one manager may take to answer."""
+"""The timeout for a call to one manager."""
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -22,13 +22,12 @@ async def ask_in_turn(
     method: Callable[[grpc.aio.Channel], UnaryMethod[Request, Response]],
     request: Request,
 ) -> Response:
-    """Return the first answer; `managers` are addresses, `method` is that of a stub.
+    """Return the first response; `managers` are addresses, `method` is a stub's.
 
-    Only Unavailable leads to the next manager. Any other error is the cluster's answer and
-    raised.
+    Only Unavailable moves on to the next manager. Any other error is final and is raised.
 
     Raises:
-        Unavailable: no manager could be asked.
+        Unavailable: no manager is reachable.
     """
     last_error = Unavailable("no manager is known to this node")
     for address in managers:

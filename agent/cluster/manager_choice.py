@@ -1,8 +1,7 @@
-"""Chooses the manager to connect to: at random, but rarely one that failed lately. Pure.
+"""Chooses a manager to connect to at random, avoiding recent failures. Pure.
 
-Weights as in swarmkit (`remotes`): success and failure move a manager's weight between bounds,
-so that a manager that is back is soon used again. The random source is an argument. Used by
-`agent.cluster.cluster_agent`.
+Weights work as in swarmkit (`remotes`): success and failure move a manager's weight between
+bounds, so a recovered manager is soon used again. The random source is an argument.
 """
 
 from collections.abc import Iterable
@@ -22,7 +21,7 @@ class KnownManagers:
         self.replace(known)
 
     def replace(self, known: Iterable[ManagerAddress]) -> None:
-        """Replace the list; managers that stay keep their weight. An empty list is ignored.
+        """Replace the list, keeping known weights. An empty list is ignored.
 
         A node that forgot all managers could never reconnect.
         """
@@ -35,7 +34,7 @@ class KnownManagers:
         return tuple(sorted(self._weights, key=lambda a: (-self._weights[a], a)))
 
     def choose(self, rng: RandomSource, avoid: str = "") -> str:
-        """Return one by weight; `avoid` only if there is no other; "" if none is known."""
+        """Pick an address by weight, `avoid` only as a last resort; "" if none."""
         candidates = [a for a in self._weights if a != avoid] or list(self._weights)
         left = rng.random() * sum(self._weights[a] for a in candidates)
         for address in candidates:
@@ -50,6 +49,6 @@ class KnownManagers:
             self._weights[address] = BEST
 
     def failed(self, address: str) -> None:
-        """Record that the manager did not answer, or that its session broke."""
+        """Record that the manager did not respond, or that its session broke."""
         if address in self._weights:
             self._weights[address] = max(WORST, self._weights[address] // 4)

@@ -34,7 +34,7 @@ class HostClusterNetwork:
         await self._host_network.set_gateway_network(mesh_of(mesh, self._underlay))
 
     async def set_networks(self, assignments: Assignments) -> None:
-        """Set up the cluster networks of this host's containers; done when it returns."""
+        """Set up the cluster networks of this host's containers, synchronously."""
         await self._host_network.set_networks(
             desired_state.ClusterNetworks(
                 node_id=self._node,
@@ -46,12 +46,12 @@ class HostClusterNetwork:
         )
 
     async def set_ingress(self, ingress: IngressSet) -> None:
-        """Publish exactly these ports; managers are told which ones are taken on this host."""
+        """Publish exactly these ports; conflicts are reported to the managers."""
         await self._host_network.set_ingress(ingress_of(ingress))
 
 
 def mesh_of(mesh: MeshPart, underlay: str) -> desired_state.GatewayNetwork | None:
-    """Return the mesh in the form that the host's network takes."""
+    """Convert the mesh assignment to the host network's desired state."""
     if not mesh.subnet:
         return None
     return desired_state.GatewayNetwork(
@@ -73,7 +73,7 @@ def mesh_of(mesh: MeshPart, underlay: str) -> desired_state.GatewayNetwork | Non
 
 
 def ingress_of(ingress: IngressSet) -> tuple[desired_state.IngressPort, ...]:
-    """Return the published ports in the form that the host's network takes."""
+    """Convert the published ports to the host network's desired state."""
     return tuple(
         desired_state.IngressPort(
             protocol=cast("desired_state.Protocol", port.protocol),

@@ -1,8 +1,8 @@
-"""Asks a manager for an endpoint on a cluster network for a container that a user started.
+"""Requests an endpoint on a cluster network from a manager, for a standalone container.
 
-Repeating a request for the same container and network returns the same endpoint, so it is safe
-to ask again after a restart or a lost answer. The addresses come with the next assignments;
-`agent.cluster.host_cluster` waits for them.
+Requests are idempotent per container and network, so retrying after a restart or a lost
+response is safe. The addresses arrive with the next assignments; `agent.cluster.host_cluster`
+waits for them.
 """
 
 from collections.abc import Callable, Sequence
@@ -17,7 +17,7 @@ from shoal.model.ids import TaskID
 
 
 class AttachRequest(Struct, frozen=True, kw_only=True):
-    """A container and the network (name or id) it asks for; addresses have no prefix length."""
+    """A container and the network (name or id) to join; addresses have no prefix length."""
 
     network: str
     container_id: str
@@ -35,7 +35,7 @@ class Attachment(Struct, frozen=True, kw_only=True):
 
 
 class AttachmentClient:
-    """Asks one manager after another; `managers` returns their addresses, the best first."""
+    """Tries each manager in turn; `managers` returns their addresses, best first."""
 
     def __init__(self, current: CurrentIdentity, managers: Callable[[], Sequence[str]]) -> None:
         self._current = current
@@ -47,7 +47,7 @@ class AttachmentClient:
         Raises:
             NotFound, PermissionDenied, FailedPrecondition, InvalidArgument: see
                 `manager.control.attachments`.
-            Unavailable: no manager could be asked.
+            Unavailable: no manager is reachable.
         """
         request = dispatcher_pb2.AttachNetworkRequest(
             network=wanted.network,

@@ -1,4 +1,4 @@
-"""Gets and returns addresses on cluster networks for containers that a user started.
+"""Acquires and releases cluster network addresses for standalone containers.
 
 Implements the engine's interface for that with `agent.cluster.host_cluster`. In the
 background it releases endpoints whose containers no longer exist.
@@ -31,7 +31,7 @@ class Cluster(Protocol):
 
 
 class EngineEndpoints(Protocol):
-    """Tells which endpoints have a container; implemented by the engine."""
+    """Reports which endpoints have a container; implemented by the engine."""
 
     def tasks(self) -> set[str]: ...
 
@@ -86,7 +86,7 @@ class HostNetworkEndpoints:
         return {str(task): container for task, container in self._cluster.endpoints().items()}
 
     async def run(self, engine_endpoints: EngineEndpoints) -> None:
-        """Release endpoints without a container regularly, until cancelled."""
+        """Periodically release endpoints without a container, until cancelled."""
         without_container: frozenset[str] = frozenset()
         while True:
             await asyncio.sleep(_RELEASE_SECONDS)
@@ -95,10 +95,9 @@ class HostNetworkEndpoints:
     async def release_unused(
         self, engine_endpoints: EngineEndpoints, earlier: frozenset[str]
     ) -> frozenset[str]:
-        """Release endpoints in `earlier` that still have no container; return all without one.
+        """Release endpoints in `earlier` that are still unused; return all unused ones.
 
-        Only the second time in a row, since a container that is being created has its endpoint
-        first.
+        Two checks are needed because a container that is being created gets its endpoint first.
         """
         without_container = frozenset(self.held().keys() - engine_endpoints.tasks())
         for task in sorted(without_container & earlier):

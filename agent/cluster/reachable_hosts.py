@@ -1,8 +1,8 @@
-"""Finds out which hosts accept connections, and remembers those that do not answer.
+"""Probes which nodes accept connections, and remembers those that time out.
 
-A firewall may drop packets between workers, and who connects then learns it only from a time
-limit. All hosts are tried at once, and a silent one is left out for some minutes, so that not
-each pull waits for it.
+A firewall may drop packets between workers, which shows only as a timeout. All nodes are probed
+in parallel, and one that times out is skipped for some minutes, so that not every pull waits
+for it.
 """
 
 import asyncio
@@ -16,25 +16,27 @@ _log = structlog.get_logger(__name__)
 
 ANSWER_SECONDS = 1.0
 SILENT_SECONDS = 300.0
-"""For so long a host that did not answer is not tried again, unless no other has the image."""
+"""How long a node that timed out is skipped, unless no other node has the image."""
 
 
 class ReachableHosts:
-    """Remembers silent hosts of the cluster; addresses are `HOST:PORT`."""
+    """Remembers unreachable nodes; addresses are `HOST:PORT`."""
 
     def __init__(self) -> None:
         self._silent_until: dict[str, float] = {}
 
     async def among(self, addresses: Sequence[str]) -> tuple[str, ...]:
-        """Return those that accept connections, in the same order."""
+        """Return the addresses that accept connections, in the same order."""
         now = monotonic()
         self._silent_until = {
-            each: until for each, until in self._silent_until.items() if now < until
+            address: until for address, until in self._silent_until.items() if now < until
         }
-        tried = [each for each in addresses if each not in self._silent_until] or addresses
+        tried = [
+            address for address in addresses if address not in self._silent_until
+        ] or addresses
         async with asyncio.TaskGroup() as group:
-            answers = {each: group.create_task(self._answers(each)) for each in tried}
-        return tuple(each for each, answer in answers.items() if answer.result())
+            answers = {address: group.create_task(self._answers(address)) for address in tried}
+        return tuple(address for address, answer in answers.items() if answer.result())
 
     async def _answers(self, address: str) -> bool:
         host, _, port = address.rpartition(":")
@@ -45,7 +47,7 @@ class ReachableHosts:
             _log.warning("a host with an image does not answer: is its port open?", at=address)
             self._silent_until[address] = monotonic() + SILENT_SECONDS
             return False
-        except OSError as error:  # told at once, so there is nothing to save
+        except OSError as error:  # fails fast, so there is no need to skip it later
             _log.info("a host with an image refuses connections", at=address, why=str(error))
             return False
         writer.close()

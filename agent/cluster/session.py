@@ -1,9 +1,8 @@
 """One session with a manager: register, send heartbeats and statuses, receive assignments.
 
-Works on any `MessageStream`, a stream of messages (`agent.cluster.session_stream` has the one
-over gRPC). Assignments go to a `Listener` (`agent.cluster.worker`) after a check that they are
-not older than those it has. Which manager to connect to, and when to try again, is up to
-`agent.cluster.cluster_agent`.
+Works on any `MessageStream` (`agent.cluster.session_stream` implements it over gRPC).
+Assignments go to a `Listener` (`agent.cluster.worker`) after a check that they are not older
+than its current ones. `agent.cluster.cluster_agent` chooses the manager and handles retries.
 """
 
 import asyncio
@@ -26,7 +25,8 @@ from shoal.model.volumes.locations import HostVolumes
 _log = structlog.get_logger(__name__)
 
 SILENT_HEARTBEATS = 2
-"""A manager answers each heartbeat; if it is silent for longer than this, the session ends."""
+"""Managers acknowledge each heartbeat; the session ends after this many intervals of silence.
+"""
 
 
 class MessageStream(Protocol):
@@ -49,7 +49,7 @@ class Listener(Protocol):
 
     @property
     def network_applied(self) -> bool:
-        """Whether the kernel's network is as the last assignments want it."""
+        """Whether the kernel's network matches the last assignments."""
         ...
 
     async def apply(self, stamp: Stamp, assignments: Assignments) -> None:
@@ -97,11 +97,11 @@ class Session:
         self._message_received = asyncio.Event()
 
     def wake(self) -> None:
-        """Send soon what is new: a status, a description."""
+        """Wake the sender to report a new status or description."""
         self._woken.set()
 
     def end(self, reason: ClusterError) -> None:
-        """Let `run` raise this."""
+        """End the session; `run` raises `reason`."""
         self._end_reason = reason
         self._message_received.set()
 
@@ -110,7 +110,7 @@ class Session:
 
         Raises:
             PermissionDenied: the manager does not know this node.
-            Unavailable: the manager cannot be reached, is silent, or is behind this node.
+            Unavailable: the manager is unreachable, times out, or is behind this node.
             ClusterError: the manager refuses for another reason.
         """
         try:
@@ -154,7 +154,7 @@ class Session:
     # -- receiving
 
     async def _read_ahead(self) -> None:
-        """Read messages while older ones are applied, so that several are applied at once."""
+        """Read messages while older ones are being applied, to apply them in batches."""
         while True:
             try:
                 async with asyncio.timeout(SILENT_HEARTBEATS * self._heartbeat):
@@ -173,10 +173,10 @@ class Session:
                 case "status_ack":
                     self._reports.acknowledge(message.status_ack.sequence)
                 case _:
-                    continue  # the answer to a heartbeat; only its arrival matters
+                    continue  # a heartbeat acknowledgement; only its arrival matters
 
     async def _apply_received(self) -> None:
-        """Apply all that has arrived; at the end of the stream do so first, then raise."""
+        """Apply received assignments; when the stream ends, apply the rest and raise."""
         while True:
             await self._message_received.wait()
             self._message_received.clear()
@@ -197,7 +197,7 @@ class Session:
         stamp = from_message(message.stamp, Stamp)
         if stamp < known:
             raise Unavailable(
-                f"the manager is behind: it speaks of {stamp}, and {known} is applied already"
+                f"the manager is behind: it sent {stamp}, but {known} is already applied"
             )
         if not message.complete and (
             self._sequence == 0 or message.sequence != self._sequence + 1
@@ -243,7 +243,8 @@ class Session:
             self._reported_sequence = self._handled_sequence
             applied = dispatcher_pb2.Applied(sequence=self._reported_sequence)
             messages.append(dispatcher_pb2.AgentMessage(applied=applied))
-        # Before the statuses: who sees a task run must know of the volume that it has created.
+        # Before the statuses: a manager that sees a task running must already know its new
+        # volume.
         present = (self._describe(), self._routes(), self.volumes())
         if present != self._described:
             self._described = present

@@ -60,7 +60,7 @@ class GrpcMessageStream:
 async def connect_to_manager(
     address: str, identity: Identity, time_limit: float
 ) -> AsyncIterator[GrpcMessageStream]:
-    """Connect to the manager at `host:port`; Unavailable if that takes too many seconds."""
+    """Connect to the manager at `host:port`; Unavailable on timeout."""
     async with channel(address, identity) as connection:
         await _wait_until_connected(connection, min(CONNECT_SECONDS, time_limit))
         stream: Stream = dispatcher_pb2_grpc.DispatcherStub(connection).Session()

@@ -1,8 +1,8 @@
 """Status reports: the newest status of each task, kept until a manager has stored it.
 
-One update is sent at a time; statuses that arrive meanwhile go into the next one, only the
-newest of each task. A new session gets all statuses again: that costs a manager little, and
-repairs whatever was lost. Filled by the task managers, sent by `agent.cluster.session`.
+One update is in flight at a time; statuses that arrive meanwhile go into the next one, only the
+newest per task. A new session gets all statuses again, which is cheap and repairs any loss.
+Filled by the task managers, sent by `agent.cluster.session`.
 """
 
 from collections.abc import Callable, Mapping
@@ -34,13 +34,13 @@ class Reports:
         self._waiting.pop(task, None)
 
     def begin_session(self) -> None:
-        """Start again with a new manager: everything is to be sent."""
+        """Reset for a new session: all statuses are sent again."""
         self._sequence = 0
         self._sent = ()
         self._waiting = dict.fromkeys(self._newest)
 
     def take(self) -> tuple[int, Mapping[TaskID, TaskStatus]] | None:
-        """Return the next update and its number; None if there is none or one is on its way."""
+        """Return the next update and its number; None if idle or one is in flight."""
         if self._sent or not self._waiting:
             return None
         self._sequence += 1

@@ -1,8 +1,8 @@
 """The worker: runs the tasks that managers assign to this node, and sets up their networks.
 
 New assignments are written to the journal before they are applied, statuses soon after they
-change. `restore` loads the journal, so that a restarted agent adopts its containers and goes on
-without a manager. `run` works until cancelled. `agent.cluster.session` talks to the managers.
+change. `restore` loads the journal, so that a restarted agent adopts its containers and
+continues without a manager. `agent.cluster.session` talks to the managers.
 """
 
 import asyncio
@@ -43,12 +43,11 @@ _log = structlog.get_logger(__name__)
 NETWORK_RETRY_SECONDS = 1.0
 TASK_RETRY = Backoff(first=1.0, cap=60.0)
 JOURNAL_DELAY_SECONDS = 0.25
-"""Statuses are written to the journal after this delay, many at once. If one is lost in a
-crash, its step is repeated."""
+"""Statuses are journaled in batches after this delay. A crash only repeats a task's step."""
 
 
 class Controllers(Protocol):
-    """Makes the controllers of tasks."""
+    """Creates task controllers."""
 
     def make(self, task: AssignedTask) -> Controller:
         """Return a controller for one task; it finds the task's container if there is one."""
@@ -67,7 +66,7 @@ class ClusterNetwork(Protocol):
         ...
 
     async def set_networks(self, assignments: Assignments) -> None:
-        """Set up the cluster networks of this host's containers; done when it returns.
+        """Set up the cluster networks of this host's containers, synchronously.
 
         Uses the networks, endpoints and services of these assignments. Idempotent.
         """
@@ -79,10 +78,10 @@ class ClusterNetwork(Protocol):
 
 
 class Payloads(Protocol):
-    """Holds for the controllers what is never on disk: secrets, configs, credentials."""
+    """Holds secrets, configs and credentials for the controllers, in memory only."""
 
     def update(self, assignments: Assignments) -> None:
-        """Replace everything by what these assignments contain."""
+        """Replace all content with that of these assignments."""
         ...
 
 
@@ -95,7 +94,7 @@ class Ingress(Protocol):
         ...
 
     async def restore(self, assignments: Assignments) -> None:
-        """Leave the Traefik of the journal's tasks as it is, until `update` is called."""
+        """Keep the journaled Traefik's state unchanged until `update` is called."""
         ...
 
     def update(self, assignments: Assignments) -> None: ...
@@ -161,7 +160,7 @@ class Worker:
 
     @property
     def network_applied(self) -> bool:
-        """Whether the kernel's network and Traefik are as the last assignments want them."""
+        """Whether the kernel's network and Traefik match the last assignments."""
         assignments = self._assignments
         return (
             assignments.mesh == self._mesh
@@ -178,7 +177,7 @@ class Worker:
     # -- assignments
 
     async def restore(self) -> None:
-        """Load networks and tasks from the journal; before the engine adopts its containers."""
+        """Load networks and tasks from the journal, before containers are adopted."""
         content = await asyncio.to_thread(self._journal.load)
         self._journal_content = content
         self._statuses = dict(content.statuses)
@@ -190,7 +189,7 @@ class Worker:
         self._update_tasks(content.assignments)
 
     async def apply(self, stamp: Stamp, assignments: Assignments) -> None:
-        """Apply new assignments; return when they are in the journal and being worked on."""
+        """Apply new assignments; return once they are journaled and in progress."""
         self._assignments = assignments
         self._payloads.update(assignments)
         self._journal_content = replace(self._journal_content, stamp=stamp)
@@ -205,7 +204,7 @@ class Worker:
             self._remove_unknown_containers()
 
     async def raise_stamp(self, stamp: Stamp, managers: ManagerSet) -> None:
-        """Refuse earlier assignments and other managers from now on; tasks stay as they are."""
+        """Reject older assignments and other managers from now on; tasks keep running."""
         self._assignments = replace(self._assignments, managers=managers)
         self._journal_content = replace(self._journal_content, stamp=stamp)
         await self._save()
@@ -213,7 +212,7 @@ class Worker:
     async def release(self) -> None:
         """Forget mesh, ports and journal when leaving the cluster.
 
-        Call `remove_all` while `run` still works, then end `run`, then call this.
+        Call `remove_all` while `run` is active, then cancel `run`, then call this.
         """
         self._journal_content, self._assignments, self._statuses = Entry(), NOTHING, {}
         self._removed.clear()
@@ -315,7 +314,7 @@ class Worker:
     async def run(self) -> None:
         """Run all tasks until cancelled; cancelling stops no container.
 
-        It can be run again and goes on with every task it had: leaving a cluster does that.
+        It can be run again and resumes all its tasks; leaving a cluster relies on that.
         """
         self._started = asyncio.Queue()
         for task_manager in self._managers.values():
@@ -350,9 +349,10 @@ class Worker:
         self._ended.set()
 
     def _waits_for_forgotten_task(self, task: AssignedTask) -> bool:
-        """Whether a task that managers do not know still writes to a new task's mounts.
+        """Whether a task unknown to the managers still writes to a new task's mounts.
 
-        Managers keep the tasks of one volume apart, but after a restore they know only one.
+        Managers serialize the tasks of one volume, but after a restore they know only one of
+        them.
         """
         sources = _written_sources(task)
         if not sources or self._statuses[task.id].state >= TaskState.STARTING:
@@ -375,7 +375,7 @@ class Worker:
                 await asyncio.sleep(JOURNAL_DELAY_SECONDS)
                 await self._save()
             except asyncio.CancelledError:
-                await self._save()  # an orderly end leaves nothing unsaved
+                await self._save()  # flush on a clean shutdown
                 raise
             except ClusterError as error:
                 _log.error("journal not written", reason=str(error))
@@ -395,7 +395,7 @@ class Worker:
             try:
                 await asyncio.shield(writing)
             except asyncio.CancelledError:
-                # The thread goes on: a journal must not appear after it was removed
+                # The thread keeps running: it must not recreate a removed journal
                 # (test_leaving_removes_everything).
                 await writing
                 raise
@@ -417,7 +417,7 @@ class Worker:
     # -- network
 
     async def _set_up_network(self) -> None:
-        """Set up the network as assigned; what fails now is tried again by `run`."""
+        """Set up the network as assigned; `run` retries whatever fails."""
         async with self._network_lock:  # an older call must not finish after a newer one
             assignments = self._assignments
             for set_up in (self._set_mesh, self._set_networks, self._set_ingress):
@@ -474,9 +474,11 @@ def _unchanged(old: _Networks, new: _Networks) -> bool:
 
 
 def _written_sources(task: AssignedTask) -> set[str]:
-    return {one.source for one in task.container.mounts if one.source and not one.read_only}
+    return {
+        mount.source for mount in task.container.mounts if mount.source and not mount.read_only
+    }
 
 
 def _to_remove(task: AssignedTask) -> AssignedTask:
-    """Return the task as one to remove; no manager will report any more that it is drained."""
+    """Return the task marked for removal and drained: no manager will do that."""
     return replace(task, desired_state=TaskState.REMOVE, drained=True)

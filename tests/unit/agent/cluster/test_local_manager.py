@@ -60,7 +60,7 @@ def test_what_the_cli_sends_by_itself_is_taken() -> None:
     ],
 )
 def test_what_it_would_have_to_ignore_is_refused(field: str, change: dict[str, object]) -> None:
-    with pytest.raises(InvalidArgument, match=f"{field}: .* keeps its addresses") as refusal:
+    with pytest.raises(InvalidArgument, match=f"{field}: .* cluster's addresses") as refusal:
         check_force_new_cluster(replace(BY_THE_CLI, **change), Role.MANAGER, CONFIG, "")
     assert refusal.value.field == field
 
