@@ -1,1 +1,1 @@
-"""The wire between managers and agents: contracts, generated stubs, conversion to the model."""
+"""The manager-agent protocol: definitions, generated stubs and model conversion."""

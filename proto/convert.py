@@ -1,9 +1,8 @@
-"""Model structs to protobuf messages and back, field by field, by name.
+"""Converts model structs to protobuf messages and back, matching fields by name.
 
-No list of fields is kept by hand: each struct of `shoal.model` that crosses the wire has a
-message with the same field names, `tests/unit/proto/test_convert.py` proves that none is
-without a partner, and the converter of each pair is built once. Used by the dispatcher and the
-agent's session; nobody else sees messages.
+Each `shoal.model` struct that crosses the wire has a message with the same field names, which
+`tests/unit/proto/test_convert.py` checks. Each pair's converter is built once. Only the
+dispatcher and the agent's session see messages.
 """
 
 import enum
@@ -31,7 +30,7 @@ def to_message(value: msgspec.Struct, message: M) -> M:
 
 
 def from_message(message: Message, model: type[T]) -> T:
-    """The struct of a message. Unset fields take the struct's defaults."""
+    """Convert a message to a struct. Unset fields take the struct's defaults."""
     found: dict[str, Any] = {}
     for name, read in _readers(model):
         value = read(message)
@@ -46,12 +45,12 @@ Read = Callable[[Any], Any]
 
 
 def message_field(name: str) -> str:
-    """The message's name of a struct's field: a trailing underscore is Python's need only."""
+    """Return a struct field's protobuf name, without a trailing underscore."""
     return name.rstrip("_")
 
 
 def bare(annotation: Any) -> tuple[Any, bool]:
-    """A type without `None`, and whether None was allowed."""
+    """Return a type without `None`, and whether it was optional."""
     if get_origin(annotation) in (types.UnionType, Union):
         rest = [arg for arg in get_args(annotation) if arg is not type(None)]
         return rest[0], True

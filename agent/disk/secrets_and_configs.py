@@ -1,8 +1,8 @@
 """Writes the secrets and configs of this host's tasks to files in memory, not on disk.
 
-Each task has a directory in a tmpfs of the agent, and each file is bind-mounted into its
-container. The tmpfs stays mounted when the agent stops, so a restarted agent finds the files.
-What managers sent is otherwise kept in the agent's memory only.
+Each task has a directory in the agent's tmpfs, and each file is bind-mounted into its
+container. The tmpfs outlives the agent, so a restarted agent finds the files. Otherwise the
+content is kept only in the agent's memory.
 """
 
 import asyncio
@@ -124,17 +124,17 @@ class SecretsAndConfigs:
         task_directory = self.directory_of(task)
         files = [task_directory / f"{number}" for number in range(len(references))]
         missing = [(f, w) for f, w in zip(files, references, strict=True) if not f.exists()]
-        for _, each in missing:
-            _check_payload(each)
+        for _, reference in missing:
+            _check_payload(reference)
         if missing:
             self.make_directory(task)
-        for file, each in missing:
-            payload = each.payload()
+        for file, reference in missing:
+            payload = reference.payload()
             if payload is not None:
-                write_file(file, payload.data, each.file)
+                write_file(file, payload.data, reference.file)
         return tuple(
-            ProvidedFile(str(file), each.target, each.is_config)
-            for file, each in zip(files, references, strict=True)
+            ProvidedFile(str(file), reference.target, reference.is_config)
+            for file, reference in zip(files, references, strict=True)
         )
 
 
@@ -142,7 +142,7 @@ def _check_payload(reference: _FileReference) -> None:
     payload = reference.payload()
     if payload is None:
         raise Unavailable(
-            f"{reference.name} has not been told to this host yet", retry_after=1.0
+            f"{reference.name} has not been sent to this node yet", retry_after=1.0
         )
     if payload.error:
         raise FailedPrecondition(f"{reference.name}: {payload.error}")
@@ -160,10 +160,12 @@ def mount_memory(directory: Path, *, executable: bool = False) -> None:
         except OSError:
             libc.mount("tmpfs", directory, flags, "tmpfs", _PLAIN)
     except OSError as error:
-        raise Unavailable(f"no memory for secrets at {directory}: {error.strerror}") from error
+        raise Unavailable(
+            f"cannot mount a tmpfs for secrets at {directory}: {error.strerror}"
+        ) from error
 
 
 def write_file(file: Path, data: bytes, reference: ReferenceFile) -> None:
-    """Write a file with its owner and mode; it appears complete, by a rename."""
+    """Write a file atomically, with its owner and mode."""
     owner = int(reference.uid or 0), int(reference.gid or 0)
     replace_file(file, data, reference.mode, sync="none", owner=owner)

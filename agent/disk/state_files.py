@@ -2,12 +2,12 @@
 
 Two ways to write a record:
 
-* `keep` is for what has already happened: a container ended or was removed, an image lost its
-  name, a manager sent an assignment. It never fails for lack of space. If the disk refuses, the
-  record stays in memory and in the run directory (a tmpfs that survives a restart of the
-  agent), and `run` writes it to disk as soon as there is space.
-* `write` is for new requests of users. It fails on a full disk, because a power cut would lose
-  what is only in memory.
+* `keep` records what already happened: a container exited or was removed, an image was
+  untagged, an assignment arrived. It never fails for lack of space: the record stays in memory
+  and in the run directory (a tmpfs that survives an agent restart), and `run` writes it to disk
+  once there is space.
+* `write` is for new user requests. It fails on a full disk, because a power cut would lose a
+  record that is only in memory.
 
 Records are small files that are always replaced as a whole. Used for container records, the
 image catalog and the agent's journal.
@@ -167,14 +167,14 @@ def replace(file: Path, content: bytes) -> None:
 def empty(directory: Path) -> None:
     """Make the directory empty, and create it if it is missing.
 
-    An existing one is not replaced, because a full disk may refuse to create another.
+    An existing one is reused, because a full disk may refuse to create another.
     """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    for each in tuple(directory.iterdir()):
-        if each.is_dir() and not each.is_symlink():
-            remove_tree(each)
+    for entry in tuple(directory.iterdir()):
+        if entry.is_dir() and not entry.is_symlink():
+            remove_tree(entry)
         else:
-            each.unlink()
+            entry.unlink()
 
 
 def _read_pending(directory: Path) -> Mapping[Path, bytes]:

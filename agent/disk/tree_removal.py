@@ -14,10 +14,10 @@ _SECONDS = 3600.0
 
 
 def remove_tree(directory: Path) -> None:
-    """Remove a directory with its content; one that does not exist is fine. Blocks.
+    """Remove a directory tree, if it exists. Blocking.
 
-    Symbolic links are not followed. Commands can nest directories more deeply than Python's
-    functions can follow, and `rm` removes those, too.
+    Symbolic links are not followed. Trees that exceed Python's recursion limit are removed with
+    `rm`.
 
     Raises:
         OSError: something cannot be removed.
@@ -41,7 +41,7 @@ def remove_tree_if_possible(directory: Path) -> None:
 
 @contextlib.asynccontextmanager
 async def temporary_directory(parent: Path) -> AsyncIterator[Path]:
-    """Make a directory and remove it at the end, whenever the caller is cancelled."""
+    """Create a temporary directory, and remove it on exit or cancellation."""
     made: list[Path] = []
     try:
         await uninterrupted(

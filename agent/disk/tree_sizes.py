@@ -1,4 +1,4 @@
-"""Measures how much disk space directories take: volumes, and what containers wrote.
+"""Measures the disk usage of directories: volumes and containers' writable layers.
 
 Measuring a million files takes minutes, and monitoring tools ask every few seconds. So requests
 for the same directory share one measurement, and at most two threads measure. Called by the
@@ -17,7 +17,7 @@ _MAX_THREADS = 2
 
 
 class _Measurement:
-    """The last measurement of a directory that somebody asks about, and when it started."""
+    """The last measurement of a requested directory, and when it started."""
 
     def __init__(self) -> None:
         self.lock = asyncio.Lock()
@@ -33,7 +33,7 @@ class TreeSizes:
         self._measurements = WeakValueDictionary[Path, _Measurement]()
 
     async def of(self, directory: Path) -> int:
-        """Return how many bytes the files in a directory hold."""
+        """Return the total size of the files in a directory, in bytes."""
         requested_at = monotonic()
         measurement = self._measurements.setdefault(directory, _Measurement())
         async with measurement.lock:
@@ -46,10 +46,10 @@ class TreeSizes:
 
 
 def size_of(directory: Path) -> int:
-    """Return how many bytes a tree's files hold; one with several hard links counts once.
+    """Return a tree's size in bytes; hard-linked files count once.
 
-    Directories may be nested more deeply than Python's functions can be. What lies below the
-    longest path that the kernel takes is not counted.
+    Iterative, because trees can exceed Python's recursion limit. Paths beyond the kernel's
+    length limit are not counted.
     """
     total = 0
     seen: set[tuple[int, int]] = set()

@@ -1,10 +1,10 @@
 """Removes old build caches and unused images when a disk fills up, as the kubelet does.
 
-First go caches of `RUN --mount=type=cache` that no build has used for some days. Then go images
-that no container uses and that can be had again, the oldest first, until disk usage is `MARGIN`
-percent below the threshold in the host's settings. Images loaded, built or tagged here
-stay, because no registry has them so; copies of other hosts' images go if one of those still
-has them. No event tells that a disk fills up, so the usage is checked every minute.
+First it deletes `RUN --mount=type=cache` caches unused for some days. Then it deletes unused
+images that can be pulled again, oldest first, until disk usage is `MARGIN` percent below the
+configured threshold. Images loaded, built or tagged here are kept; copies from other nodes are
+deleted if one of those still has them. There is no event for a filling disk, so usage is polled
+every minute.
 """
 
 import asyncio
@@ -29,9 +29,9 @@ CHECK_SECONDS = 60.0
 MARGIN = 5
 """Removal stops at this many percentage points below the threshold."""
 MIN_AGE = timedelta(minutes=10)
-"""Younger images stay: they were probably pulled to be used soon."""
+"""Newer images are kept: they were probably pulled to be used soon."""
 CACHE_AGE = timedelta(days=2)
-"""Caches that a build has used more recently stay."""
+"""Caches used more recently than this are kept."""
 _LONG_AGO = datetime.min.replace(tzinfo=UTC)
 
 
@@ -62,7 +62,7 @@ class ImageGarbageCollector:
 
     Args:
         caches: the cache mounts on the same disk.
-        threshold: disk usage in percent from which images are removed; 0 disables it.
+        threshold: disk usage (%) that triggers removal; 0 disables it.
         usage_percent: returns the present disk usage.
     """
 

@@ -1,8 +1,8 @@
 """Deletes images that `shoal deploy` built once nothing refers to them.
 
-An image stays while it has a tag, a container or a child image on this host, or while a service
-or a kept version of an app names it. Only managers know the latter, so a host without an answer
-deletes nothing.
+An image is kept while it has a tag, container or child image on this host, or while a service
+or stored app version uses it. Only managers know the latter, so nothing is deleted without
+their response.
 """
 
 import asyncio
@@ -58,7 +58,7 @@ class OldDeployImages:
             try:
                 await self.check()
             except (ClusterError, OSError) as error:
-                _log.info("old images of deploys are kept for now", reason=str(error))
+                _log.info("cleanup of old deploy images postponed", reason=str(error))
 
     async def check(self) -> None:
         """Delete the images that were also unused at the previous check."""

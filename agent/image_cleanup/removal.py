@@ -18,7 +18,7 @@ from shoal.model.errors import Conflict, NotFound, PermissionDenied, Unavailable
 _log = structlog.get_logger(__name__)
 
 Removed = tuple[tuple[str, str], ...]
-"""Pairs of `Untagged` or `Deleted` and the name or id."""
+"""Pairs of an action (`Untagged` or `Deleted`) and a name or id."""
 
 
 class ImageRemoval:
@@ -34,7 +34,7 @@ class ImageRemoval:
         """Remove an image by name or id.
 
         Raises:
-            Conflict: it is in use, or the last copy of what a service needs.
+            Conflict: it is in use, or is the last copy of an image that a service needs.
         """
         image = find_in_repository(self._store.find, name)
         going = self._going_with(image, name, force=force)
@@ -49,7 +49,7 @@ class ImageRemoval:
                     ) from error
                 _log.warning("removed by force, maybe the last copy", image=image.id)
             own = image.unpublished_manifests
-            services = " and ".join(sorted({s for each in own for s in last.get(each, ())}))
+            services = " and ".join(sorted({s for digest in own for s in last.get(digest, ())}))
             if services and not force:
                 raise _conflict(
                     image,
@@ -67,7 +67,7 @@ class ImageRemoval:
     async def _remove(
         self, image: Image, name: str, *, force: bool, prune_parents: bool
     ) -> Removed:
-        known = {each.id for each in self._store.list()}
+        known = {stored.id for stored in self._store.list()}
         removed = await self._store.remove(name, force=force, prune_parents=prune_parents)
         for action, target in removed:
             if action == "Untagged":
@@ -77,11 +77,11 @@ class ImageRemoval:
         return removed
 
     def _going_with(self, image: Image, name: str, *, force: bool) -> list[str]:
-        """Return the unpublished manifests that may go: of it, unnamed parents and stages."""
+        """Return the unpublished manifests of it and its unnamed parents and stages."""
         is_id = image.id.removeprefix("sha256:").startswith(name.removeprefix("sha256:"))
         if (len(image.names) > 1 and not is_id) or (not force and self._store.is_used(image)):
-            return []  # it only loses a name, or the store refuses
-        unnamed = {each.id: each for each in self._store.list() if not each.names}
+            return []  # it is only untagged, or the store refuses
+        unnamed = {stored.id: stored for stored in self._store.list() if not stored.names}
         digests, waiting = list[str](), [image]
         while waiting:
             going = waiting.pop()
@@ -102,10 +102,10 @@ class ImageRemoval:
         """Remove an image with all its names, unless a container, image or service needs it."""
         removed: list[tuple[str, str]] = []
         if len(image.names) > 1 and await self._is_last(image):
-            return []  # before it loses its first name
+            return []  # check before removing its first name
         for name in image.names or (image.id,):
-            # Conflict: it is in use. NotFound: it went with another of its names.
-            # PermissionDenied: a deployer prunes, and the name is a privileged service's.
+            # Conflict: it is in use. NotFound: it was removed with another name.
+            # PermissionDenied: a deployer is pruning a privileged service's image.
             with contextlib.suppress(Conflict, NotFound, PermissionDenied):
                 removed += await self.remove(name)
         return removed

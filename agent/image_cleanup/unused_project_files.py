@@ -1,7 +1,7 @@
-"""Deletes the uploaded files of projects once nothing needs them.
+"""Deletes uploaded project files once nothing needs them.
 
-Only managers know which ones services and kept versions name, so a host without an answer
-deletes nothing. An upload that no manager has named yet waits for its deploy.
+Only managers know which ones services and stored versions use, so nothing is deleted without
+their response. An upload that no manager has referenced yet is kept for its deploy.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ class UnusedProjectFiles:
             try:
                 await self.check()
             except (ClusterError, OSError) as error:
-                _log.info("uploaded files of projects are kept for now", reason=str(error))
+                _log.info("cleanup of uploaded project files postponed", reason=str(error))
 
     async def check(self) -> None:
         """Delete the images that were also unused at the previous check."""

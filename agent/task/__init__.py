@@ -1,1 +1,1 @@
-"""Runs a task on its host: `machine` decides the next step, `manager` does it."""
+"""Runs a task on its host: `machine` decides the next step, `manager` executes it."""

@@ -7,8 +7,8 @@ connects them. Invariant: no returned status is lower than the given one.
     accepted -> preparing -> ready -> starting -> running -> complete
                  PREPARE             START         WAIT
 
-A failure before STARTING leads to REJECTED, a later one to FAILED; STOP leads to SHUTDOWN. A
-failure that may pass leaves the state unchanged, and the status says why the task waits.
+A failure before STARTING results in REJECTED, a later one in FAILED; STOP results in SHUTDOWN.
+A retryable failure leaves the state unchanged, and the status says why the task waits.
 """
 
 from collections.abc import Mapping
@@ -40,7 +40,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         restarted: the container has not ended, because a user restarted it.
-        stopped: why the container was stopped although its task is wanted; no failure.
+        stopped: why the container was stopped although its task should run; not a failure.
         container: its latest state.
     """
 
@@ -137,12 +137,12 @@ def with_progress(status: TaskStatus, progress: str, now: datetime) -> TaskStatu
 
 
 def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
-    """Return the status with what a task waits for; the error of an earlier try says more."""
+    """Return the status with the reason for a delay, unless it has a retry error."""
     if status.state > TaskState.RUNNING or status.message.startswith(_RETRY):
         return status
     if reason == status.err:
         return status
-    if status.state is TaskState.RUNNING:  # its timestamp says since when it runs
+    if status.state is TaskState.RUNNING:  # keep the timestamp: it is the start time
         return replace(status, err=reason)
     return replace(status, timestamp=now, err=reason)
 

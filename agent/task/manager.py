@@ -1,7 +1,7 @@
-"""Runs one task on this host: asks the state machine, does the step, reports the status.
+"""Runs one task on this host: executes the state machine's steps and reports status.
 
 `agent.cluster.worker` starts one coroutine per task. A new desired state interrupts the current
-step only if that step is no longer needed (an image pull, waiting for the end). An unexpected
+step only if that step is no longer needed (an image pull, waiting for exit). An unexpected
 error fails only its own task, and is logged with its traceback.
 """
 
@@ -29,7 +29,7 @@ _log = structlog.get_logger(__name__)
 DRAIN_SECONDS = 3.0
 """How long stopping a task waits until load balancers no longer send it requests."""
 ROUTED_DRAIN_SECONDS = 30.0
-"""The same behind Traefik: more than a stuck one lives, less than managers' `STOP_MARGIN`."""
+"""The same behind Traefik: longer than a hung Traefik survives, shorter than `STOP_MARGIN`."""
 PROGRESS_SECONDS = 60.0
 """Interval of progress reports until a task has started; well below the deadline of updates."""
 RETRIES = Backoff(first=0.25, cap=30.0)
@@ -127,7 +127,7 @@ class TaskManager:
             return
 
     async def _attempt(self, step: Step) -> Outcome | None:
-        """Do a step; return None if it was interrupted because another one is due."""
+        """Run a step; return None if another step interrupted it."""
         async with asyncio.TaskGroup() as group:
             work = group.create_task(self._run_step(step), name=f"{step} {self._task.id}")
             watch = group.create_task(self._interrupt(step, work), name="interrupt")
@@ -142,7 +142,7 @@ class TaskManager:
         work.cancel()
 
     async def _report_progress(self) -> None:
-        """Report how far a pull or a copy is, as long as there is progress."""
+        """Report the progress of a pull or copy whenever it changes."""
         last_progress = self._controller.progress()
         while True:
             await asyncio.sleep(PROGRESS_SECONDS)
@@ -181,7 +181,7 @@ class TaskManager:
         )
 
     async def _wait_until_drained(self) -> None:
-        """Wait until no host sends requests to this task any more, if it has received any."""
+        """Wait until no node sends requests to this task, if it was running."""
         if self._status.state is not TaskState.RUNNING:
             return
         seconds = ROUTED_DRAIN_SECONDS if self._task.routed else DRAIN_SECONDS

@@ -97,7 +97,7 @@ async def test_files_go_with_their_task(place: Path) -> None:
 
 async def test_what_is_missing_is_waited_for_or_refused(place: Path) -> None:
     dependencies = SecretsAndConfigs(place)
-    with pytest.raises(Unavailable, match="secret one has not been told"):
+    with pytest.raises(Unavailable, match="secret one has not been sent"):
         await dependencies.provide(TASK)
     gone = {"s1": Payload(id="s1", error="one does not exist any more")}
     dependencies.update(replace(TOLD, secrets=gone))

@@ -10,19 +10,19 @@ MAIL = {"sub": "7", "email": "alice@example.com"}
 VERIFIED = {"sub": "7", "email_verified": True}
 
 
-def test_a_verified_address_vouches_for_no_other() -> None:
+def test_email_verified_does_not_apply_to_a_different_email() -> None:
     other = VERIFIED | {"email": "other@example.com", "groups": ["staff"]}
     assert with_user_info(MAIL, other) == MAIL | {"groups": ["staff"]}
     assert with_user_info(VERIFIED, MAIL) == MAIL
 
 
-def test_the_user_info_verifies_its_own_address() -> None:
+def test_user_info_can_verify_the_same_email() -> None:
     for claims in ({"sub": "7"}, MAIL, MAIL | {"email": "Alice@example.com"}):
         assert with_user_info(claims, MAIL | VERIFIED) == MAIL | VERIFIED | claims
     assert with_user_info(MAIL | VERIFIED, {"sub": "7"}) == MAIL | VERIFIED
 
 
-def test_that_of_another_user_adds_nothing() -> None:
+def test_user_info_of_another_subject_is_ignored() -> None:
     assert with_user_info(MAIL, {"sub": "8", "groups": ["staff"]}) == MAIL
 
 
@@ -30,11 +30,11 @@ BY_EMAIL = OidcSettings(admins=("Alice@example.com",))
 
 
 @pytest.mark.parametrize("value", [True, "true", "True", "1", 1])
-def test_entra_verifies_an_address_with_xms_edov(value: object) -> None:
+def test_entra_xms_edov_claim_verifies_email(value: object) -> None:
     assert role_of(BY_EMAIL, MAIL | {"xms_edov": value}) is Role.ADMIN
 
 
-def test_xms_edov_does_not_verify_an_address_from_the_user_info() -> None:
+def test_xms_edov_does_not_verify_email_from_user_info() -> None:
     assert with_user_info({"sub": "7", "xms_edov": True}, MAIL) == MAIL
 
 

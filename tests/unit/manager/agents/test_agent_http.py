@@ -24,11 +24,11 @@ from tests.unit.manager.api.manager_api import ME, WORKER, Client, Manager, mana
 from tests.unit.manager.api.test_cluster import service_of, task_of
 
 PLAIN = "c" * 64
-"""A container that is no task's, on the worker."""
+"""A standalone container on the worker."""
 
 
 class Agent:
-    """Answers like an agent with a few containers."""
+    """A fake agent API with a few containers."""
 
     def __init__(self, containers: dict[str, list[tuple[int, str]]]) -> None:
         self.containers = containers
@@ -125,7 +125,7 @@ async def place(manager: Manager, *nodes: NodeID) -> None:
 
 
 async def read_lines(client: Client, path: str, count: int | None) -> list[tuple[int, str]]:
-    """Return so many lines, or all if there are fewer."""
+    """Read `count` lines, or all if there are fewer."""
     splitter, found = LineSplitter(terminal=False), []
     async with client.session.get(f"http://docker{path}") as answer:
         assert answer.status == 200, await answer.text()
@@ -141,7 +141,7 @@ def at(second: int) -> str:
     return f"2026-11-24T10:00:{second:02}.000000000Z"
 
 
-async def test_lines_of_all_tasks_with_details(tmp_path: Path) -> None:
+async def test_service_logs_merge_all_tasks_with_details(tmp_path: Path) -> None:
     m1 = Agent({"1" * 64: [(STDOUT, f"{at(1)} one\n"), (STDERR, f"{at(3)} three\n")]})
     w1 = Agent({"2" * 64: [(STDOUT, f"{at(2)} two\n")]})
     async with with_agents(tmp_path, m1=m1, w1=w1) as (manager, client):
@@ -163,7 +163,7 @@ async def test_lines_of_all_tasks_with_details(tmp_path: Path) -> None:
         assert only == [(STDOUT, "two\n")]
 
 
-async def test_what_is_missing_is_told_at_the_end(tmp_path: Path) -> None:
+async def test_unreachable_node_is_reported_at_end_of_logs(tmp_path: Path) -> None:
     m1 = Agent({"1" * 64: [(STDOUT, f"{at(1)} one\n")]})
     async with with_agents(tmp_path, m1=m1) as (manager, client):
         await place(manager, ME, WORKER)
@@ -176,7 +176,7 @@ async def test_what_is_missing_is_told_at_the_end(tmp_path: Path) -> None:
         assert (await client.ask("GET", "/services/nope/logs?stdout=1"))[0] == 404
 
 
-async def test_following_takes_in_new_tasks_and_goes_on_after_a_break(tmp_path: Path) -> None:
+async def test_follow_adds_new_tasks_and_resumes_after_disconnect(tmp_path: Path) -> None:
     lines = [(STDOUT, f"{at(1)} one\n")]
     m1, w1 = Agent({"1" * 64: lines}), Agent({"2" * 64: [(STDOUT, f"{at(5)} new\n")]})
     async with asyncio.timeout(10), with_agents(tmp_path, m1=m1, w1=w1) as (manager, client):
@@ -190,7 +190,7 @@ async def test_following_takes_in_new_tasks_and_goes_on_after_a_break(tmp_path: 
             m1.cut = True
             m1.more.set()
             await until(lambda: not m1.cut)
-            lines.append((STDOUT, f"{at(1)} two\n"))  # a container says many at one time
+            lines.append((STDOUT, f"{at(1)} two\n"))  # lines can share a timestamp
             await until(lambda: len(m1.asked) == 2)
             lines.append((STDOUT, f"{at(3)} three\n"))
             m1.more.set()
@@ -199,7 +199,7 @@ async def test_following_takes_in_new_tasks_and_goes_on_after_a_break(tmp_path: 
         assert "since=2026" in m1.asked[1]
 
 
-async def test_following_a_service_ends_with_it(tmp_path: Path) -> None:
+async def test_follow_ends_when_service_is_removed(tmp_path: Path) -> None:
     m1 = Agent({"1" * 64: [(STDOUT, f"{at(1)} one\n")]})
     async with asyncio.timeout(10), with_agents(tmp_path, m1=m1) as (manager, client):
         service = service_of()
@@ -221,12 +221,12 @@ async def test_following_a_service_ends_with_it(tmp_path: Path) -> None:
 
 
 async def until(true: Callable[[], bool]) -> None:
-    """Wait for a condition; the test's time limit ends it."""
+    """Poll until a condition holds; the test's timeout limits the wait."""
     while not true():  # noqa: ASYNC110 - what is waited for has no event
         await asyncio.sleep(0.005)
 
 
-async def test_requests_go_to_the_host_of_a_container(tmp_path: Path) -> None:
+async def test_container_requests_are_forwarded_to_their_node(tmp_path: Path) -> None:
     m1, w1 = Agent({"1" * 64: []}), Agent({"2" * 64: [], PLAIN: []})
     async with with_agents(tmp_path, m1=m1, w1=w1) as (manager, client):
         await place(manager, ME, WORKER)
@@ -248,7 +248,7 @@ async def test_requests_go_to_the_host_of_a_container(tmp_path: Path) -> None:
         assert (await client.ask("GET", "/exec/nope/json"))[0] == 404
 
 
-async def test_the_search_waits_for_a_slow_host_and_names_a_silent_one(
+async def test_container_search_awaits_slow_node_and_names_unreachable_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("manager.api.containers.SEARCH_SECONDS", 0)
@@ -259,7 +259,7 @@ async def test_the_search_waits_for_a_slow_host_and_names_a_silent_one(
     assert (status, answer["message"]) == (404, "No such container: db (no answer from m2, w1)")
 
 
-async def test_a_connection_goes_on_after_an_answer_from_elsewhere(tmp_path: Path) -> None:
+async def test_connection_is_kept_alive_after_forwarded_response(tmp_path: Path) -> None:
     w1 = Agent({PLAIN: []})
     async with asyncio.timeout(10), with_agents(tmp_path, w1=w1):
         reader, writer = await asyncio.open_unix_connection(tmp_path / "manager.sock")
@@ -270,7 +270,7 @@ async def test_a_connection_goes_on_after_an_answer_from_elsewhere(tmp_path: Pat
         writer.close()
 
 
-async def test_a_taken_over_connection_passes_both_ways(tmp_path: Path) -> None:
+async def test_hijacked_connection_is_proxied_in_both_directions(tmp_path: Path) -> None:
     w1 = Agent({PLAIN: []})
     async with asyncio.timeout(10), with_agents(tmp_path, w1=w1) as (_, _client):
         reader, writer = await asyncio.open_unix_connection(tmp_path / "manager.sock")
@@ -287,7 +287,7 @@ async def test_a_taken_over_connection_passes_both_ways(tmp_path: Path) -> None:
         writer.close()
 
 
-async def test_request_to_an_agent_has_the_given_headers_and_the_hop(tmp_path: Path) -> None:
+async def test_agent_request_has_given_headers_and_hop_header(tmp_path: Path) -> None:
     async with with_agents(tmp_path, w1=Agent({})) as (manager, _):
         target, auth = "/containers/c/headers", {"X-Registry-Auth": "e30="}
         _status, body = await agent_http.get(manager.agents, WORKER, target, auth)
@@ -315,7 +315,7 @@ async def test_error_is_forwarded_before_the_upload_ends(tmp_path: Path) -> None
         writer.close()
 
 
-def test_whole_frames_pass_as_they_are() -> None:
+def test_complete_frames_pass_through_unchanged() -> None:
     sent = frame(STDOUT, b"one\n") + frame(STDERR, b"") + frame(STDERR, b"three\n")
     for cut in range(len(sent) + 1):
         splitter = LineSplitter(terminal=False)

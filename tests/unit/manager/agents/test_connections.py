@@ -1,4 +1,4 @@
-"""A host that accepts the connection is alive, and its agent gets time for the handshake."""
+"""An agent that accepts the TCP connection gets extra time for the TLS handshake."""
 
 import asyncio
 import socket
@@ -12,7 +12,7 @@ from shoal.model.ids import NodeID
 
 
 @pytest.mark.looptime
-async def test_a_busy_agent_is_waited_for_but_not_for_ever() -> None:
+async def test_handshake_with_busy_agent_times_out() -> None:
     loop, context = asyncio.get_running_loop(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     began = loop.time()
     with (

@@ -57,7 +57,7 @@ def _state(manager: Manager, task: Task) -> TaskState:
 
 
 async def assigned(manager: Manager, name: str, count: int) -> list[Task]:
-    """Wait until so many tasks of a service have a node. Return them."""
+    """Wait until `count` tasks of a service are assigned, and return them."""
 
     def found() -> list[Task]:
         service = manager.memory.service_named(name)

@@ -70,7 +70,7 @@ class FakeAgents:
 
 
 class FakeMembership:
-    """Remembers the requests to leave the cluster."""
+    """Records the requests to leave the cluster."""
 
     def __init__(self) -> None:
         self.forced: list[bool] = []

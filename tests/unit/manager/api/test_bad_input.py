@@ -38,7 +38,7 @@ from tests.badinput.values import refusal_fault
 from tests.unit.manager.api.manager_api import Client, manager_api
 
 SHARE = 150
-"""So many spoiled bodies of each route go over HTTP."""
+"""How many invalid bodies per route are sent over HTTP."""
 
 BODIES = {e.model: e.example.body for e in (*CLUSTER, *HOST) if e.model is not None}
 RULES: dict[type[msgspec.Struct], list[Callable[[Any], None]]] = {
@@ -57,22 +57,22 @@ RULES: dict[type[msgspec.Struct], list[Callable[[Any], None]]] = {
 
 
 @pytest.mark.parametrize("model", BODIES, ids=lambda model: model.__name__)
-def test_no_body_breaks_the_rules(model: type[msgspec.Struct]) -> None:
+def test_invalid_bodies_are_rejected_with_the_field_name(model: type[msgspec.Struct]) -> None:
     seen = 0
-    for one in spoil(model, BODIES[model]):
+    for case in spoil(model, BODIES[model]):
         seen += 1
-        error = judged(model, one)
-        assert error is not None or not one.wrong, f"{one.path} takes {one.value!r}"
-        assert error is None or status_of(error) in (400, 403, 404, 501), (one, error)
-        if one.named:
+        error = judged(model, case)
+        assert error is not None or not case.wrong, f"{case.path} takes {case.value!r}"
+        assert error is None or status_of(error) in (400, 403, 404, 501), (case, error)
+        if case.named:
             assert isinstance(error, InvalidArgument)
-            assert error.field == one.path, (one, error)
-            assert one.path in str(error)
+            assert error.field == case.path, (case, error)
+            assert case.path in str(error)
     assert seen > 10
 
 
 def judged(model: type[msgspec.Struct], one: Spoiled) -> ClusterError | None:
-    """Return what decoder and validation say. Anything but an error of ours is a bug."""
+    """Return the validation error, if any; any other exception is a bug."""
     try:
         body = decode(one.body, model)
         for check in RULES.get(model, []):
@@ -85,20 +85,20 @@ def judged(model: type[msgspec.Struct], one: Spoiled) -> ClusterError | None:
 @pytest.mark.parametrize(
     "entry", [e for e in CLUSTER if e.model is not None], ids=lambda entry: str(entry.route)
 )
-async def test_a_refused_body_leaves_nothing(tmp_path: Path, entry: Entry) -> None:
+async def test_rejected_body_stores_nothing(tmp_path: Path, entry: Entry) -> None:
     assert entry.model is not None
-    wrong = [one for one in spoil(entry.model, entry.example.body) if one.wrong]
+    wrong = [case for case in spoil(entry.model, entry.example.body) if case.wrong]
     chosen = random.Random(1).sample(wrong, min(SHARE, len(wrong)))
     async with manager_api(tmp_path) as (manager, client):
         before = manager.memory.revision
-        for one in chosen:
-            await refused(client, entry.route.method, entry.path, one)
+        for case in chosen:
+            await refused(client, entry.route.method, entry.path, case)
         assert manager.memory.revision == before
 
 
 async def refused(client: Client, method: str, path: str, one: Spoiled) -> None:
     status, answer = await client.ask(method, path, one.body)
-    at_join = path in ("/swarm/init", "/swarm/join")  # of a host that is in a cluster already
+    at_join = path in ("/swarm/init", "/swarm/join")  # the node is already in a cluster
     assert status == (503 if at_join else 400), (one, status, answer)
     assert refusal_fault(status, answer) == "", (one, answer)
 
@@ -106,7 +106,9 @@ async def refused(client: Client, method: str, path: str, one: Spoiled) -> None:
 @pytest.mark.parametrize(
     "entry", [e for e in CLUSTER if any(e.bad_paths())], ids=lambda entry: str(entry.route)
 )
-async def test_bad_path_variables_queries_and_filters(tmp_path: Path, entry: Entry) -> None:
+async def test_bad_paths_queries_and_filters_cause_no_server_error(
+    tmp_path: Path, entry: Entry
+) -> None:
     body = entry.example.body if entry.model is not None else None
     async with manager_api(tmp_path) as (_, client):
         for path in entry.bad_paths():
