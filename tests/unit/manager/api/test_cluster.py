@@ -1,4 +1,4 @@
-"""Nodes, tasks, the cluster, secrets and configs, events through the API."""
+"""API tests for nodes, tasks, cluster settings, secrets, configs and events."""
 
 import asyncio
 from pathlib import Path
@@ -50,7 +50,7 @@ def task_of(
     )
 
 
-async def test_tasks_as_docker_prints_them(tmp_path: Path) -> None:
+async def test_task_list_and_inspect_match_docker_format_and_filters(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         web = service_of()
         await manager.create(web)
@@ -75,7 +75,7 @@ async def test_tasks_as_docker_prints_them(tmp_path: Path) -> None:
             ('{"_up-to-date":["true"]}', [1, 2]),
         ):
             found = await client.get(f"/tasks?filters={filters}")
-            assert [one["Slot"] for one in found] == slots, filters
+            assert [task["Slot"] for task in found] == slots, filters
         assert (await client.ask("GET", '/tasks?filters={"node":["nope"]}'))[0] == 404
         assert (await client.ask("GET", '/tasks?filters={"desired-state":["x"]}'))[0] == 400
         assert (await client.get(f"/tasks/{first['ID'][:3]}"))["ID"] == first["ID"]
@@ -84,7 +84,7 @@ async def test_tasks_as_docker_prints_them(tmp_path: Path) -> None:
         assert (status, answer["message"]) == (400, "task t is ambiguous (2 matches found)")
 
 
-async def test_up_to_date_is_what_an_update_would_leave_alone(tmp_path: Path) -> None:
+async def test_up_to_date_filter_ignores_scaling_but_not_image_change(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
         _, answer = await client.ask("POST", "/services/create", spec)
@@ -102,7 +102,7 @@ async def test_up_to_date_is_what_an_update_would_leave_alone(tmp_path: Path) ->
             assert len(await client.get(query)) == count
 
 
-async def test_nodes_as_docker_prints_them(tmp_path: Path) -> None:
+async def test_node_list_and_inspect_match_docker_format(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         m1, m2, w1 = await client.get("/nodes")
         assert m1["ManagerStatus"] == {
@@ -117,7 +117,7 @@ async def test_nodes_as_docker_prints_them(tmp_path: Path) -> None:
         assert w1["Status"] == {"State": "ready", "Addr": "10.0.0.1"}
         assert (await client.get("/nodes/w1"))["ID"] == WORKER
         found = await client.get('/nodes?filters={"role":["manager"]}')
-        assert [one["ID"] for one in found] == [ME, MANAGER2]
+        assert [node["ID"] for node in found] == [ME, MANAGER2]
 
 
 async def change_node(client: Client, name: str, **change: Any) -> tuple[int, Any]:
@@ -126,7 +126,9 @@ async def change_node(client: Client, name: str, **change: Any) -> tuple[int, An
     return await client.ask("POST", path, {**node["Spec"], **change})
 
 
-async def test_node_updates(tmp_path: Path) -> None:
+async def test_node_update_applies_spec_and_rejects_invalid_or_stale_ones(
+    tmp_path: Path,
+) -> None:
     async with manager_api(tmp_path) as (_, client):
         assert (await change_node(client, "w1", Availability="drain"))[0] == 200
         assert (await change_node(client, "w1", Labels={"disk": "ssd"}))[0] == 200
@@ -146,7 +148,7 @@ async def test_node_updates(tmp_path: Path) -> None:
         assert (status, "out of sequence" in answer["message"]) == (500, True)
 
 
-async def test_what_the_leader_writes_refuses_no_user(tmp_path: Path) -> None:
+async def test_leader_write_does_not_invalidate_node_version(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         assert (await change_node(client, "w1", Labels={"a": "b"}))[0] == 200
         read = await client.get("/nodes/w1")
@@ -162,7 +164,7 @@ async def test_what_the_leader_writes_refuses_no_user(tmp_path: Path) -> None:
         assert (after.role, after.spec.availability) == (NodeRole.MANAGER, "drain")
 
 
-async def test_the_last_manager_and_the_quorum_stay(tmp_path: Path) -> None:
+async def test_demotion_is_rejected_for_last_manager_or_quorum_loss(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         node = manager.memory.node(MANAGER2)
         assert node is not None
@@ -185,11 +187,11 @@ async def test_node_removal_orphans_its_tasks(tmp_path: Path) -> None:
         assert (status, "demoted" in answer["message"]) == (400, True)
         assert (await client.ask("DELETE", "/nodes/w1?force=1"))[0] == 200
         assert (await client.ask("GET", "/nodes/w1"))[0] == 404
-        states = [one["Status"]["State"] for one in await client.get("/tasks")]
+        states = [task["Status"]["State"] for task in await client.get("/tasks")]
         assert states == ["orphaned", "failed"]
 
 
-async def test_the_cluster_and_its_tokens(tmp_path: Path) -> None:
+async def test_swarm_update_rotates_token_and_rejects_invalid_specs(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         before = await client.get("/swarm")
         assert before["JoinTokens"]["Worker"].startswith("SWMTKN-1-")
@@ -217,7 +219,7 @@ async def test_the_cluster_and_its_tokens(tmp_path: Path) -> None:
         assert (await client.ask("POST", "/swarm/init", {}))[0] == 503
 
 
-async def test_settings_take_effect_or_are_named_in_a_warning(tmp_path: Path) -> None:
+async def test_swarm_settings_apply_or_warn_that_they_have_no_effect(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
 
         async def update(**changes: Any) -> tuple[int, Any]:
@@ -243,7 +245,7 @@ async def test_settings_take_effect_or_are_named_in_a_warning(tmp_path: Path) ->
         assert kept == 7_200_000_000_000
 
 
-async def test_a_change_of_ca_is_begun_once_and_never_shows_a_key(tmp_path: Path) -> None:
+async def test_ca_rotation_hides_key_and_rejects_second_rotation(tmp_path: Path) -> None:
     own = ClusterAuthority.create(SystemClock().now())
     async with manager_api(tmp_path) as (manager, client):
         before = await client.get("/swarm")
@@ -272,7 +274,7 @@ async def test_a_change_of_ca_is_begun_once_and_never_shows_a_key(tmp_path: Path
         assert (status, "3 nodes do not have the" in answer["message"]) == (400, True)
 
 
-async def test_the_unlock_key_comes_with_autolock_is_rotated_and_goes_with_it(
+async def test_autolock_creates_rotates_and_removes_unlock_key(
     tmp_path: Path,
 ) -> None:
     async with manager_api(tmp_path) as (manager, client):
@@ -299,7 +301,7 @@ async def test_the_unlock_key_comes_with_autolock_is_rotated_and_goes_with_it(
         assert await key_after(locks=False, rotate=True) == ""
 
 
-async def test_info_warns_of_the_member_of_the_store_that_is_fullest(tmp_path: Path) -> None:
+async def test_info_warns_about_fullest_store_member(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         for node, data in ((ME, 75), (MANAGER2, 85)):
             usage = StoreUsage(quota=100 << 20, file=90 << 20, data=data << 20)
@@ -310,7 +312,7 @@ async def test_info_warns_of_the_member_of_the_store_that_is_fullest(tmp_path: P
         assert "docker config rm" in warning
 
 
-async def test_info_and_leaving(tmp_path: Path) -> None:
+async def test_info_reports_swarm_state_and_leave_is_forwarded(tmp_path: Path) -> None:
     async with manager_api(tmp_path, timeout=0.2) as (manager, client):
         info = await client.get("/internal/info")
         assert info["Swarm"]["NodeID"] == ME
@@ -324,7 +326,7 @@ async def test_info_and_leaving(tmp_path: Path) -> None:
         assert "does not have a leader" in info["Swarm"]["Error"]
 
 
-async def test_a_payload_that_is_no_base64(tmp_path: Path) -> None:
+async def test_secret_or_config_with_invalid_base64_is_rejected(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         for kind in ("secrets", "configs"):
             spec = {"Name": "one", "Data": "not base64"}
@@ -333,7 +335,7 @@ async def test_a_payload_that_is_no_base64(tmp_path: Path) -> None:
             assert "illegal base64 data at input byte 3" in refusal["message"]
 
 
-async def test_secrets_and_configs(tmp_path: Path) -> None:
+async def test_secret_and_config_create_inspect_update_and_remove(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         for kind in ("secrets", "configs"):
             spec = {"Name": "x", "Labels": {"a": "1"}, "Data": "aGVsbG8="}
@@ -377,7 +379,7 @@ async def make_and_scale(client: Client, manager: Manager) -> None:
     await client.ask("DELETE", "/services/web")
 
 
-async def test_events_live_and_again(tmp_path: Path) -> None:
+async def test_events_stream_live_and_replay_with_since(tmp_path: Path) -> None:
     expected = [
         ("service", "create", {"name": "web"}),
         ("service", "update", {"name": "web", "replicas.old": "1", "replicas.new": "3"}),

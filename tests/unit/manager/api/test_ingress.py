@@ -1,4 +1,4 @@
-"""Turning the ingress on and off, and what stands in its way."""
+"""Turning the ingress on and off, and the conditions that prevent it."""
 
 from pathlib import Path
 
@@ -19,7 +19,9 @@ from tests.unit.manager.api.test_services import body, created
 
 
 @pytest.mark.parametrize("mode", ["ingress", "host"])
-async def test_a_service_with_one_of_the_ports_is_named(tmp_path: Path, mode: str) -> None:
+async def test_enable_error_names_service_that_publishes_port_443(
+    tmp_path: Path, mode: str
+) -> None:
     async with manager_api(tmp_path) as (_, client):
         port = {"TargetPort": 8443, "PublishedPort": 443, "PublishMode": mode}
         await created(client, body("proxy", EndpointSpec={"Ports": [port]}))
@@ -28,13 +30,13 @@ async def test_a_service_with_one_of_the_ports_is_named(tmp_path: Path, mode: st
         assert not (await client.get("/shoal/v1/ingress"))["Configured"]
 
 
-async def test_a_manager_of_an_earlier_version_is_named(tmp_path: Path) -> None:
+async def test_enable_error_asks_to_upgrade_old_managers(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         _, said = await client.ask("POST", "/shoal/v1/ingress", {})
         assert "on all managers: upgrade " in said["message"]
 
 
-def test_a_host_of_an_earlier_version_gets_no_traefik() -> None:
+def test_node_with_old_version_gets_no_traefik() -> None:
     view = builders.tables(
         builders.make_node("new", engine_labels={CAPABLE_LABEL: "true"}),
         builders.make_node("old"),
@@ -56,12 +58,12 @@ def test_a_host_of_an_earlier_version_gets_no_traefik() -> None:
         (IngressSpec(traefik_arguments=("--entryPoints.http.address=:81",)), "--traefik-arg"),
     ],
 )
-def test_a_wrong_setting_is_refused(spec: IngressSpec, flag: str) -> None:
+def test_invalid_ingress_setting_is_rejected(spec: IngressSpec, flag: str) -> None:
     with pytest.raises(InvalidArgument, match=flag):
         check_ingress(spec)
 
 
-def test_a_host_that_is_active_again_does_not_wait_for_its_old_traefik() -> None:
+def test_reactivated_node_does_not_wait_for_old_traefik() -> None:
     service = builders.make_service("s", proxy_spec(IngressSpec()))
     view = builders.tables(
         builders.make_node("n", engine_labels={CAPABLE_LABEL: "true"}), service

@@ -1,4 +1,4 @@
-"""Jobs through the API: defaults, runs, counts, and slots as clients count them."""
+"""API tests for jobs: defaults, iterations, task counts and slot numbers."""
 
 from pathlib import Path
 from typing import Any
@@ -48,7 +48,7 @@ async def place(manager: Manager, service: Service, slot: int, state: TaskState)
         ({"TotalCompletions": 5}, {"MaxConcurrent": 1, "TotalCompletions": 5}),
     ],
 )
-async def test_what_was_not_said_of_a_replicated_job(
+async def test_replicated_job_gets_default_concurrency_and_completions(
     tmp_path: Path, given: dict[str, int], kept: dict[str, int]
 ) -> None:
     async with manager_api(tmp_path) as (manager, client):
@@ -59,7 +59,7 @@ async def test_what_was_not_said_of_a_replicated_job(
         assert "UpdateConfig" not in shown["Spec"]
 
 
-async def test_a_changed_job_runs_anew(tmp_path: Path) -> None:
+async def test_job_update_starts_new_iteration(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         first = await job(manager, client, GlobalJob={})
         template = {"ContainerSpec": {"Image": "busybox"}, "ForceUpdate": 1}
@@ -72,8 +72,8 @@ async def test_a_changed_job_runs_anew(tmp_path: Path) -> None:
         assert await update(client, Mode={"Replicated": {}}) == 501
 
 
-async def test_an_update_that_changes_nothing_runs_the_job_again(tmp_path: Path) -> None:
-    """`docker stack deploy` sends such an update for a stack that exists."""
+async def test_no_op_update_reruns_job(tmp_path: Path) -> None:
+    """`docker stack deploy` sends such an update for an existing stack."""
     async with manager_api(tmp_path) as (_, client):
         await created(client, body("job", Mode={"ReplicatedJob": {}}))
         assert await update(client, Labels={"a": "b"}) == 200
@@ -87,7 +87,7 @@ async def test_an_update_that_changes_nothing_runs_the_job_again(tmp_path: Path)
         assert now["PreviousSpec"] == shown["PreviousSpec"]
 
 
-async def test_a_job_by_the_clock_runs_at_its_time_alone(tmp_path: Path) -> None:
+async def test_cron_job_is_not_run_by_update(tmp_path: Path) -> None:
     labels = {"shoal.job.schedule": "0 3 * * *"}
     async with manager_api(tmp_path) as (_, client):
         await created(client, body("job", Labels=labels, Mode={"ReplicatedJob": {}}))
@@ -96,7 +96,7 @@ async def test_a_job_by_the_clock_runs_at_its_time_alone(tmp_path: Path) -> None
         assert shown["JobStatus"]["JobIteration"] == {"Index": 0}
 
 
-async def test_the_last_run_is_counted_and_slots_begin_with_zero(tmp_path: Path) -> None:
+async def test_status_counts_latest_iteration_and_slots_start_at_zero(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         service = await job(
             manager, client, ReplicatedJob={"MaxConcurrent": 2, "TotalCompletions": 3}

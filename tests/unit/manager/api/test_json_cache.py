@@ -32,8 +32,8 @@ class Shown:
         return service
 
     def listed(self, beside: str = "") -> list[Any]:
-        objects = ((one, beside) for one in self.memory.services())
-        return [msgspec.json.decode(each) for each in self.cache.encoded(objects)]
+        objects = ((service, beside) for service in self.memory.services())
+        return [msgspec.json.decode(data) for data in self.cache.encoded(objects)]
 
 
 @pytest.fixture
@@ -41,32 +41,32 @@ def shown() -> Shown:
     return Shown(limit=1000)
 
 
-def test_each_is_made_once(shown: Shown) -> None:
+def test_unchanged_object_is_encoded_once(shown: Shown) -> None:
     for identity in "abc":
         shown.put(identity, identity)
     assert shown.listed() == shown.listed()
     assert shown.made == ["a", "b", "c"]
 
 
-def test_what_has_changed_is_made_anew(shown: Shown) -> None:
+def test_changed_object_or_context_is_encoded_again(shown: Shown) -> None:
     shown.put("a", "old")
     shown.put("b", "b")
     shown.listed()
     shown.put("a", "new")
-    assert [one["Name"] for one in shown.listed()] == ["new", "b"]
-    assert [one["Beside"] for one in shown.listed("x")] == ["x", "x"]
+    assert [row["Name"] for row in shown.listed()] == ["new", "b"]
+    assert [row["Beside"] for row in shown.listed("x")] == ["x", "x"]
     assert shown.made == ["a", "b", "a", "a", "b"]
 
 
-def test_a_long_list_keeps_nothing_that_has_gone_meanwhile(shown: Shown) -> None:
+def test_object_changed_during_listing_is_not_cached(shown: Shown) -> None:
     old = shown.put("a", "old")
     begun = shown.cache.encoded([(old, "")])
     shown.put("a", "new")
     assert b"old" in next(begun)
-    assert [one["Name"] for one in shown.listed()] == ["new"]
+    assert [row["Name"] for row in shown.listed()] == ["new"]
 
 
-def test_no_more_is_kept_than_there_is_room_for(shown: Shown) -> None:
+def test_cache_respects_size_limits(shown: Shown) -> None:
     for number in range(100):
         shown.put(f"s{number:02}", "name")
     assert len(shown.listed()) == len(shown.listed()) == 100

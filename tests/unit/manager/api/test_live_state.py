@@ -1,4 +1,4 @@
-"""The stream behind the dashboard, and the forecasts for a host."""
+"""The dashboard's state stream, and node drain and loss forecasts."""
 
 import asyncio
 import json
@@ -52,7 +52,7 @@ def computations() -> list[asyncio.Task[Any]]:
     return [task for task in asyncio.all_tasks() if task.get_name() == "quorum and hosts"]
 
 
-async def test_pages_share_one_computation_which_ends_with_the_last(tmp_path: Path) -> None:
+async def test_pages_share_one_computation_that_stops_with_last_page(tmp_path: Path) -> None:
     container = {"Image": "app", "Env": ["A=hush"], "Args": ["hush"], "Labels": {"a": "hush"}}
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
         await create(client, TaskTemplate={"ContainerSpec": container})
@@ -73,7 +73,7 @@ async def test_pages_share_one_computation_which_ends_with_the_last(tmp_path: Pa
         assert not computations()
 
 
-async def test_a_page_is_told_what_to_read_again(tmp_path: Path) -> None:
+async def test_stream_reports_revisions_of_changed_sections(tmp_path: Path) -> None:
     async with (
         manager_api(tmp_path) as (manager, client),
         client.session.get(STATE) as response,
@@ -100,7 +100,7 @@ async def test_a_page_is_told_what_to_read_again(tmp_path: Path) -> None:
         await page.until(lambda page: page.last["Revisions"]["Audit"] != before["Audit"])
 
 
-async def test_without_a_quorum_a_page_gets_the_last_known_state(tmp_path: Path) -> None:
+async def test_stream_sends_last_known_state_without_quorum(tmp_path: Path) -> None:
     async with manager_api(tmp_path, timeout=0.05) as (manager, client):
         await manager.create(make_service())
         manager.etcd.quorum = False
@@ -113,7 +113,7 @@ async def test_without_a_quorum_a_page_gets_the_last_known_state(tmp_path: Path)
     assert page.rows["s1"]["Name"] == "web"
 
 
-async def test_a_crash_loop_has_its_first_crash_and_is_failing_between_crashes(
+async def test_crash_loop_reports_first_crash_and_stays_failing(
     tmp_path: Path,
 ) -> None:
     async with manager_api(tmp_path) as (manager, client):
@@ -161,12 +161,15 @@ def cluster(node: Node, other: Node) -> Tables:
     )
 
 
-def test_a_forecast_says_what_moves_and_what_breaks() -> None:
+def test_forecast_lists_moved_and_unplaced_tasks() -> None:
     node, other = make_node(), make_node("n2", manager=ManagerInfo())
     view, moved = cluster(node, other), {other.hostname: 1}
     for forecast, has_gap in ((drain_forecast, False), (loss_forecast, True)):
         found = forecast(view, node, at(100), Ids()).services
-        assert {one.name: (one.moves, one.unplaced, one.left, one.gap) for one in found} == {
+        assert {
+            service.name: (service.moves, service.unplaced, service.left, service.gap)
+            for service in found
+        } == {
             "bound": ({}, 1, 0, True),
             "everywhere": ({}, 0, 1, False),
             "plain": (moved, 0, 1, True),
@@ -176,8 +179,8 @@ def test_a_forecast_says_what_moves_and_what_breaks() -> None:
     assert view.node(node.id) == node
 
 
-def test_nothing_moves_if_the_quorum_dies_with_the_host() -> None:
+def test_loss_forecast_moves_nothing_when_quorum_is_lost() -> None:
     node = make_node(manager=ManagerInfo())
     forecast = loss_forecast(cluster(node, make_node("n2")), node, at(100), Ids())
     assert forecast.loses_quorum
-    assert [one.name for one in forecast.services if one.left] == ["everywhere"]
+    assert [service.name for service in forecast.services if service.left] == ["everywhere"]

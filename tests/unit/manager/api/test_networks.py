@@ -14,7 +14,9 @@ from tests.unit.manager.api.manager_api import ME, Client, Manager, manager_api
 
 
 def service_on(*networks: Any, name: str = "web", **more: Any) -> dict[str, Any]:
-    targets = [one if isinstance(one, dict) else {"Target": one} for one in networks]
+    targets = [
+        target if isinstance(target, dict) else {"Target": target} for target in networks
+    ]
     template = {"ContainerSpec": {"Image": "busybox"}, "Networks": targets}
     return {"Name": name, "TaskTemplate": template, **more}
 
@@ -56,10 +58,10 @@ def service(manager: Manager, identity: ServiceID) -> Service:
     return found
 
 
-async def test_a_network_gets_a_subnet_and_an_identifier(tmp_path: Path) -> None:
+async def test_new_network_gets_subnet_and_vni(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
         identity = await made(client, "back", Driver="overlay", Labels={"a": "b"})
-        assert network(manager, identity).allocated  # the answer waits for it
+        assert network(manager, identity).allocated  # the response waits for allocation
         shown = await client.get("/v1.50/networks/back")
         assert shown["Id"] == identity
         assert (shown["Scope"], shown["Driver"]) == ("swarm", "overlay")
@@ -67,11 +69,11 @@ async def test_a_network_gets_a_subnet_and_an_identifier(tmp_path: Path) -> None
         assert shown["IPAM"]["Config"] == [{"Subnet": "10.0.1.0/24", "Gateway": "10.0.1.1"}]
         vni = int(shown["Options"]["com.docker.network.driver.overlay.vxlanid_list"])
         assert vni == network(manager, identity).vni >= 4096
-        names = [one["Name"] for one in await client.get("/networks")]
+        names = [row["Name"] for row in await client.get("/networks")]
         assert sorted(names) == ["back", "ingress"]
 
 
-async def test_what_a_user_says_of_subnets_is_kept(tmp_path: Path) -> None:
+async def test_user_ipam_config_and_vni_are_honored(tmp_path: Path) -> None:
     config = [
         {
             "Subnet": "10.9.0.0/16",
@@ -109,7 +111,7 @@ async def test_what_a_user_says_of_subnets_is_kept(tmp_path: Path) -> None:
         ]
 
 
-async def test_names_subnets_and_ingress_are_refused_twice(tmp_path: Path) -> None:
+async def test_duplicate_name_subnet_or_ingress_network_is_rejected(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         subnet = {"Config": [{"Subnet": "10.9.0.0/24"}]}
         await made(client, "back", IPAM=subnet)
@@ -128,7 +130,7 @@ async def test_names_subnets_and_ingress_are_refused_twice(tmp_path: Path) -> No
         assert (status, "already present" in sentence) == (409, True)
 
 
-async def test_a_host_whose_lan_the_cluster_has_taken_is_told_so(tmp_path: Path) -> None:
+async def test_subnet_overlapping_host_route_causes_warning(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         record = encode(RoutesRecord(routes=("10.9.7.0/24", "10.10.0.0/24")))
         await manager.kv.txn((), (Put(routes_key(ME).encode(), record),))
@@ -142,11 +144,11 @@ async def test_a_host_whose_lan_the_cluster_has_taken_is_told_so(tmp_path: Path)
         shown = await client.get(f"/nodes/{ME}")
         assert shown["Status"]["Message"].startswith(said)
         assert said in (await client.get("/internal/info"))["Warnings"][-1]
-        messages = [each["Status"].get("Message", "") for each in await client.get("/nodes")]
-        assert sum(said in each for each in messages) == 1
+        messages = [node["Status"].get("Message", "") for node in await client.get("/nodes")]
+        assert sum(said in message for message in messages) == 1
 
 
-async def test_tasks_get_addresses_and_services_virtual_ips(tmp_path: Path) -> None:
+async def test_tasks_get_ip_addresses_and_services_get_virtual_ips(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
         back = await made(client, "back")
         spec = service_on(
@@ -177,7 +179,7 @@ async def test_tasks_get_addresses_and_services_virtual_ips(tmp_path: Path) -> N
         assert {peer["IP"] for peer in verbose["Peers"]} == {"10.0.0.1"}
 
 
-async def test_legacy_networks_stand_in_the_template(tmp_path: Path) -> None:
+async def test_legacy_networks_field_moves_to_task_template(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         back = await made(client, "back")
         spec = service_on()
@@ -187,7 +189,7 @@ async def test_legacy_networks_stand_in_the_template(tmp_path: Path) -> None:
         assert "Networks" not in shown
 
 
-async def test_clients_before_version_1_44_find_the_networks_in_the_spec(
+async def test_api_before_1_44_also_shows_networks_in_spec(
     tmp_path: Path,
 ) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
@@ -208,7 +210,7 @@ async def test_clients_before_version_1_44_find_the_networks_in_the_spec(
         ("ingress", 400, "cannot be explicitly attached to the ingress network"),
     ],
 )
-async def test_networks_that_services_cannot_be_on(
+async def test_service_on_missing_or_reserved_network_is_rejected(
     tmp_path: Path, target: str, status: int, word: str
 ) -> None:
     async with manager_api(tmp_path) as (_, client):
@@ -217,12 +219,12 @@ async def test_networks_that_services_cannot_be_on(
         assert word in answer["message"]
 
 
-async def test_a_service_on_its_nodes_own_network(tmp_path: Path) -> None:
+async def test_service_can_use_host_network(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
         predefined = await client.get("/networks/host?scope=swarm")
         assert (predefined["Driver"], predefined["Scope"]) == ("host", "swarm")
         assert (await client.ask("GET", "/networks/host"))[0] == 404  # the agent's own
-        assert "host" not in [one["Name"] for one in await client.get("/networks")]
+        assert "host" not in [row["Name"] for row in await client.get("/networks")]
         spec = service_on("host", Mode={"Replicated": {"Replicas": 2}})
         port = {"TargetPort": 80, "PublishedPort": 80, "PublishMode": "host"}
         await created(client, {**spec, "EndpointSpec": {"Ports": [port]}})
@@ -233,7 +235,7 @@ async def test_a_service_on_its_nodes_own_network(tmp_path: Path) -> None:
         assert (await client.get(f"/networks/{predefined['Id']}"))["Name"] == "host"
 
 
-async def test_the_way_out_of_its_node_may_be_named(tmp_path: Path) -> None:
+async def test_bridge_network_is_accepted_unless_combined_with_internal(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         predefined = await client.get("/networks/bridge?scope=swarm")
         assert (predefined["Driver"], predefined["Scope"]) == ("bridge", "swarm")
@@ -246,7 +248,9 @@ async def test_the_way_out_of_its_node_may_be_named(tmp_path: Path) -> None:
         assert (status, "as a way out" in answer["message"]) == (501, True)
 
 
-async def test_what_goes_not_with_the_nodes_own_network(tmp_path: Path) -> None:
+async def test_host_network_rejects_port_mapping_aliases_and_other_networks(
+    tmp_path: Path,
+) -> None:
     async with manager_api(tmp_path) as (_, client):
         await made(client, "back")
         spec = service_on("host")
@@ -267,7 +271,7 @@ async def test_what_goes_not_with_the_nodes_own_network(tmp_path: Path) -> None:
         assert (status, "goes with no other network" in answer["message"]) == (400, True)
 
 
-async def test_an_update_changes_networks_and_virtual_ips(tmp_path: Path) -> None:
+async def test_service_update_changes_networks_and_virtual_ips(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
         back, front = await made(client, "back"), await made(client, "front")
         identity = await created(client, service_on("back"))
@@ -283,7 +287,7 @@ async def test_an_update_changes_networks_and_virtual_ips(tmp_path: Path) -> Non
         assert [ip.network_id for ip in now] == [front, back]
         assert kept in now
         new = next(t for t in manager.memory.tasks_of_service(identity) if t.id != old.id)
-        assert [one.network_id for one in new.networks] == [front]
+        assert [attachment.network_id for attachment in new.networks] == [front]
         await report(manager, new, TaskState.RUNNING)
         await report(manager, old, TaskState.SHUTDOWN)
         await until(manager, lambda: len(service(manager, identity).endpoint.virtual_ips) == 1)
@@ -291,7 +295,7 @@ async def test_an_update_changes_networks_and_virtual_ips(tmp_path: Path) -> Non
         await until(manager, lambda: not service(manager, identity).endpoint.virtual_ips)
 
 
-async def test_a_network_in_use_says_by_whom(tmp_path: Path) -> None:
+async def test_removing_network_in_use_names_service_or_task(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
         await made(client, "back")
         await created(client, service_on("back"))
@@ -307,7 +311,7 @@ async def test_a_network_in_use_says_by_whom(tmp_path: Path) -> None:
         assert f"in use by task {running.name}" in answer["message"]
 
 
-async def test_removal_right_after_the_service_goes_through(tmp_path: Path) -> None:
+async def test_network_can_be_removed_right_after_its_service(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
         subnet = {"Config": [{"Subnet": "10.9.0.0/24"}]}
         back = await made(client, "back", IPAM=subnet)
@@ -316,7 +320,7 @@ async def test_removal_right_after_the_service_goes_through(tmp_path: Path) -> N
         await report(manager, running, TaskState.RUNNING)
         assert (await client.ask("DELETE", "/services/web"))[0] == 200
         assert (await client.ask("DELETE", "/networks/back"))[0] == 204
-        assert [one["Name"] for one in await client.get("/networks")] == ["ingress"]
+        assert [row["Name"] for row in await client.get("/networks")] == ["ingress"]
         assert (await client.ask("GET", f"/networks/{back}"))[0] == 404
         assert (await client.ask("DELETE", "/networks/back"))[0] == 404
         again = await made(client, "back", IPAM=subnet)
@@ -329,14 +333,14 @@ async def test_removal_right_after_the_service_goes_through(tmp_path: Path) -> N
         await report(manager, running, TaskState.SHUTDOWN)
         await until(manager, lambda: manager.memory.network(NetworkID(back)) is None)
         (new,) = await assigned(manager, "web", 1)
-        assert [one.network_id for one in new.networks] == [again]
+        assert [attachment.network_id for attachment in new.networks] == [again]
 
 
 def _err(manager: Manager) -> str:
     return "".join(task.status.err for task in manager.memory.pending_tasks())
 
 
-async def test_an_exhausted_network_says_so_and_recovers(tmp_path: Path) -> None:
+async def test_exhausted_subnet_is_reported_and_recovers(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
         await made(client, "tiny", IPAM={"Config": [{"Subnet": "10.9.0.0/29"}]})
         spec = service_on("tiny", Mode={"Replicated": {"Replicas": 5}})
@@ -348,7 +352,7 @@ async def test_an_exhausted_network_says_so_and_recovers(tmp_path: Path) -> None
         )
         await report(manager, tasks[0], TaskState.RUNNING)
         await report(manager, tasks[0], TaskState.FAILED)
-        # its address goes to the task that waited; the one that follows waits in its stead
+        # the pending task gets its address; its replacement is pending instead
         await until(manager, lambda: _holders(manager, identity, tasks[0]) == 1)
 
 
@@ -359,25 +363,26 @@ def _holders(manager: Manager, identity: ServiceID, ended: Task) -> int:
     )
 
 
-async def test_prune_takes_what_nothing_uses(tmp_path: Path) -> None:
+async def test_prune_removes_unused_networks_matching_filters(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         await made(client, "used")
         await made(client, "unused")
         await made(client, "kept", Labels={"keep": "yes"})
         await created(client, service_on("used"))
         dangling = await client.get('/networks?filters={"dangling":["true"]}')
-        assert {one["Name"] for one in dangling} == {"kept", "unused"}
+        assert {row["Name"] for row in dangling} == {"kept", "unused"}
         path = '/networks/prune?filters={"label!":["keep"]}'
         status, answer = await client.ask("POST", path)
         assert (status, answer) == (200, {"NetworksDeleted": ["unused"]})
-        names = {one["Name"] for one in await client.get("/networks")}
+        names = {row["Name"] for row in await client.get("/networks")}
         assert names == {"used", "kept", "ingress"}
-        path = '/networks/prune?filters={"label!":["keep","other"]}'  # it has not both
+        # it does not have both labels
+        path = '/networks/prune?filters={"label!":["keep","other"]}'
         status, answer = await client.ask("POST", path)
         assert (status, answer) == (200, {"NetworksDeleted": ["kept"]})
 
 
-async def test_the_ingress_network_goes_and_comes_again(tmp_path: Path) -> None:
+async def test_ingress_network_can_be_removed_and_recreated(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
         spec = service_on()
         spec["EndpointSpec"] = {"Ports": [{"TargetPort": 80}]}

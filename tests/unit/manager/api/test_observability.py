@@ -1,4 +1,4 @@
-"""Logs and charts say which hosts are missing, and refuse what they cannot answer."""
+"""Logs and charts report unreachable nodes, and reject invalid queries."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from tests.unit.manager.api.manager_api import WORKER, manager_api
 
 
 @pytest.mark.parametrize("route", ["logs", "charts"])
-async def test_missing_hosts_are_named(tmp_path: Path, route: str) -> None:
+async def test_warnings_name_nodes_whose_data_is_missing(tmp_path: Path, route: str) -> None:
     async with manager_api(tmp_path) as (manager, client), EngineServer(Router()) as old_agent:
         manager.agents.sockets[WORKER] = tmp_path / "w1"
         await old_agent.serve_unix(tmp_path / "w1")
@@ -21,7 +21,7 @@ async def test_missing_hosts_are_named(tmp_path: Path, route: str) -> None:
     assert w1.endswith("of w1 are missing: it runs an earlier version of Shoal")
 
 
-async def test_wrong_queries_are_refused_with_the_reason(tmp_path: Path) -> None:
+async def test_invalid_query_is_rejected_with_reason(tmp_path: Path) -> None:
     refusals = {
         "logs?level=loud": "is not one of trace,",
         "logs?limit=0": "between 1 and 2000",
@@ -36,7 +36,7 @@ async def test_wrong_queries_are_refused_with_the_reason(tmp_path: Path) -> None
             assert reason in (await client.ask("GET", f"/shoal/v1/{query}"))[1]["message"]
 
 
-async def test_a_manager_without_its_store_reports_no_stale_cluster(tmp_path: Path) -> None:
+async def test_manager_without_store_omits_cluster_metrics(tmp_path: Path) -> None:
     async def no_answer() -> StoreUsage:
         raise Unavailable("etcd does not answer")
 

@@ -1,4 +1,4 @@
-"""Secrets and configs must exist when a service refers to them, and cannot be removed then."""
+"""A service's secrets and configs must exist, and cannot be removed while in use."""
 
 import base64
 from pathlib import Path
@@ -14,7 +14,9 @@ def using(kind: str, identity: str, name: str = "one") -> dict[str, Any]:
     return {"Name": "web", "TaskTemplate": {"ContainerSpec": container}}
 
 
-async def test_in_use_they_cannot_be_removed(tmp_path: Path) -> None:
+async def test_referenced_secret_or_config_must_exist_and_cannot_be_removed(
+    tmp_path: Path,
+) -> None:
     async with manager_api(tmp_path) as (_, client):
         for kind, path in (("Secret", "secrets"), ("Config", "configs")):
             data = base64.b64encode(b"x").decode()
@@ -35,7 +37,7 @@ async def test_in_use_they_cannot_be_removed(tmp_path: Path) -> None:
             assert (await client.ask("DELETE", f"/{path}/one"))[0] == 204
 
 
-async def test_templates_are_looked_at_when_they_are_made(tmp_path: Path) -> None:
+async def test_config_template_is_validated_on_create(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         for text, expected in (("{{.Service.Name}}", 201), ("{{range .}}{{end}}", 501)):
             body = {
@@ -46,7 +48,7 @@ async def test_templates_are_looked_at_when_they_are_made(tmp_path: Path) -> Non
             assert (await client.ask("POST", "/configs/create", body))[0] == expected
 
 
-async def test_other_data_makes_another_one_where_the_label_allows_it(tmp_path: Path) -> None:
+async def test_data_update_replaces_object_only_with_replace_label(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         for kind, path in (("Secret", "secrets"), ("Config", "configs")):
             old, new = (base64.b64encode(data).decode() for data in (b"old", b"new"))
@@ -80,7 +82,7 @@ async def test_other_data_makes_another_one_where_the_label_allows_it(tmp_path: 
             assert (await client.ask("DELETE", "/services/web"))[0] == 200
 
 
-async def test_a_label_that_is_misspelt_is_refused(tmp_path: Path) -> None:
+async def test_misspelled_shoal_label_is_rejected(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         body = {"Name": "one", "Data": "eA==", "Labels": {"shoal.replaced": "true"}}
         status, answer = await client.ask("POST", "/configs/create", body)

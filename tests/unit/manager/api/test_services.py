@@ -29,7 +29,7 @@ async def created(client: Client, spec: dict[str, Any]) -> str:
     return identity
 
 
-async def test_a_service_is_there_at_once_with_defaults_said(tmp_path: Path) -> None:
+async def test_created_service_is_readable_immediately_with_defaults(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         identity = await created(client, body(EndpointSpec=published(8080)))
         shown = await client.get("/v1.50/services/web")
@@ -45,7 +45,7 @@ async def test_a_service_is_there_at_once_with_defaults_said(tmp_path: Path) -> 
         assert full["Spec"]["TaskTemplate"]["ContainerSpec"]["DNSConfig"] == {}
 
 
-async def test_an_endpoint_that_was_not_asked_for_is_not_made_up(tmp_path: Path) -> None:
+async def test_omitted_endpoint_spec_stays_omitted(tmp_path: Path) -> None:
     """Clients that compare their spec with the stored one must find no difference."""
     async with manager_api(tmp_path) as (_, client):
         await created(client, body())
@@ -54,7 +54,7 @@ async def test_an_endpoint_that_was_not_asked_for_is_not_made_up(tmp_path: Path)
         assert shown["Endpoint"] == {"Spec": {}}
 
 
-async def test_blocks_that_are_begun_are_completed(tmp_path: Path) -> None:
+async def test_partial_blocks_are_filled_with_defaults(tmp_path: Path) -> None:
     """As in Docker, a block that is given gets defaults for its missing enumerations."""
     template = {"ContainerSpec": {"Image": "a"}, "RestartPolicy": {"Delay": 5}}
     async with manager_api(tmp_path) as (_, client):
@@ -68,7 +68,7 @@ async def test_blocks_that_are_begun_are_completed(tmp_path: Path) -> None:
         assert full["UpdateConfig"]["Monitor"] == 5_000_000_000
 
 
-async def test_spellings_that_swarm_takes(tmp_path: Path) -> None:
+async def test_enum_values_are_case_insensitive_as_in_swarm(tmp_path: Path) -> None:
     mount = {"Source": "/a", "Target": "/a", "BindOptions": {"Propagation": "RSLAVE"}}
     template = {
         "ContainerSpec": {"Image": "a", "Mounts": [mount, {"Type": "Volume", "Target": "/b"}]},
@@ -79,11 +79,11 @@ async def test_spellings_that_swarm_takes(tmp_path: Path) -> None:
         await created(client, body(TaskTemplate=template, EndpointSpec=ports))
         spec = (await client.get("/services/web"))["Spec"]
     mounts = spec["TaskTemplate"]["ContainerSpec"]["Mounts"]
-    assert [each["Type"] for each in mounts] == ["bind", "volume"]
+    assert [entry["Type"] for entry in mounts] == ["bind", "volume"]
     assert spec["EndpointSpec"]["Ports"][0]["Protocol"] == "udp"
 
 
-async def test_keys_in_any_case_nulls_and_unknown_keys(tmp_path: Path) -> None:
+async def test_body_accepts_any_key_case_nulls_and_unknown_keys(tmp_path: Path) -> None:
     spec = {
         "name": "web",
         "tasktemplate": {"containerspec": {"image": "busybox"}, "resources": None},
@@ -96,14 +96,14 @@ async def test_keys_in_any_case_nulls_and_unknown_keys(tmp_path: Path) -> None:
         assert shown["Spec"]["Mode"] == {"Replicated": {"Replicas": 4}}
 
 
-async def test_a_service_without_a_name_gets_one(tmp_path: Path) -> None:
+async def test_unnamed_service_gets_generated_name(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         await created(client, body(""))
         (only,) = await client.get("/services")
         assert "_" in only["Spec"]["Name"]
 
 
-async def test_names_and_ports_clash(tmp_path: Path) -> None:
+async def test_duplicate_name_or_published_port_is_rejected(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         identity = await created(client, body(EndpointSpec=published(8080)))
         status, answer = await client.ask("POST", "/services/create", body())
@@ -122,7 +122,7 @@ async def test_names_and_ports_clash(tmp_path: Path) -> None:
             )
 
 
-async def test_two_writers_at_once_get_one_name_and_one_port(tmp_path: Path) -> None:
+async def test_only_one_of_concurrent_identical_creates_succeeds(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         manager.etcd.faults.request = (0.0, 0.01)
         async with asyncio.TaskGroup() as group:
@@ -132,7 +132,7 @@ async def test_two_writers_at_once_get_one_name_and_one_port(tmp_path: Path) -> 
                 )
                 for _ in range(5)
             ]
-        statuses = sorted(one.result()[0] for one in asked)
+        statuses = sorted(request.result()[0] for request in asked)
         assert statuses == [201, 409, 409, 409, 409]
 
 
@@ -143,7 +143,7 @@ async def updated(
     return await client.ask("POST", path, spec)
 
 
-async def test_update_keeps_the_spec_before_and_refuses_stale_versions(tmp_path: Path) -> None:
+async def test_update_stores_previous_spec_and_rejects_stale_version(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         identity = await created(client, body())
         first = await client.get("/services/web")
@@ -163,7 +163,7 @@ async def test_update_keeps_the_spec_before_and_refuses_stale_versions(tmp_path:
         assert status == 500
 
 
-async def test_what_the_leader_writes_refuses_no_update(tmp_path: Path) -> None:
+async def test_leader_write_does_not_invalidate_service_version(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         identity = await created(client, body())
         version = (await client.get("/services/web"))["Version"]["Index"]
@@ -182,7 +182,7 @@ async def set_status(manager: Manager, identity: str) -> None:
     await manager.write(Update(msgspec.structs.replace(service, update_status=status)))
 
 
-async def test_rollback_goes_back_and_forth(tmp_path: Path) -> None:
+async def test_rollback_swaps_spec_and_previous_spec(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         await created(client, body())
         first = await client.get("/services/web")
@@ -203,7 +203,7 @@ async def test_rollback_goes_back_and_forth(tmp_path: Path) -> None:
         assert third["UpdateStatus"]["State"] == "rollback_started"
 
 
-async def test_name_and_mode_stay(tmp_path: Path) -> None:
+async def test_update_cannot_change_name_or_mode(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         identity = await created(client, body())
         version = (await client.get("/services/web"))["Version"]["Index"]
@@ -214,7 +214,7 @@ async def test_name_and_mode_stay(tmp_path: Path) -> None:
             assert field in answer["message"]
 
 
-async def test_lists_filter_and_count(tmp_path: Path) -> None:
+async def test_list_applies_filters_and_reports_task_counts(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         await created(client, body("web", Labels={"a": "1"}))
         await created(client, body("worker", Mode={"Global": {}}))
@@ -227,7 +227,7 @@ async def test_lists_filter_and_count(tmp_path: Path) -> None:
             ('{"name":{"w":true}}', ["web", "worker"]),
         ):
             found = await client.get(f"/services?filters={filters}")
-            assert sorted(one["Spec"]["Name"] for one in found) == expected
+            assert sorted(service["Spec"]["Name"] for service in found) == expected
         (status, _), (bad, _) = (
             await client.ask("GET", '/services?filters={"x":["y"]}'),
             await client.ask("GET", '/services?filters={"mode":["y"]}'),
@@ -250,7 +250,7 @@ async def test_remove_frees_name_and_port(tmp_path: Path) -> None:
         await created(client, body(EndpointSpec=published(8080)))
 
 
-async def test_an_update_moves_ports(tmp_path: Path) -> None:
+async def test_update_frees_old_port_and_claims_new_one(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         await created(client, body(EndpointSpec=published(8080)))
         version = (await client.get("/services/web"))["Version"]["Index"]
@@ -263,7 +263,7 @@ async def test_an_update_moves_ports(tmp_path: Path) -> None:
         assert status == 400
 
 
-async def test_without_a_quorum_503_but_local_reads(tmp_path: Path) -> None:
+async def test_without_quorum_requests_get_503_but_local_reads_work(tmp_path: Path) -> None:
     async with manager_api(tmp_path, timeout=0.2) as (manager, client):
         await created(client, body())
         manager.kv.reachable = False
@@ -276,7 +276,7 @@ async def test_without_a_quorum_503_but_local_reads(tmp_path: Path) -> None:
         assert (status, len(found)) == (200, 1)
 
 
-async def test_bad_bodies_leave_nothing(tmp_path: Path) -> None:
+async def test_invalid_body_is_rejected_and_creates_nothing(tmp_path: Path) -> None:
     bad: list[Any] = [
         b"",
         b"{",
@@ -293,9 +293,9 @@ async def test_bad_bodies_leave_nothing(tmp_path: Path) -> None:
         body(Labels={"big": "x" * (1 << 20)}),
     ]
     async with manager_api(tmp_path) as (_, client):
-        for one in bad:
-            status, answer = await client.ask("POST", "/services/create", one)
-            assert status == 400, one
+        for payload in bad:
+            status, answer = await client.ask("POST", "/services/create", payload)
+            assert status == 400, payload
             assert answer["message"]
         status, _ = await client.ask("POST", "/services/create", b"x" * (5 << 20))
         assert status == 400
@@ -303,7 +303,7 @@ async def test_bad_bodies_leave_nothing(tmp_path: Path) -> None:
         assert (await client.ask("POST", "/services/web/update", body()))[0] == 400
 
 
-async def test_registry_credentials_are_kept_sealed(tmp_path: Path) -> None:
+async def test_registry_credentials_are_stored_encrypted(tmp_path: Path) -> None:
     sent = base64.b64encode(b'{"Username": "a", "email": null}').decode()
     header = {"X-Registry-Auth": sent}
     async with manager_api(tmp_path) as (manager, client):

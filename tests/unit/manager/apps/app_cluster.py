@@ -1,10 +1,10 @@
-"""A manager with its control loop in virtual time, and agents that go by an image's name.
+"""A manager and control loop in virtual time, with fake agents driven by image names.
 
 `slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
-`once` after one, and `third-try` after two crashes.
-`stuck` is prepared for ever, and `hung` starts for ever. `modern` is rejected as by an agent of
-an earlier version. `lingering` takes 500 s to stop. `other-port` and the other names of
-`ClosedPort` report that cause after 30 s. Any other image runs.
+`once` after one, and `third-try` after two crashes. `stuck` stays preparing, and `hung` stays
+starting. `modern` is rejected as if by an older agent. `lingering` takes 500 s to stop.
+`other-port` and the other names of `ClosedPort` report that cause after 30 s. Any other image
+runs.
 """
 
 import asyncio
@@ -64,11 +64,11 @@ EXIT = "exited with status 1"
 
 
 def project(**services: str | Mapping[str, Any]) -> dict[str, Any]:
-    """Return a Compose document; a text stands for a service with that image."""
+    """Return a Compose document; a string stands for a service with that image."""
     return {
         "services": {
-            key: {"image": one} if isinstance(one, str) else one
-            for key, one in services.items()
+            key: {"image": service} if isinstance(service, str) else service
+            for key, service in services.items()
         }
     }
 
@@ -82,7 +82,7 @@ def after(image: str, other: str, condition: str = "healthy", **more: bool) -> d
 
 
 class AppCluster:
-    """Deploys the app `shop`. `release` changes all digests; None takes the registry away."""
+    """Deploys the app `shop`. `release` changes all digests; None makes the registry fail."""
 
     def __init__(self, manager: Manager, agents: asyncio.TaskGroup) -> None:
         self.manager = manager
@@ -111,7 +111,9 @@ class AppCluster:
         self, document: Mapping[str, Any], **options: Any
     ) -> dict[str, PlannedChange]:
         target = await self._deployer.project(APP, DeployRequest(document=document, **options))
-        return {one.name: one for one in (await self._deployer.dry_run(target)).changes}
+        return {
+            change.name: change for change in (await self._deployer.dry_run(target)).changes
+        }
 
     async def risks(self, document: Mapping[str, Any], **options: Any) -> list[str]:
         """Return the messages of a dry run's risky changes."""
@@ -126,7 +128,7 @@ class AppCluster:
         return raised.value.risks
 
     async def report_sharing(self, without: str = "") -> None:
-        """Let all hosts get images from each other, except one of an earlier version."""
+        """Enable image sharing on all nodes except `without`, which acts as older."""
         for node in list(self.memory.nodes()):
             record = RoutesRecord(shares_images=node.hostname != without)
             put = Put(keys.routes_key(node.id).encode(), encode(record))
@@ -135,7 +137,7 @@ class AppCluster:
     async def roll_out(
         self, target: Target, patience: int, deployer: Deployer | None = None
     ) -> Verdict:
-        self.events = events = [DeployEvent(notice=one) for one in target.app.notices]
+        self.events = events = [DeployEvent(notice=notice) for notice in target.app.notices]
 
         async def send(event: DeployEvent) -> None:
             events.append(event)
@@ -160,10 +162,10 @@ class AppCluster:
     def images(self) -> dict[str, str]:
         """Return the image of each service, without digest and default tag."""
         return {
-            one.spec.name.removeprefix(f"{APP}_"): image_of(one.spec)
+            service.spec.name.removeprefix(f"{APP}_"): image_of(service.spec)
             .partition("@")[0]
             .removesuffix(":latest")
-            for one in self.memory.services()
+            for service in self.memory.services()
         }
 
     def versions(self) -> dict[int, str]:

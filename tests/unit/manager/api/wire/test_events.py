@@ -1,4 +1,4 @@
-"""The events of tasks and services for `docker events`, and which clients get them."""
+"""Task and service events for `docker events`, and which clients receive them."""
 
 import pytest
 
@@ -21,14 +21,14 @@ from tests.builders import make_network, make_task
         (make_task(), make_task(since=5), None),
     ],
 )
-def test_a_task_is_told_of_by_its_states(
+def test_task_state_change_determines_event_action(
     before: Task | None, after: Task | None, action: str | None
 ) -> None:
     message = event_message(Event(before=before, after=after))
     assert (message.action if message is not None else None) == action
 
 
-def test_a_failed_task_says_whose_it_was_and_why() -> None:
+def test_failed_task_event_has_service_node_and_error() -> None:
     message = event_message(
         Event(before=make_task(), after=make_task(state=S.FAILED, err="exit 1"))
     )
@@ -43,7 +43,7 @@ def test_a_failed_task_says_whose_it_was_and_why() -> None:
     }
 
 
-def test_a_persons_container_is_no_task_to_anybody() -> None:
+def test_attached_standalone_container_emits_no_task_event() -> None:
     place = UserContainer(network_id=make_network().id, container_id="c", container_name="c")
     assert event_message(Event(after=make_task(attached=place))) is None
 
@@ -60,7 +60,7 @@ def test_a_persons_container_is_no_task_to_anybody() -> None:
         ({"type": ("task",), "container": ("x",)}, False),
     ],
 )
-def test_tasks_are_told_of_to_those_who_ask(
+def test_task_events_require_type_task_filter(
     asked: dict[str, tuple[str, ...]], passed: bool
 ) -> None:
     message = event_message(Event(before=make_task(state=S.STARTING), after=make_task()))

@@ -41,7 +41,7 @@ def shown(of: Task, view: Tables | None = None) -> dict[str, Any]:
     return status
 
 
-def test_a_task_that_is_to_stop_says_why_until_it_has_ended() -> None:
+def test_stopping_task_shows_reason_until_it_has_stopped() -> None:
     running = TaskStatus(state=TaskState.RUNNING, message="started")
     lost = task(status=running, desired_state=TaskState.SHUTDOWN, reason=WHY)
     assert shown(lost)["Err"] == WHY
@@ -50,13 +50,13 @@ def test_a_task_that_is_to_stop_says_why_until_it_has_ended() -> None:
     assert "Err" not in shown(gone)
 
 
-def test_a_task_that_is_to_run_has_no_trouble_to_tell() -> None:
+def test_running_task_does_not_show_reason_as_error() -> None:
     running = TaskStatus(state=TaskState.RUNNING, message="started")
     fine = task(status=running, desired_state=TaskState.RUNNING, reason="fill a slot")
     assert "Err" not in shown(fine)
 
 
-def test_what_has_ended_tells_of_its_container_even_if_it_never_had_one() -> None:
+def test_rejected_task_has_empty_container_status() -> None:
     refused = TaskStatus(state=TaskState.REJECTED, err="no such image")
     there = shown(task(status=refused, node_id=NodeID("n")))
     assert there["ContainerStatus"] == {"ContainerID": "", "PID": 0, "ExitCode": 0}
@@ -64,13 +64,13 @@ def test_what_has_ended_tells_of_its_container_even_if_it_never_had_one() -> Non
     assert "ContainerStatus" not in shown(task(status=waiting))
 
 
-def test_trouble_of_its_own_comes_first() -> None:
+def test_task_error_takes_precedence_over_shutdown_reason() -> None:
     status = TaskStatus(state=TaskState.RUNNING, err="no such image")
     troubled = task(status=status, desired_state=TaskState.SHUTDOWN, reason=WHY)
     assert shown(troubled)["Err"] == "no such image"
 
 
-def test_a_running_task_says_where_a_port_of_its_service_is_taken() -> None:
+def test_running_task_reports_node_where_published_port_is_taken() -> None:
     port = PortConfig(protocol="tcp", target_port=80, published_port=8080)
     web = make_service("web", endpoint=Endpoint(ports=(port,)))
     other = make_service("other", endpoint=Endpoint(ports=(replace(port, protocol="udp"),)))
@@ -89,7 +89,7 @@ def test_a_running_task_says_where_a_port_of_its_service_is_taken() -> None:
     assert "Err" not in shown(of_web, tables(web, make_node("n1"), down, of_web))
 
 
-def test_host_ports_and_ports_of_the_cluster_are_told_apart() -> None:
+def test_host_mode_port_is_not_reported_as_taken() -> None:
     port = PortConfig(protocol="tcp", target_port=80, published_port=8080, publish_mode="host")
     web = make_service("web", endpoint=Endpoint(ports=(port,)))
     taken = TakenPort(protocol="tcp", port=8080, reason="by nginx (pid 7)")
@@ -97,7 +97,7 @@ def test_host_ports_and_ports_of_the_cluster_are_told_apart() -> None:
     assert "Err" not in shown(task, tables(web, make_node(taken_ports=(taken,)), task))
 
 
-def test_a_task_behind_a_published_port_is_on_the_ingress_network() -> None:
+def test_task_with_published_port_is_attached_to_ingress_network() -> None:
     port = PortConfig(protocol="tcp", target_port=80, published_port=8080)
     published = make_service("web", make_spec(ports=(port,)))
     plain = make_service("plain")
@@ -113,7 +113,7 @@ def test_a_task_behind_a_published_port_is_on_the_ingress_network() -> None:
 
     def places(of: Task) -> list[tuple[str, Any]]:
         shown: Any = task_json(view, of, {}).get("NetworksAttachments", [])
-        return [(one["Network"]["ID"], tuple(one["Addresses"])) for one in shown]
+        return [(entry["Network"]["ID"], tuple(entry["Addresses"])) for entry in shown]
 
     assert places(web) == [("in", ("10.129.3.4/24",)), ("back", ("10.0.1.5/24",))]
     assert places(other) == []
