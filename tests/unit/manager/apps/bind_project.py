@@ -1,4 +1,4 @@
-"""Deploys projects with binds as the `shoal` command does, from a folder that is a dict."""
+"""Deploys projects with bind mounts like `shoal deploy`, from an in-memory directory."""
 
 from collections.abc import Mapping
 from hashlib import sha256
@@ -26,7 +26,7 @@ from tests.unit.manager.apps.app_cluster import APP, AppCluster
 
 
 class Local(NamedTuple):
-    """What the folder has at a path; a text stands for all tracked or untracked files."""
+    """The project's content at a path; one string stands for a whole set of files."""
 
     tracked: str = "tracked"
     untracked: str = ""
@@ -49,7 +49,7 @@ def binding(*volumes: str, **more: Any) -> dict[str, Any]:
 
 
 class BindProject:
-    """`states` is what nodes say about volumes; None stands for a node that does not answer."""
+    """`states` holds the nodes' volume reports; None means the node does not respond."""
 
     def __init__(self, cluster: AppCluster, app: str = APP) -> None:
         self.cluster = cluster

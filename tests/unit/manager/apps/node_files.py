@@ -1,4 +1,4 @@
-"""The files of simulated nodes: agents report them, and create or lack the sources of binds."""
+"""Simulated node file systems, for reporting and creating bind mount sources."""
 
 from collections import defaultdict
 from urllib.parse import parse_qs, urlsplit
@@ -18,7 +18,7 @@ _MISSING = PathState(kind=PathKind.MISSING)
 
 
 class NodeFiles:
-    """All by host name. `silent` nodes do not answer, `old` ones lack the route."""
+    """Keyed by hostname. `silent` nodes do not respond, `old` ones lack the route."""
 
     def __init__(self, view: View) -> None:
         self._view = view

@@ -1,4 +1,4 @@
-"""Projects and steps for tests of where an app's tasks run. Deploys are sent to m1."""
+"""Helpers for tests of where an app's tasks are placed. Deploys are sent to m1."""
 
 import asyncio
 import shlex
@@ -38,7 +38,7 @@ def loopback(port: int) -> list[dict[str, Any]]:
 
 
 def service(*mounts: Any, on: str = "", cpus: float = 0, **more: Any) -> dict[str, Any]:
-    """Each node has 2 CPUs."""
+    """Return a service that reserves `cpus`; each node has 2."""
     deploy = more.pop("deploy", {}) | {"resources": {"reservations": {"cpus": str(cpus)}}}
     deploy |= {"placement": {"constraints": [f"node.hostname=={on}"]}} if on else {}
     return {"image": "app", "volumes": list(mounts), "deploy": deploy, **more}
@@ -75,12 +75,12 @@ async def set_availability(shop: AppCluster, hostname: str, availability: str) -
 
 
 async def forget_placement(shop: AppCluster) -> None:
-    """Leave the app as version 0.2 has deployed it."""
+    """Delete the placement records, as if version 0.2 had deployed the app."""
     await shop.manager.write(*map(Delete, shop.memory.all_keyed(AppPlacement)))
 
 
 async def follow_advice(shop: AppCluster, name: str, node: str) -> None:
-    """Make the update that the waiting task's `docker service update` command describes."""
+    """Run the `docker service update` that the pending task's error suggests."""
     command = waiting(shop, name).partition("and run: ")[2].partition(";")[0]
     await run_update(shop, name, command, node)
 

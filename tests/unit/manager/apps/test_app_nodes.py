@@ -37,14 +37,14 @@ async def test_apps_spread_over_nodes(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_volumes_go_elsewhere_without_room(shop: AppCluster) -> None:
+async def test_services_with_volumes_spread_when_one_node_is_full(shop: AppCluster) -> None:
     document = app(**{name: service(volume(name), cpus=1.5) for name in "abc"})
     assert (await shop.deploy(document)).succeeded
     assert len(hosts(shop, *"abc")) == 3
 
 
 @simulated
-async def test_chain_of_volumes_goes_where_its_last_service_can_run(shop: AppCluster) -> None:
+async def test_services_sharing_volumes_follow_the_constrained_one(shop: AppCluster) -> None:
     shop.node_files.put("/srv/data", "m2")
     for name, last in {
         "path": service(volume("v2"), bind("/srv/data"), depends_on=after("b")),
@@ -61,7 +61,7 @@ async def test_chain_of_volumes_goes_where_its_last_service_can_run(shop: AppClu
 
 
 @simulated
-async def test_chain_of_volumes_gets_a_node_with_room_for_all(shop: AppCluster) -> None:
+async def test_services_sharing_volumes_get_a_node_that_fits_all(shop: AppCluster) -> None:
     await shop.deploy(app(busy=service(on="w1", cpus=1)), "other")
     document = app(
         a=service(volume("v1"), cpus=0.6),
@@ -74,7 +74,7 @@ async def test_chain_of_volumes_gets_a_node_with_room_for_all(shop: AppCluster) 
 
 
 @simulated
-async def test_loopback_ports_stay_on_the_node_of_the_deploy(shop: AppCluster) -> None:
+async def test_loopback_ports_stay_on_the_deploy_node(shop: AppCluster) -> None:
     for image in ("app", "app:2"):
         ports = {f"s{port}": service(ports=loopback(port), image=image) for port in (1, 2, 3)}
         await shop.deploy(app(**ports, db=service(volume("v"))))
@@ -118,14 +118,16 @@ async def test_app_with_the_docker_socket_is_kept_on_one_node(shop: AppCluster) 
 
 
 @simulated
-async def test_global_user_of_the_socket_holds_no_other_service(shop: AppCluster) -> None:
+async def test_global_service_with_docker_socket_pins_no_other_service(
+    shop: AppCluster,
+) -> None:
     agent = service(SOCKET, deploy={"mode": "global"})
     await shop.deploy(app(agent=agent, web=service(deploy={"replicas": 3})))
     assert len(hosts(shop, "web")) == 3
 
 
 @simulated
-async def test_running_services_stay_until_they_are_replaced(shop: AppCluster) -> None:
+async def test_running_services_are_not_colocated_until_recreated(shop: AppCluster) -> None:
     def document(**on: str) -> dict[str, object]:
         return app(
             a=service(ports=loopback(1), on=on.get("a", "")),

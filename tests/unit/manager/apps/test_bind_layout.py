@@ -48,7 +48,7 @@ def test_declared_volume_keeps_its_name() -> None:
     )
 
 
-def test_paths_outside_the_project_are_not_below_it() -> None:
+def test_paths_outside_the_project_get_separate_volumes() -> None:
     assert names(layout(".", "./data", "../x", "..", "../../y")).keys() == {
         ".",
         "..",

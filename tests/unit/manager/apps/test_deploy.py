@@ -1,4 +1,4 @@
-"""What a deploy writes, in which order, and what it leaves alone."""
+"""What a deploy writes, in which order, and what it leaves unchanged."""
 
 import asyncio
 
@@ -17,13 +17,15 @@ PORT = {"ports": [{"target": 80, "published": "8080"}]}
 
 
 @simulated
-async def test_the_same_deploy_again_writes_nothing(shop: AppCluster) -> None:
+async def test_repeated_deploy_writes_nothing(shop: AppCluster) -> None:
     document = project(
         web=after("web", "migrate", "completed_successfully") | PORT, migrate="job"
     )
     first = await shop.deploy(document)
     assert (first.succeeded, first.changed) == (True, True)
-    assert [(one.name, one.state, one.ports) for one in first.status.services] == [
+    assert [
+        (service.name, service.state, service.ports) for service in first.status.services
+    ] == [
         ("migrate", "completed", ()),
         ("web", "running", ("10.0.0.1:8080/tcp",)),
     ]
@@ -35,7 +37,7 @@ async def test_the_same_deploy_again_writes_nothing(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_all_refusals_come_before_the_first_write(shop: AppCluster) -> None:
+async def test_all_validation_errors_are_reported_before_any_write(shop: AppCluster) -> None:
     await shop.manager.operations.services.create(make_spec(name="shop_taken"))
     await asyncio.sleep(5)
     revision = shop.memory.revision
@@ -55,7 +57,7 @@ async def test_all_refusals_come_before_the_first_write(shop: AppCluster) -> Non
 
 
 @simulated
-async def test_what_belongs_to_others_or_is_fixed_is_not_changed(shop: AppCluster) -> None:
+async def test_deploy_rejects_changes_to_foreign_or_immutable_objects(shop: AppCluster) -> None:
     await shop.manager.operations.payloads.create_secret(
         PayloadSpec(name="shop_key", data=b"a")
     )
@@ -69,11 +71,11 @@ async def test_what_belongs_to_others_or_is_fixed_is_not_changed(shop: AppCluste
     assert (
         await shop.deploy(document | {"networks": {"default": {"labels": {"a": "b"}}}})
     ).changed
-    assert any("a" in one.spec.labels for one in shop.memory.networks())
+    assert any("a" in network.spec.labels for network in shop.memory.networks())
 
 
 @simulated
-async def test_each_condition_is_waited_for(shop: AppCluster) -> None:
+async def test_deploy_waits_for_each_depends_on_condition(shop: AppCluster) -> None:
     document = project(
         db="slow",
         cache=after("cache", "db", "started"),
@@ -83,7 +85,7 @@ async def test_each_condition_is_waited_for(shop: AppCluster) -> None:
     assert (await shop.deploy(document)).succeeded
     began = shop.service("db").created_at
     created = [shop.service(name).created_at - began for name in ("cache", "migrate", "web")]
-    assert [one.seconds for one in created] == [0, 30, 40]
+    assert [delay.seconds for delay in created] == [0, 30, 40]
     document["services"]["db"]["image"] = "slow:2"
     document["services"]["web"]["image"] = "web:2"
     began = shop.manager.clock.now()
@@ -94,7 +96,7 @@ async def test_each_condition_is_waited_for(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_chosen_services_and_orphans(shop: AppCluster) -> None:
+async def test_deploy_updates_selected_services_and_removes_orphans(shop: AppCluster) -> None:
     await shop.deploy(
         project(db="db", web=after("web", "db"), mail="mail", old="old", off="off")
     )
@@ -111,7 +113,7 @@ async def test_chosen_services_and_orphans(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_a_port_moves_to_an_earlier_service(shop: AppCluster) -> None:
+async def test_published_port_can_move_to_a_service_deployed_earlier(shop: AppCluster) -> None:
     await shop.deploy(project(a="a", b={"image": "b", **PORT}))
     assert (
         await shop.deploy(project(a={"image": "a", **PORT}, b=after("b", "c"), c="slow"))
@@ -120,7 +122,7 @@ async def test_a_port_moves_to_an_earlier_service(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_replicas_stay_unless_given_and_a_new_mode_recreates(shop: AppCluster) -> None:
+async def test_omitted_replicas_are_kept_and_mode_change_recreates(shop: AppCluster) -> None:
     await shop.deploy(project(web={"image": "web", "deploy": {"replicas": 2}}))
     before = shop.running("web")
     assert not (await shop.deploy(project(web="web"))).changed
@@ -134,7 +136,7 @@ async def test_replicas_stay_unless_given_and_a_new_mode_recreates(shop: AppClus
 
 
 @simulated
-async def test_the_same_request_finishes_an_interrupted_deploy(shop: AppCluster) -> None:
+async def test_repeated_request_finishes_interrupted_deploy(shop: AppCluster) -> None:
     web = after("web", "db", restart=True)
     await shop.deploy(project(db="db", web=web))
     for number, seconds in enumerate((0.0, 0.01, 10.0, 30.5, 34.0), start=2):
@@ -150,18 +152,18 @@ async def test_the_same_request_finishes_an_interrupted_deploy(shop: AppCluster)
 
 
 @simulated
-async def test_equal_deploys_at_once_make_one_version(shop: AppCluster) -> None:
+async def test_identical_concurrent_deploys_create_one_version(shop: AppCluster) -> None:
     document = project(db="slow", web=after("web", "db") | {"secrets": [{"source": "key"}]})
     document["secrets"] = {"key": {"content": "a"}}
     async with asyncio.TaskGroup() as group:
         deploys = [group.create_task(shop.deploy(document)) for _ in range(3)]
-    assert all(one.result().succeeded for one in deploys)
+    assert all(deploy.result().succeeded for deploy in deploys)
     assert shop.versions() == {1: "deployed"}
     assert len(list(shop.memory.secrets())) == 1
 
 
 @simulated
-async def test_a_newer_deploy_stops_an_older_one(shop: AppCluster) -> None:
+async def test_newer_deploy_supersedes_running_deploy(shop: AppCluster) -> None:
     async with asyncio.TaskGroup() as group:
         older = group.create_task(shop.deploy(project(db="slow", web=after("web:1", "db"))))
         await asyncio.sleep(5)
@@ -173,7 +175,7 @@ async def test_a_newer_deploy_stops_an_older_one(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_configs_beyond_the_quota_and_beyond_one_transaction(shop: AppCluster) -> None:
+async def test_large_configs_respect_quota_and_span_transactions(shop: AppCluster) -> None:
     names = [f"c{number}" for number in range(12)]
     document = project(web={"image": "web", "configs": [{"source": name} for name in names]})
     document["configs"] = {name: {"content": "x" * 400_000} for name in names}
@@ -187,7 +189,7 @@ async def test_configs_beyond_the_quota_and_beyond_one_transaction(shop: AppClus
 
 
 @simulated
-async def test_pull_policies_and_a_registry_that_is_away(shop: AppCluster) -> None:
+async def test_pull_policy_decides_fallback_when_registry_is_down(shop: AppCluster) -> None:
     document = project(a="a", b={"image": "b", "pull_policy": "missing"})
     await shop.deploy(document)
     a, b, shop.release = shop.running("a"), shop.running("b"), 2
@@ -223,8 +225,8 @@ async def test_start_first_with_a_volume_gets_a_notice(shop: AppCluster) -> None
 
 
 @simulated
-async def test_another_order_of_mounts_replaces_no_task(shop: AppCluster) -> None:
-    mounts = [{"type": "bind", "source": one, "target": one} for one in ("/usr", "/lib")]
+async def test_reordering_mounts_replaces_no_task(shop: AppCluster) -> None:
+    mounts = [{"type": "bind", "source": path, "target": path} for path in ("/usr", "/lib")]
     await shop.deploy(project(web={"image": "web", "volumes": mounts}))
     before = shop.running("web")
     assert (await shop.deploy(project(web={"image": "web", "volumes": mounts[::-1]}))).succeeded
@@ -232,7 +234,7 @@ async def test_another_order_of_mounts_replaces_no_task(shop: AppCluster) -> Non
 
 
 @simulated
-async def test_a_taken_host_name_names_the_service_once(shop: AppCluster) -> None:
+async def test_domain_conflict_error_names_the_service_once(shop: AppCluster) -> None:
     other = replace(make_spec(name="other"), labels={DOMAIN_LABEL: "a.test:80"})
     await shop.manager.operations.services.create(other)
     with pytest.raises(InvalidArgument, match=r"^service web: domain a\.test belongs to"):
@@ -240,7 +242,7 @@ async def test_a_taken_host_name_names_the_service_once(shop: AppCluster) -> Non
 
 
 @simulated
-async def test_replicas_share_their_volume_as_under_compose(shop: AppCluster) -> None:
+async def test_replicas_with_a_volume_run_on_one_node(shop: AppCluster) -> None:
     mount = {"type": "volume", "source": "uploads", "target": "/uploads"}
     web = {"image": "web", "volumes": [mount], "deploy": {"replicas": 3}}
     await shop.deploy(project(web=web) | {"volumes": {"uploads": {}}})

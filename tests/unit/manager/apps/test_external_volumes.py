@@ -1,4 +1,4 @@
-"""A deploy never puts an empty volume in the place of an external one."""
+"""A deploy never replaces an external volume with an empty one."""
 
 import asyncio
 from typing import Any
@@ -30,7 +30,7 @@ async def report(shop: AppCluster, **hosts: VolumeReport) -> None:
 
 
 @simulated
-async def test_a_suitable_host_must_have_it(shop: AppCluster) -> None:
+async def test_external_volume_must_exist_on_an_eligible_node(shop: AppCluster) -> None:
     await report(shop)
     with pytest.raises(InvalidArgument, match=r"service db: .*`docker volume create data`"):
         await shop.deploy(database())
@@ -41,7 +41,7 @@ async def test_a_suitable_host_must_have_it(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_one_that_was_just_created_is_waited_for(shop: AppCluster) -> None:
+async def test_deploy_waits_for_newly_created_external_volume(shop: AppCluster) -> None:
     await report(shop)
     async with asyncio.TaskGroup() as group:
         deploy = group.create_task(shop.deploy(database()))
@@ -52,7 +52,9 @@ async def test_one_that_was_just_created_is_waited_for(shop: AppCluster) -> None
 
 
 @simulated
-async def test_one_that_holds_no_task_must_be_on_each_host(shop: AppCluster) -> None:
+async def test_external_network_volume_must_exist_on_every_eligible_node(
+    shop: AppCluster,
+) -> None:
     await report(shop, m1=VolumeReport(other=("data",)))
     with pytest.raises(InvalidArgument, match="volume data is not on m2, w1;"):
         await shop.deploy(database())
@@ -60,6 +62,6 @@ async def test_one_that_holds_no_task_must_be_on_each_host(shop: AppCluster) -> 
 
 
 @simulated
-async def test_hosts_that_report_no_volumes_get_a_notice(shop: AppCluster) -> None:
+async def test_deploy_warns_if_nodes_do_not_report_volumes(shop: AppCluster) -> None:
     assert (await shop.deploy(database())).succeeded
     assert "is created empty" in shop.notices

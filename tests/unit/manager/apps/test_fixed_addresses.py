@@ -108,7 +108,7 @@ async def test_services_swap_their_addresses(cluster: AppCluster) -> None:
 
 
 @simulated
-async def test_address_in_use_is_refused_unless_it_is_the_own(cluster: AppCluster) -> None:
+async def test_address_in_use_by_another_service_is_rejected(cluster: AppCluster) -> None:
     await cluster.deploy(app(web=on_lan()))
     task, virtual_ip = address_of(cluster, "web"), DNS
     message = await refusal(cluster, app(web=on_lan(), dns=on_lan(task)))
@@ -141,7 +141,7 @@ async def test_dry_run_refuses_impossible_addresses(cluster: AppCluster) -> None
 
 
 @simulated
-async def test_other_apps_get_neither_subnet_nor_address(cluster: AppCluster) -> None:
+async def test_other_apps_cannot_use_reserved_subnet_or_address(cluster: AppCluster) -> None:
     await cluster.deploy(app(web=on_lan(), dns=on_lan(DNS)), "blog", services=("web",))
     assert "overlaps with 172.29.7.0/24" in await refusal(cluster, app(dns=on_lan(NEXT)))
     external = {"networks": {"lan": {"external": True, "name": "blog_lan"}}}
@@ -152,7 +152,7 @@ async def test_other_apps_get_neither_subnet_nor_address(cluster: AppCluster) ->
 
 
 @simulated
-async def test_small_subnet_holds_as_many_tasks_as_under_compose(cluster: AppCluster) -> None:
+async def test_small_subnet_fits_as_many_tasks_as_with_compose(cluster: AppCluster) -> None:
     def document(image: str) -> dict[str, Any]:
         return app(29, dns=on_lan(DNS, image), **dict.fromkeys("abcd", on_lan(image=image)))
 
@@ -167,7 +167,7 @@ async def test_small_subnet_holds_as_many_tasks_as_under_compose(cluster: AppClu
 
 
 @simulated
-async def test_growing_app_gives_up_its_virtual_ips(cluster: AppCluster) -> None:
+async def test_virtual_ips_are_dropped_when_subnet_runs_short(cluster: AppCluster) -> None:
     await cluster.deploy(app(29, a=on_lan(), b=on_lan()))
     before = cluster.running("a")
     assert cluster.service("a").endpoint.virtual_ips
@@ -178,7 +178,7 @@ async def test_growing_app_gives_up_its_virtual_ips(cluster: AppCluster) -> None
 
 
 @simulated
-async def test_macvlan_with_a_range_of_one_address(cluster: AppCluster) -> None:
+async def test_macvlan_works_with_single_address_ip_range(cluster: AppCluster) -> None:
     for image in ("one", "two"):
         config = {"ip_range": "172.29.7.200/32"}
         document = app(24, config, web=on_lan(image=image), dns=on_lan(DNS, image))
@@ -210,7 +210,7 @@ async def test_interface_settings_reach_the_container(cluster: AppCluster) -> No
     assert second.interface == "eth0"
 
 
-def test_written_compose_file_has_the_keys_of_compose() -> None:
+def test_generated_compose_file_keeps_address_keys() -> None:
     settings: dict[str, Any] = {
         "ipv4_address": DNS,
         "mac_address": MAC,
@@ -251,7 +251,7 @@ async def test_editor_changes_the_address_of_a_long_named_service(cluster: AppCl
 
 
 @simulated
-async def test_address_passes_on_from_unplaced_crashed_and_removed_tasks(
+async def test_address_is_reclaimed_from_unplaced_crashed_and_removed_tasks(
     cluster: AppCluster,
 ) -> None:
     nowhere = {"deploy": {"placement": {"constraints": ["node.hostname==nowhere"]}}}

@@ -33,7 +33,7 @@ def on_volume(**more: Any) -> dict[str, Any]:
 
 
 @simulated
-async def test_only_the_overlap_key_starts_first_on_a_volume(shop: AppCluster) -> None:
+async def test_start_first_with_volume_requires_x_shoal_overlap(shop: AppCluster) -> None:
     overlap = {"x-shoal-overlap": True}
     for keys, config, expected in (
         ({}, {"order": "start-first"}, UpdateOrder.STOP_FIRST),

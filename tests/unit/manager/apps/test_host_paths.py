@@ -35,7 +35,7 @@ EMPTY = PathKind.EMPTY_DIRECTORY
 
 
 async def refusal(shop: AppCluster, document: dict[str, Any]) -> str:
-    """The dry run and the deploy refuse alike."""
+    """Return the error, which must be the same for the dry run and the deploy."""
     with pytest.raises(InvalidArgument) as planned:
         await shop.plan(document)
     with pytest.raises(InvalidArgument) as deployed:
@@ -62,7 +62,7 @@ async def test_missing_path_is_created_once_for_all_users(shop: AppCluster) -> N
 
 
 @simulated
-async def test_task_goes_to_the_node_with_the_path(shop: AppCluster) -> None:
+async def test_task_is_scheduled_on_the_node_with_the_path(shop: AppCluster) -> None:
     kinds = (PathKind.DIRECTORY, EMPTY, PathKind.FILE, PathKind.SOCKET)
     services = {"device": service(devices=[{"source": "/dev/ttyUSB0"}])}
     shop.node_files.put("/dev/ttyUSB0", "m2", kind=PathKind.DEVICE)
@@ -75,7 +75,7 @@ async def test_task_goes_to_the_node_with_the_path(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_content_wins_over_the_deploy_node_which_wins_over_others(
+async def test_placement_prefers_node_with_content_then_deploy_node(
     shop: AppCluster,
 ) -> None:
     shop.node_files.put("/srv/a", "m1", "w1", kind=EMPTY)
@@ -109,7 +109,7 @@ async def test_paths_that_cannot_be_provided_are_refused(shop: AppCluster) -> No
 
 
 @simulated
-async def test_path_is_not_created_while_a_silent_node_may_have_it(shop: AppCluster) -> None:
+async def test_path_is_not_created_while_unreachable_node_may_have_it(shop: AppCluster) -> None:
     shop.node_files.silent = {"m2"}
     assert "m2 could not be checked (it does not answer)" in await refusal(shop, DATABASE)
     assert (await shop.deploy(app(db=service(bind(DATA), on="w1")))).succeeded
@@ -118,7 +118,7 @@ async def test_path_is_not_created_while_a_silent_node_may_have_it(shop: AppClus
 
 
 @simulated
-async def test_nodes_of_version_0_2_create_nothing(shop: AppCluster) -> None:
+async def test_path_is_not_created_when_nodes_run_version_0_2(shop: AppCluster) -> None:
     shop.node_files.old = {"m2", "w1"}
     shop.node_files.put(DATA, "w1")
     assert "it runs a version before 0.3" in await refusal(shop, DATABASE)
@@ -128,7 +128,7 @@ async def test_nodes_of_version_0_2_create_nothing(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_pin_holds_although_other_nodes_get_the_path(shop: AppCluster) -> None:
+async def test_pin_persists_when_other_nodes_get_the_path(shop: AppCluster) -> None:
     await shop.deploy(DATABASE)
     shop.node_files.put(DATA, "m1", "m2")
     for step in (
@@ -145,7 +145,7 @@ async def test_pin_holds_although_other_nodes_get_the_path(shop: AppCluster) -> 
 
 
 @simulated
-async def test_advice_of_a_waiting_task_moves_the_pin(shop: AppCluster) -> None:
+async def test_command_suggested_by_pending_task_moves_the_pin(shop: AppCluster) -> None:
     await shop.deploy(DATABASE)
     await set_availability(shop, "w1", "drain")
     assert f"waits for host path {DATA} on w1 (node is drained)" in waiting(shop, "db")
@@ -199,7 +199,7 @@ async def test_pin_follows_a_directory_that_the_user_has_moved(shop: AppCluster)
 
 
 @simulated
-async def test_stack_of_docker_is_not_pinned_by_a_rollback(shop: AppCluster) -> None:
+async def test_rollback_does_not_pin_a_docker_stack(shop: AppCluster) -> None:
     await shop.deploy(DATABASE)
     await shop.deploy(app(db=service(bind(DATA), image="app:2")))
     await forget_placement(shop)
@@ -227,7 +227,9 @@ async def test_pinned_replicas_are_not_rebalanced(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_advice_works_while_the_service_is_scaled_to_zero(shop: AppCluster) -> None:
+async def test_suggested_command_works_while_service_is_scaled_to_zero(
+    shop: AppCluster,
+) -> None:
     await shop.deploy(DATABASE)
     shop.node_files.put(DATA, "w1", "m2")
     await shop.deploy(app(db=service(bind(DATA), deploy={"replicas": 0})))
@@ -239,7 +241,7 @@ async def test_advice_works_while_the_service_is_scaled_to_zero(shop: AppCluster
 
 
 @simulated
-async def test_binds_that_do_not_pin(shop: AppCluster) -> None:
+async def test_read_only_shared_and_per_node_binds_do_not_pin(shop: AppCluster) -> None:
     files = shop.node_files
     files.put("/srv/ro", *ALL)
     files.put("/srv/sock", *ALL, kind=PathKind.SOCKET)
@@ -299,7 +301,7 @@ async def test_app_of_version_0_2_is_pinned_where_it_runs(shop: AppCluster) -> N
 
 
 @simulated
-async def test_deployer_learns_nothing_about_paths(shop: AppCluster) -> None:
+async def test_deployer_cannot_probe_host_paths(shop: AppCluster) -> None:
     deployer = Caller(kind=CallerKind.PERSON, name="ci", role="deployer")
     with acting_as(deployer), pytest.raises(Unavailable):  # from the writer's admission check
         await shop.plan(DATABASE)
@@ -307,7 +309,7 @@ async def test_deployer_learns_nothing_about_paths(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_record_without_pins_ends_with_the_app(shop: AppCluster) -> None:
+async def test_placement_record_without_pins_is_removed_with_the_app(shop: AppCluster) -> None:
     await shop.deploy(app(db=service(volume("v"))))
     assert shop.memory.keyed(AppPlacement, APP) is not None
     await shop.remover.remove()

@@ -1,4 +1,4 @@
-"""A deploy says where an image's VOLUME would lose data."""
+"""A deploy warns when an image's VOLUME would lose data."""
 
 from collections.abc import Mapping
 
@@ -31,7 +31,7 @@ async def notices(target: str, answer: bytes | None) -> list[str]:
     return await image_volume_notices(view, ["shop_db", "shop_gone"], ask)
 
 
-async def test_only_a_mount_at_the_very_path_keeps_the_data() -> None:
+async def test_only_mount_at_exact_volume_path_avoids_the_warning() -> None:
     kinds = {"/db/data": "volume", "/run/secrets/key": "bind"}
     answer = encode({"Mounts": [{"Destination": at, "Type": kinds[at]} for at in kinds]})
     assert await notices("/db/data/", answer) == []
@@ -40,5 +40,5 @@ async def test_only_a_mount_at_the_very_path_keeps_the_data() -> None:
 
 
 @pytest.mark.parametrize("answer", [None, b"<html>", b'{"Mounts": null}'])
-async def test_a_host_without_an_answer_does_not_fail_the_deploy(answer: bytes | None) -> None:
+async def test_unresponsive_node_does_not_fail_the_deploy(answer: bytes | None) -> None:
     assert await notices("/db", answer) == []

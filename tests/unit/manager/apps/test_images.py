@@ -17,7 +17,7 @@ def login_of(shop: AppCluster, name: str) -> RegistryAuth | None:
 
 
 @simulated
-async def test_a_login_never_follows_a_service_to_another_registry(shop: AppCluster) -> None:
+async def test_credentials_never_follow_a_service_to_another_registry(shop: AppCluster) -> None:
     await shop.deploy(project(web="a.test/web:1"), credentials=LOGINS)
     await shop.deploy(project(web="a.test/web:2"))
     assert login_of(shop, "web") == LOGINS["a.test"]
@@ -28,7 +28,7 @@ async def test_a_login_never_follows_a_service_to_another_registry(shop: AppClus
 
 
 @simulated
-async def test_a_service_that_is_created_again_has_a_login(shop: AppCluster) -> None:
+async def test_recreated_service_keeps_its_credentials(shop: AppCluster) -> None:
     await shop.deploy(project(web="a.test/web"), credentials=LOGINS)
     await shop.deploy(project(web={"image": "a.test/web", "deploy": {"mode": "global"}}))
     assert login_of(shop, "web") == LOGINS["a.test"]
@@ -38,7 +38,7 @@ async def test_a_service_that_is_created_again_has_a_login(shop: AppCluster) -> 
 
 
 @simulated
-async def test_a_service_uses_the_image_that_another_builds(shop: AppCluster) -> None:
+async def test_service_can_use_image_built_by_another_service(shop: AppCluster) -> None:
     document = project(
         web=BUILT, worker={"image": "mine:latest", "pull_policy": "never"}, b="mine"
     )
@@ -50,8 +50,8 @@ async def test_a_service_uses_the_image_that_another_builds(shop: AppCluster) ->
 
 
 @simulated
-async def test_a_build_is_refused_while_a_host_asks_only_registries(shop: AppCluster) -> None:
-    """The name would be pinned to what a registry has, and not to what was built."""
+async def test_build_is_rejected_while_a_node_lacks_image_sharing(shop: AppCluster) -> None:
+    """The name would resolve to the registry's image instead of the built one."""
     await shop.report_sharing(without="w1")
     with pytest.raises(InvalidArgument, match="upgrade Shoal on w1"):
         await shop.plan(project(web=BUILT), unbuilt=("web",))

@@ -1,4 +1,4 @@
-"""What the conversion promises beyond the sample projects, and the values that it refuses."""
+"""Compose conversion: cases beyond the sample projects, and rejected values."""
 
 from typing import Any
 
@@ -33,7 +33,9 @@ def bind(source: str, target: str = "/x") -> dict[str, Any]:
 @pytest.mark.parametrize("mode", ["ingress", "host"])
 @pytest.mark.parametrize("published", ["", "80", "80-82"])
 @pytest.mark.parametrize("address", ["127.0.0.1", "127.8.8.8", "::1", "10.0.0.1"])
-def test_a_port_of_one_address_is_never_public(address: str, published: str, mode: str) -> None:
+def test_port_with_host_ip_is_not_published_on_the_routing_mesh(
+    address: str, published: str, mode: str
+) -> None:
     spec = spec_of(
         ports=[{"host_ip": address, "published": published, "target": 80, "mode": mode}]
     )
@@ -43,22 +45,23 @@ def test_a_port_of_one_address_is_never_public(address: str, published: str, mod
 
 @given(st.text("{}a.\\- \n", max_size=12))
 @example("{{" + " " * 100_000)
-def test_braces_in_a_variable_reach_the_program(value: str) -> None:
+def test_braces_in_environment_value_are_not_expanded(value: str) -> None:
     container = spec_of(environment={"A": value}).task_template.container_spec
     assert container is not None
     assert expand_container(container, Context()).env == (f"A={value}",)
 
 
-def test_only_a_small_file_that_nobody_writes_becomes_a_config() -> None:
+def test_only_small_read_only_file_becomes_a_config() -> None:
     volumes = [bind(path, f"/{at}") for at, path in enumerate(FILES)]
     app = app_of({"volumes": volumes}, {"volumes": [bind("./b") | {"read_only": False}]})
     assert [mount.path for mount in app.services["web"].binds if mount.config] == ["./a/x.conf"]
     assert len(app.services["web"].binds) == len(FILES)
 
 
-def test_new_contents_change_only_the_data() -> None:
+def test_new_secret_content_keeps_name_labels_and_service_spec() -> None:
     old, new = (
-        app_of({"secrets": [{"source": "s"}]}, secrets={"s": {"content": one}}) for one in "ab"
+        app_of({"secrets": [{"source": "s"}]}, secrets={"s": {"content": text}})
+        for text in "ab"
     )
     assert old.services == new.services
     assert (old.secrets[0].name, old.secrets[0].labels) == (
@@ -68,7 +71,7 @@ def test_new_contents_change_only_the_data() -> None:
     assert new.secrets[0].labels["shoal.replace"] == "true"
 
 
-def test_each_bound_file_is_one_config() -> None:
+def test_each_bound_file_becomes_one_config() -> None:
     app = app_of(
         {"volumes": [bind("./a/x.conf"), bind("./b/x.conf", "/y")]},
         {"volumes": [bind("./a/x.conf")]},
@@ -76,14 +79,14 @@ def test_each_bound_file_is_one_config() -> None:
     assert sorted(config.data for config in app.configs) == [b"a", b"b"]
 
 
-def test_an_awaited_global_service_is_a_global_job() -> None:
+def test_global_service_awaited_to_complete_becomes_global_job() -> None:
     waits = {"depends_on": {"db": {"condition": "service_completed_successfully"}}}
     app = app_of(waits, {"deploy": {"mode": "global", "update_config": {"delay": "1s"}}})
     assert mode_of(app.services["db"].spec) is Mode.GLOBAL_JOB
     assert "services.db.deploy.update_config: not applied" in app.notices[0]
 
 
-def test_a_built_image_is_run_under_the_name_in_the_file() -> None:
+def test_built_image_is_pinned_and_labelled_with_its_compose_name() -> None:
     built = "web:1@sha256:" + "a" * 64
     document = {"services": {"web": {"image": "web:1", "build": {"context": "/src"}}}}
     spec = convert("app", document, {}, {"web": built}).services["web"].spec
@@ -92,7 +95,7 @@ def test_a_built_image_is_run_under_the_name_in_the_file() -> None:
     assert spec.labels["com.docker.stack.image"] == "web:1"
 
 
-def test_equal_limits_of_memory_and_swap_mean_no_swap() -> None:
+def test_equal_memory_and_swap_limits_disable_swap() -> None:
     resources = spec_of(mem_limit="1g", memswap_limit="1g").task_template.resources
     assert resources is not None
     assert resources.swap_bytes == 0
@@ -106,7 +109,7 @@ def test_traefik_labels_that_rely_on_expose_get_a_notice() -> None:
     assert app_of({"expose": ["8080"], "labels": labels}).notices == ()
 
 
-def test_a_successor_waits_for_the_hooks_too() -> None:
+def test_longest_stop_time_includes_pre_stop_hooks() -> None:
     longer = longest_stop_time(spec_of(pre_stop=[{"command": ["flush"]}]))
     assert (longer - longest_stop_time(spec_of())).total_seconds() == 10
 
@@ -150,39 +153,41 @@ def test_a_successor_waits_for_the_hooks_too() -> None:
         ({"volumes_from": ["db"]}, ".volumes_from[0]: only named volumes and binds"),
     ],
 )
-def test_one_fault_is_one_line_with_its_place(web: dict[str, Any], sentence: str) -> None:
+def test_invalid_value_gives_one_error_line_with_its_path(
+    web: dict[str, Any], sentence: str
+) -> None:
     with pytest.raises(InvalidArgument) as refusal:
         app_of(web)
     (line,) = str(refusal.value).splitlines()
     assert line.startswith(f"services.web{sentence}")
 
 
-def test_large_documents_get_short_refusals() -> None:
+def test_service_count_and_error_count_are_limited() -> None:
     with pytest.raises(InvalidArgument, match="at most 500, not 501"):
         convert("app", {"services": {f"s{number}": {} for number in range(501)}}, {}, {})
     with pytest.raises(InvalidArgument, match="only the first 100 errors"):
         app_of({f"key{number}": 1 for number in range(10_000)})
 
 
-def test_the_ports_of_a_whole_app_are_limited() -> None:
+def test_published_ports_per_app_are_limited() -> None:
     service = {"image": "a", "ports": [{"target": 80, "published": "1-2000"}]}
     with pytest.raises(InvalidArgument, match="an app publishes at most 5000 ports"):
         convert("app", {"services": dict.fromkeys("abc", service)}, {}, {})
 
 
-def test_an_anonymous_volume_is_said_to_lose_its_data() -> None:
+def test_anonymous_volume_gets_a_data_loss_notice() -> None:
     service = {"image": "a", "volumes": [{"type": "volume", "target": "/data"}]}
     (notice,) = convert("app", {"services": {"db": service}}, {}, {}).notices
     assert "NAME:/data" in notice
 
 
-def test_waiting_for_health_without_a_check_gets_a_notice() -> None:
+def test_service_healthy_without_healthcheck_gets_a_notice() -> None:
     web = {"image": "a", "depends_on": {"db": {"condition": "service_healthy"}}}
     (notice,) = convert("app", {"services": {"web": web, "db": {"image": "a"}}}, {}, {}).notices
     assert "HEALTHCHECK" in notice
 
 
-def test_a_notice_of_many_elements_is_given_once() -> None:
+def test_repeated_notices_are_collapsed_into_one() -> None:
     def notices(count: int) -> list[str]:
         ports = [{"target": 80 + number, "app_protocol": "http"} for number in range(count)]
         return [notice.partition(": ")[0] for notice in app_of({"ports": ports}).notices]

@@ -1,4 +1,4 @@
-"""Services as Compose files: what is shown, and that an edit changes only what it says."""
+"""Services as Compose files: the generated text, and edits without side effects."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -117,7 +117,7 @@ async def create(client: Client, name: str = "web", **more: Any) -> None:
 
 
 async def preview(client: Client, path: str, old: str, new: str) -> Any:
-    """Replace a part of the file, or without `old` all of it."""
+    """Preview an edit that replaces `old`, or the whole file if `old` is empty."""
     source = await client.get(f"{path}/source")
     assert old in source["Text"]
     source["Text"] = source["Text"].replace(old, new, 1) if old else new
@@ -134,7 +134,7 @@ async def send(client: Client, shown: Any) -> None:
 @pytest.mark.parametrize(
     "text", [WRITTEN, "\ufeff" + WRITTEN.replace("\n", "\r\n")], ids=["plain", "windows"]
 )
-async def test_a_file_is_shown_as_it_was_written(client: Client, text: str) -> None:
+async def test_saved_file_is_returned_as_written(client: Client, text: str) -> None:
     await create(client)
     await client.ask("POST", "/networks/create", {"Name": "back", "Driver": "overlay"})
     await client.ask("POST", "/secrets/create", {"Name": "key", "Data": "YQ=="})
@@ -150,12 +150,12 @@ async def test_a_file_is_shown_as_it_was_written(client: Client, text: str) -> N
 @given(
     strategies.text(strategies.characters(exclude_categories=["Cs"], exclude_characters="\0"))
 )
-def test_any_text_is_read_back_unchanged(text: str) -> None:
+def test_any_argument_text_round_trips_through_compose(text: str) -> None:
     spec = edited(make_spec(), compose_text([make_spec(args=(text,))]))
     assert spec == make_spec(args=(text,))
 
 
-async def test_what_the_file_does_not_show_stays(client: Client) -> None:
+async def test_edit_keeps_settings_that_compose_cannot_express(client: Client) -> None:
     mount = {
         "Type": "bind",
         "Source": "/a",
@@ -206,13 +206,13 @@ def with_secret(mode: int) -> ServiceSpec:
         (with_secret(0o400), "0400", "0440", with_secret(0o440)),
     ],
 )
-def test_an_edit_keeps_the_settings_next_to_it(
+def test_edit_keeps_sibling_settings(
     stored: ServiceSpec, old: str, new: str, wanted: ServiceSpec
 ) -> None:
     assert edited(stored, compose_text([stored]).replace(old, new)) == wanted
 
 
-async def test_a_preview_warns_if_the_login_is_for_another_registry(client: Client) -> None:
+async def test_preview_warns_if_credentials_are_for_another_registry(client: Client) -> None:
     await create(client)
     await client.ask("POST", f"{WEB}/change", {"Username": "me", "Password": "hush"})
     for image, warns in (("app:2", False), ("registry.invalid/app:1", True)):
@@ -220,7 +220,7 @@ async def test_a_preview_warns_if_the_login_is_for_another_registry(client: Clie
         assert ("login is not for" in str(shown["Notices"])) is warns
 
 
-async def test_a_preview_counts_restarts_and_tasks_without_room(
+async def test_preview_counts_restarts_and_unschedulable_tasks(
     api: tuple[Manager, Client],
 ) -> None:
     manager, client = api
@@ -252,19 +252,19 @@ async def test_a_preview_counts_restarts_and_tasks_without_room(
         ("replicas: 1", "mode: global", "mode change is not allowed"),
     ],
 )
-async def test_a_wrong_edit_is_refused(client: Client, old: str, new: str, said: str) -> None:
+async def test_invalid_edit_is_rejected(client: Client, old: str, new: str, said: str) -> None:
     await create(client)
     assert said in (await preview(client, WEB, old, new))["message"]
 
 
-async def test_an_edit_does_not_undo_what_somebody_did_meanwhile(client: Client) -> None:
+async def test_edit_of_stale_source_conflicts(client: Client) -> None:
     await create(client)
     source = await client.get(f"{WEB}/source")
     await client.ask("POST", f"{WEB}/change", {"Replicas": 5})
     assert (await client.ask("POST", f"{WEB}/preview", source))[0] == 409
 
 
-async def test_a_comment_is_kept_and_outlasts_other_changes(client: Client) -> None:
+async def test_comment_survives_later_service_changes(client: Client) -> None:
     await create(client)
     await send(client, await preview(client, WEB, "replicas: 1", "replicas: 2  # at least"))
     await client.ask("POST", f"{WEB}/change", {"Replicas": 5})
@@ -272,7 +272,9 @@ async def test_a_comment_is_kept_and_outlasts_other_changes(client: Client) -> N
     assert "#" not in (await client.get(f"{WEB}/source?generated=1"))["Text"]
 
 
-async def test_a_stack_gains_and_loses_services_and_shows_the_way_back(client: Client) -> None:
+async def test_stack_preview_shows_added_and_removed_services_and_rollback(
+    client: Client,
+) -> None:
     await client.ask("POST", "/networks/create", {"Name": "shop_default", "Driver": "overlay"})
     for name in ("shop_db", "shop_web"):
         await create(client, name, Labels=IN_SHOP)
@@ -290,13 +292,13 @@ async def test_a_stack_gains_and_loses_services_and_shows_the_way_back(client: C
     assert back["Requests"][0]["Body"] == {"Version": 1}
 
 
-async def test_a_service_goes_back_to_any_kept_version(client: Client) -> None:
+async def test_service_rolls_back_to_any_stored_version(client: Client) -> None:
     await create(client)
     first = (await client.get("/services/web"))["Spec"]
     for replicas in (2, 3):
         await client.ask("POST", f"{WEB}/change", {"Replicas": replicas})
     versions = await client.get(f"{WEB}/versions")
-    assert [(one["Version"], one["Current"]) for one in versions] == [
+    assert [(row["Version"], row["Current"]) for row in versions] == [
         (1, False),
         (2, False),
         (3, True),

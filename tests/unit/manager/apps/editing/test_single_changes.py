@@ -1,4 +1,4 @@
-"""The routes that change one thing of a service."""
+"""Routes that change one service: pause, resume, rollback and single settings."""
 
 from pathlib import Path
 from typing import Any
@@ -12,7 +12,7 @@ from tests.unit.manager.api.manager_api import manager_api
 from tests.unit.manager.apps.editing.test_edits import WEB, create
 
 
-async def test_a_paused_rollout_replaces_no_further_task_until_it_is_resumed(
+async def test_paused_rollout_replaces_no_tasks_until_resumed(
     tmp_path: Path,
 ) -> None:
     async with manager_api(tmp_path) as (manager, client), control_loop(manager):
@@ -35,7 +35,7 @@ async def test_a_paused_rollout_replaces_no_further_task_until_it_is_resumed(
         assert [(await client.ask("POST", f"{WEB}/rollback"))[0] for _ in "12"] == [204, 409]
 
 
-async def test_a_login_goes_to_all_named_services_but_to_no_other_registry(
+async def test_credentials_apply_to_named_services_until_registry_changes(
     tmp_path: Path,
 ) -> None:
     async with manager_api(tmp_path) as (manager, client):
@@ -61,7 +61,7 @@ async def test_a_login_goes_to_all_named_services_but_to_no_other_registry(
         ({"Port": 1, "NewPort": "2"}, "a port that service web publishes"),
     ],
 )
-async def test_a_wrong_change_is_refused(tmp_path: Path, body: Any, said: str) -> None:
+async def test_invalid_change_is_rejected(tmp_path: Path, body: Any, said: str) -> None:
     async with manager_api(tmp_path) as (_, client):
         await create(client)
         status, answer = await client.ask("POST", f"{WEB}/change", body)

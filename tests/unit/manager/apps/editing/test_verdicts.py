@@ -39,7 +39,7 @@ async def verdict(client: Client, request: Any, query: str = "") -> Any:
         return json.loads((await response.text()).splitlines()[-1])["Verdict"]
 
 
-async def test_an_edit_of_one_service_fails_if_its_tasks_do_not_start(client: Client) -> None:
+async def test_service_edit_fails_if_tasks_do_not_start(client: Client) -> None:
     await create(client, Mode=STOPPED)
     nowhere = "replicas: 1\n      placement: {constraints: [node.hostname==nowhere]}"
     shown = await preview(client, WEB, "replicas: 0", nowhere)
@@ -48,7 +48,7 @@ async def test_an_edit_of_one_service_fails_if_its_tasks_do_not_start(client: Cl
     assert (found["Succeeded"], found["Summary"]) == (False, "the update of web has failed")
 
 
-async def test_the_first_domain_turns_the_ingress_on(client: Client) -> None:
+async def test_first_domain_turns_ingress_on(client: Client) -> None:
     await create(client, "shop_web", Labels=IN_SHOP, Mode=STOPPED)
     shown = await preview(client, SHOP, "replicas: 0", DOMAIN)
     assert "turns the ingress on" in shown["Notices"][-1]
@@ -56,7 +56,7 @@ async def test_the_first_domain_turns_the_ingress_on(client: Client) -> None:
     assert (await client.get("/shoal/v1/ingress"))["On"]
 
 
-async def test_an_edit_fails_if_the_ingress_was_turned_off(client: Client) -> None:
+async def test_edit_fails_if_ingress_was_turned_off(client: Client) -> None:
     await create(client, Mode=STOPPED)
     await client.ask("POST", "/shoal/v1/ingress", {})
     await client.ask("DELETE", "/shoal/v1/ingress")
@@ -67,7 +67,7 @@ async def test_an_edit_fails_if_the_ingress_was_turned_off(client: Client) -> No
     assert not (await client.get("/shoal/v1/ingress"))["On"]
 
 
-async def test_an_edit_gets_the_warnings_of_a_deploy(client: Client) -> None:
+async def test_edit_gets_the_same_warnings_as_deploy(client: Client) -> None:
     await create(client, Mode=STOPPED)
     text = (
         "services: {web: {image: 'app:1', volumes: ['data:/data'], deploy: {update_config:"
