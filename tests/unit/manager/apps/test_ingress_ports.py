@@ -1,4 +1,4 @@
-"""Ports 80 and 443 beside the ingress: taken over for a domain, else refused with advice."""
+"""Published ports 80 and 443: the ingress takes them over for a domain, or rejects them."""
 
 import asyncio
 from typing import Any
@@ -65,7 +65,7 @@ def test_domain_replaces_the_published_port(
 
 
 @pytest.mark.parametrize("domain", ["a.test", "a.test/x,b.test:9000", "a.test:8000"])
-def test_flag_is_remembered_without_the_port_of_the_file(domain: str) -> None:
+def test_domain_flag_is_stored_without_port_from_compose_file(domain: str) -> None:
     flag = {"deploy": {"labels": {DOMAIN_FROM_FLAG: "true"}}}
     app = convert("shop", project(web=web(*BOTH, domain=domain) | flag), {}, {})
     assert flag_domains(app.services["web"].spec.labels) == domain
@@ -77,7 +77,7 @@ async def switch_on(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_port_of_the_ingress_is_refused_with_what_to_write(shop: AppCluster) -> None:
+async def test_publishing_ingress_port_is_rejected_with_advice(shop: AppCluster) -> None:
     await switch_on(shop)
     with pytest.raises(InvalidArgument) as refused:
         await shop.plan(project(proxy=web(*BOTH, port(443, 8443, protocol="udp"))))
@@ -92,7 +92,7 @@ async def test_port_of_the_ingress_is_refused_with_what_to_write(shop: AppCluste
 
 
 @simulated
-async def test_first_domain_is_refused_while_another_service_has_the_port(
+async def test_first_domain_is_rejected_while_a_service_publishes_port_80(
     shop: AppCluster,
 ) -> None:
     site = web(domain="a.test:80")
@@ -116,7 +116,7 @@ async def test_first_domain_is_refused_while_another_service_has_the_port(
 
 
 @simulated
-async def test_second_app_on_port_80_is_told_to_use_domains(shop: AppCluster) -> None:
+async def test_second_app_on_port_80_is_advised_to_use_domains(shop: AppCluster) -> None:
     await shop.deploy(project(nginx=web(port(80, 80))), app="blog")
     with pytest.raises(InvalidArgument, match=r"blog_nginx already .*8080:8000.* a domain"):
         await shop.plan(project(web=web(*BOTH)))

@@ -49,7 +49,7 @@ async def test_new_network_is_sized_for_the_app(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_existing_network_gets_a_further_subnet(shop: AppCluster) -> None:
+async def test_existing_network_gets_additional_subnet(shop: AppCluster) -> None:
     await shop.deploy(replicas(1))
     shop.agent_version = "0.2.0"
     with pytest.raises(InvalidArgument, match=r"too few addresses.*upgrade m1, m2, w1"):

@@ -1,4 +1,4 @@
-"""Deploys that would undo an edit, and the risks that the dashboard and the Engine API show."""
+"""Deploys that would undo a manual edit, and risk warnings in the dashboard and API."""
 
 import json
 from collections.abc import AsyncIterator
@@ -25,7 +25,7 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
 
 
 def request(replicas: int | None = 0, **web: Any) -> dict[str, Any]:
-    """Without replicas, a deploy ends although no agent runs."""
+    """Return a deploy request; with 0 replicas it completes without an agent."""
     deploy = {"replicas": replicas} if replicas is not None else {}
     service = {"image": IMAGE, "deploy": deploy, "environment": {"MODE": "a"}, **web}
     secrets = {"key": {"content": "hush"}}
@@ -35,7 +35,7 @@ def request(replicas: int | None = 0, **web: Any) -> dict[str, Any]:
 
 
 async def post(client: Client, path: str, body: Any) -> Any:
-    """Send a request as Alice in the dashboard, and return the last line of the answer."""
+    """Send a request as Alice from the dashboard; return the last response line."""
     headers = {CALLER: encode_caller(ALICE)}
     async with client.session.post(
         f"http://docker{path}", json=body, headers=headers
@@ -88,7 +88,7 @@ async def test_deploy_names_undone_edits_and_their_author(api: Api) -> None:
     assert not await risks(client, request(environment={"MODE": "b"}))
 
 
-async def test_edit_copied_into_the_project_is_forgotten(api: Api) -> None:
+async def test_edit_copied_into_project_is_no_longer_a_risk(api: Api) -> None:
     _, client = api
     await post(client, f"{APP}/deploy", request())
     await post(client, f"{APP}/edit", await edited(client, "MODE: a", "MODE: b"))

@@ -1,4 +1,4 @@
-"""Compose names that are no valid names in a cluster, and what nodes learn of an app."""
+"""Compose names that are invalid in a cluster, and the app data that nodes receive."""
 
 from typing import Any
 
@@ -19,7 +19,7 @@ KEYS = [LONG, f"{LONG}2", "x" * 300, "web_", "-web-", "_web", "Web", "api.v2", f
 
 
 @pytest.mark.parametrize("app", ["shop", "shop_", "my.shop", "a" * 50, "a" * 80])
-def test_every_key_gets_a_valid_name_of_its_own(app: str) -> None:
+def test_every_compose_key_gets_unique_valid_name(app: str) -> None:
     names = {service_name(app, key) for key in KEYS}
     assert len(names) == len(KEYS)
     for name in names:
@@ -39,7 +39,7 @@ def test_names_are_stable() -> None:
 
 
 @pytest.mark.parametrize("key", KEYS)
-def test_key_survives_conversion_and_the_written_compose_file(key: str) -> None:
+def test_key_round_trips_through_spec_and_compose_document(key: str) -> None:
     spec = convert(APP, project(**{key: "web"}), {}, {}).services[key].spec
     shown = key.replace(".", "-")
     assert short_name(spec) == shown
@@ -48,7 +48,7 @@ def test_key_survives_conversion_and_the_written_compose_file(key: str) -> None:
     assert "labels" not in written[shown].get("deploy", {})
 
 
-def test_name_that_dns_cannot_carry_gets_a_notice() -> None:
+def test_name_too_long_for_dns_gets_a_notice() -> None:
     service = {"image": "web", "container_name": "c" * 64}
     app = convert(APP, project(**{"k" * 64: service}), {}, {})
     assert sum("does not resolve" in notice for notice in app.notices) == 2
@@ -79,14 +79,14 @@ async def test_app_with_long_names_deploys_and_rolls_back(cluster: AppCluster) -
 
 
 @simulated
-async def test_inactive_service_with_a_dot_is_no_orphan(cluster: AppCluster) -> None:
+async def test_inactive_service_with_dot_in_name_is_not_an_orphan(cluster: AppCluster) -> None:
     await cluster.deploy(project(**{"web": "web", "api.v2": "api"}))
     await cluster.deploy(project(web="web"), remove_orphans=True, inactive_services=("api.v2",))
     assert cluster.running("api-v2")
 
 
 @simulated
-async def test_nodes_learn_the_app_and_its_starting_tasks(cluster: AppCluster) -> None:
+async def test_network_assignment_includes_app_and_starting_tasks(cluster: AppCluster) -> None:
     await cluster.deploy(project(db="hung", web="web"), timeout=20)
     network = NetworkID(cluster.service("db").spec.task_template.networks[0].target)
     assigned = NetworkAssignments().of(cluster.memory, network)

@@ -44,13 +44,13 @@ async def test_service_that_exits_with_0_becomes_a_job_and_runs_once(
 
 
 @simulated
-async def test_exit_with_0_after_two_crashes_is_no_crash_loop(cluster: AppCluster) -> None:
+async def test_exit_0_after_two_crashes_is_not_a_crash_loop(cluster: AppCluster) -> None:
     assert (await cluster.deploy(project(seed="third-try"))).succeeded
     assert states(cluster) == {"seed": "completed"}
 
 
 @simulated
-async def test_dependent_services_go_on(cluster: AppCluster) -> None:
+async def test_dependents_of_one_shot_service_start(cluster: AppCluster) -> None:
     document = project(
         seed="once", web=after("web", "seed", "started"), api=after("api", "seed")
     )
@@ -73,7 +73,7 @@ async def test_replicas_and_global_services_run_once_each(cluster: AppCluster) -
 
 
 @simulated
-async def test_job_runs_once_although_the_client_has_left(cluster: AppCluster) -> None:
+async def test_job_runs_once_even_if_client_disconnects(cluster: AppCluster) -> None:
     async with asyncio.TaskGroup() as group:
         deploy = group.create_task(cluster.deploy(SHOP))
         await asyncio.sleep(3)
@@ -103,8 +103,10 @@ async def test_changed_job_runs_again_and_restart_makes_it_a_service(
 
 
 @simulated
-async def test_other_services_restart(cluster: AppCluster) -> None:
-    await cluster.deploy(project(late="job", changed="web"))  # it ends before `late` exits
+async def test_existing_or_restart_always_services_do_not_become_jobs(
+    cluster: AppCluster,
+) -> None:
+    await cluster.deploy(project(late="job", changed="web"))  # returns before `late` exits
     always = {"image": "once", "restart": "always"}
     verdict = await cluster.deploy(project(late="job", changed="once", always=always))
     assert {"always", "changed"} <= {failure.service for failure in verdict.failures}
@@ -143,7 +145,9 @@ async def test_editor_keeps_the_job_until_restart_is_added(cluster: AppCluster) 
 
 
 @simulated
-async def test_restart_policy_accepts_the_words_of_restart(cluster: AppCluster) -> None:
+async def test_restart_policy_condition_accepts_compose_restart_values(
+    cluster: AppCluster,
+) -> None:
     conditions = {"unless-stopped": "any", "Always": "any", "no": "none", "none": "none"}
     services = {
         word.lower(): {"image": "web", "deploy": {"restart_policy": {"condition": word}}}

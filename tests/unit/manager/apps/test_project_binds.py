@@ -1,4 +1,4 @@
-"""Deploys of projects that bind paths of their folder."""
+"""Deploys of projects that bind-mount paths from the project folder."""
 
 from typing import Any
 
@@ -26,7 +26,7 @@ def actions(plan: Plan) -> dict[str, tuple[str, ...]]:
 
 
 @simulated
-async def test_each_kind_of_bind_becomes_a_mount_and_one_line(shop: AppCluster) -> None:
+async def test_each_kind_of_bind_becomes_a_mount_with_one_notice(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./site": Local("site"), "./acme.json": FILE}
     document = project(
@@ -74,7 +74,7 @@ async def test_changed_files_update_the_service_and_roll_back(shop: AppCluster) 
 
 
 @simulated
-async def test_untracked_files_are_a_risk_once_and_never_join_data(shop: AppCluster) -> None:
+async def test_untracked_files_warn_once_and_never_overwrite_data(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./data": Local(untracked="laptop", size=5_000_000)}
     (risk,) = (await app.plan(DATA)).risks
@@ -113,7 +113,7 @@ async def test_deleting_or_replacing_untracked_files_is_a_risk(shop: AppCluster)
 
 
 @simulated
-async def test_volume_on_a_silent_node_counts_as_written(shop: AppCluster) -> None:
+async def test_volume_on_unreachable_node_counts_as_written(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./data": Local(untracked="first")}
     await app.deploy(DATA)
@@ -132,7 +132,7 @@ async def test_volume_on_a_silent_node_counts_as_written(shop: AppCluster) -> No
 
 
 @simulated
-async def test_only_images_that_a_host_has_are_known(shop: AppCluster) -> None:
+async def test_file_images_missing_from_nodes_are_uploaded_again(shop: AppCluster) -> None:
     app, document = BindProject(shop), project(web=binding("./site:/s:ro", "./data:/data"))
     big = Local(untracked="dump", size=MAX_KEPT_UNTRACKED_BYTES + 1)
     app.folder = {"./site": Local("site"), "./data": big}
@@ -151,7 +151,7 @@ async def test_only_images_that_a_host_has_are_known(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_rollback_does_not_ask_for_deleted_data_images(shop: AppCluster) -> None:
+async def test_rollback_does_not_need_deleted_data_images(shop: AppCluster) -> None:
     app = BindProject(shop)
     for text in "12":
         app.folder = {"./data": Local(text, f"dump {text}", size=MAX_KEPT_UNTRACKED_BYTES + 1)}
@@ -164,7 +164,7 @@ async def test_rollback_does_not_ask_for_deleted_data_images(shop: AppCluster) -
 
 
 @simulated
-async def test_child_stays_a_volume_below_a_new_parent(shop: AppCluster) -> None:
+async def test_nested_bind_keeps_its_volume_when_parent_is_bound(shop: AppCluster) -> None:
     app = BindProject(shop)
     await app.deploy(project(db=binding("./data/db:/db")))
     document = project(db=binding("./data/db:/db"), web=binding("./data:/d", ".:/src:ro"))
@@ -199,7 +199,7 @@ async def test_path_keeps_its_volume_after_removal_of_the_app(shop: AppCluster) 
 
 
 @simulated
-async def test_declared_volume_cannot_take_a_paths_volume_silently(shop: AppCluster) -> None:
+async def test_declared_volume_cannot_silently_reuse_bind_volume(shop: AppCluster) -> None:
     app, volumes = BindProject(shop), {"volumes": {"data": {"driver": "local"}}}
     await app.deploy(DATA)
     app.write_to("shop_data")
@@ -244,7 +244,7 @@ async def test_other_apps_volume_is_not_used(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_read_only_frees_a_file_unless_the_app_wrote_it(shop: AppCluster) -> None:
+async def test_read_only_bind_drops_volume_unless_app_wrote_to_it(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./a": FILE, "./b": FILE}
     await app.deploy(project(web=binding("./a:/a", "./b:/b")))
@@ -266,7 +266,7 @@ async def test_reader_keeps_the_volume_of_a_service_in_an_inactive_profile(
 
 
 @simulated
-async def test_takeover_from_a_stack_says_where_the_files_come_from(shop: AppCluster) -> None:
+async def test_takeover_from_stack_warns_about_new_file_source(shop: AppCluster) -> None:
     app = BindProject(shop)
     await app.deploy(project(db=binding("/srv/shop/data:/data")))
     (risk,) = (await app.plan(DATA)).risks
@@ -274,7 +274,7 @@ async def test_takeover_from_a_stack_says_where_the_files_come_from(shop: AppClu
 
 
 @simulated
-async def test_file_with_data_does_not_become_a_directory(shop: AppCluster) -> None:
+async def test_written_file_bind_cannot_become_a_directory(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./data": FILE}
     await app.deploy(DATA)
@@ -287,7 +287,9 @@ async def test_file_with_data_does_not_become_a_directory(shop: AppCluster) -> N
 
 
 @simulated
-async def test_new_files_reach_services_that_were_not_chosen(shop: AppCluster) -> None:
+async def test_new_files_also_update_unselected_services_sharing_the_bind(
+    shop: AppCluster,
+) -> None:
     app = BindProject(shop)
     shared = binding("./conf:/conf")
     document = project(web=shared, worker=shared, other=binding("./other:/other:ro"))
@@ -303,7 +305,7 @@ async def test_new_files_reach_services_that_were_not_chosen(shop: AppCluster) -
 
 
 @simulated
-async def test_files_that_the_app_changed_are_named(shop: AppCluster) -> None:
+async def test_notice_lists_files_that_the_app_modified(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./data": Local("1")}
     await app.deploy(DATA)
@@ -331,7 +333,7 @@ async def test_volumes_from_and_bound_devices_share_the_paths_volume(shop: AppCl
 
 
 @simulated
-async def test_absolute_path_in_the_folder_travels_if_no_node_has_it(shop: AppCluster) -> None:
+async def test_absolute_path_in_project_is_uploaded_if_no_node_has_it(shop: AppCluster) -> None:
     app, origin = BindProject(shop), ProjectOrigin(directory="/home/me/shop")
     app.on_hosts = {"/home/me/shop/logs"}
     paths = ("shop/conf:/conf:ro", "shop/data:/data", "shop/logs:/logs", "shop2:/other")
@@ -348,7 +350,7 @@ async def test_absolute_path_in_the_folder_travels_if_no_node_has_it(shop: AppCl
 
 
 @simulated
-async def test_requests_that_cannot_be_deployed_are_refused(shop: AppCluster) -> None:
+async def test_invalid_bind_requests_are_rejected(shop: AppCluster) -> None:
     app = BindProject(shop)
     with pytest.raises(InvalidArgument, match=r"\./data: .* shoal command of version 0\.3"):
         await shop.deploy(DATA)
@@ -366,7 +368,7 @@ async def test_requests_that_cannot_be_deployed_are_refused(shop: AppCluster) ->
 
 
 @simulated
-async def test_nodes_before_0_3_block_only_a_new_use(shop: AppCluster) -> None:
+async def test_nodes_before_0_3_block_only_new_writable_binds(shop: AppCluster) -> None:
     app = BindProject(shop)
     shop.agent_version = "0.2.0"
     with pytest.raises(
@@ -380,7 +382,7 @@ async def test_nodes_before_0_3_block_only_a_new_use(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_silent_node_blocks_only_a_new_volume(shop: AppCluster) -> None:
+async def test_unreachable_node_blocks_only_a_new_volume(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.silent = {WORKER}
     assert (await app.deploy(project(web=binding("./site:/site:ro")))).succeeded
@@ -389,7 +391,7 @@ async def test_silent_node_blocks_only_a_new_volume(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_an_untracked_file_gets_advice_for_configuration(shop: AppCluster) -> None:
+async def test_untracked_single_file_gets_read_only_advice(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./site.conf": Local(untracked="text", kind=PathKind.FILE)}
     (risk,) = (await app.plan(project(web=binding("./site.conf:/site.conf")))).risks

@@ -1,4 +1,4 @@
-"""Random apps on random nodes: what the dry run accepts starts, together with its data."""
+"""Random apps on random nodes: whatever the dry run accepts starts next to its data."""
 
 import random
 from collections import defaultdict
@@ -15,7 +15,7 @@ _PATHS = ("/srv/a", "/srv/b", "/srv/c")
 
 
 def random_app(dice: random.Random) -> dict[str, Any]:
-    """One service has a constraint, so that the project never contradicts itself."""
+    """Return a random app without placement constraints, which could conflict."""
     services: dict[str, Any] = {}
     for number in range(5):
         mounts = [volume(f"v{index}") for index in dice.sample(range(4), dice.randrange(3))]

@@ -1,4 +1,4 @@
-"""The requests of one `docker stack deploy` make one version."""
+"""The requests of one `docker stack deploy` are recorded as one version."""
 
 import json
 from pathlib import Path
@@ -33,7 +33,7 @@ async def stack_deploy(client: Client, **images: str) -> None:
         await write(client, name, image)
 
 
-async def test_deploys_without_a_pause_between_them(tmp_path: Path) -> None:
+async def test_back_to_back_stack_deploys_become_separate_versions(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         await stack_deploy(client, a="a", b="b")
         await stack_deploy(client, c="c", a="a:2", b="b")
@@ -41,7 +41,7 @@ async def test_deploys_without_a_pause_between_them(tmp_path: Path) -> None:
         await stack_deploy(client, b="b:2", a="a:2")
         await write(client, "a", "a:3")
         versions = await client.get("/shoal/v1/apps/shop/history")
-        assert [one["Changes"] for one in versions] == [
+        assert [entry["Changes"] for entry in versions] == [
             ["a: added", "b: added"],
             ["a: image", "c: added"],
             ["b: image", "c: removed"],
@@ -55,7 +55,7 @@ async def test_deploys_without_a_pause_between_them(tmp_path: Path) -> None:
         assert (await client.get("/shoal/v1/apps/shop/history"))[2]["State"] == "failed"
 
 
-async def test_a_stack_too_large_for_a_version_can_be_changed(tmp_path: Path) -> None:
+async def test_stack_too_large_for_a_version_can_still_be_updated(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         await client.get(LIST)
         for name, image in (("a", "a"), ("b", "b"), ("a", "a:2")):

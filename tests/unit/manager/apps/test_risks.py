@@ -121,7 +121,7 @@ async def test_volume_of_another_app_is_risky(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_renamed_service_is_refused_beside_its_orphan(shop: AppCluster) -> None:
+async def test_renamed_service_is_rejected_while_its_orphan_exists(shop: AppCluster) -> None:
     await shop.deploy(database())
     with pytest.raises(InvalidArgument, match=r"postgres: .*shop_db.*--remove-orphans"):
         await shop.deploy(database(key="postgres"))
@@ -162,7 +162,7 @@ async def test_name_clash_on_a_shared_network_gets_a_notice(shop: AppCluster) ->
 
 
 @simulated
-async def test_volume_of_the_image_counts_as_data(shop: AppCluster) -> None:
+async def test_anonymous_image_volume_counts_as_data(shop: AppCluster) -> None:
     await shop.deploy(project(web="web", db="db"))
     (task,) = shop.memory.tasks_of_service(shop.service("db").id)
     assert task.node_id is not None

@@ -23,7 +23,7 @@ def started(cluster: AppCluster, name: str) -> int:
     return sum(task.status.state >= TaskState.STARTING for task in tasks)
 
 
-def test_elements_become_labels_and_a_dependency() -> None:
+def test_namespace_options_become_labels_and_dependencies() -> None:
     client = after("client", "vpn") | {"network_mode": "container:gluetun", "pid": "service:db"}
     vpn = {"image": "vpn", "container_name": "gluetun"}
     app = convert("shop", project(client=client, db="db", vpn=vpn), {}, {})
@@ -56,7 +56,7 @@ def test_elements_become_labels_and_a_dependency() -> None:
         ({}, {"deploy": {"mode": "replicated-job"}}, "vpn is a job"),
     ],
 )
-def test_refusals_say_what_to_write(
+def test_invalid_sidecar_is_rejected_with_advice(
     client: dict[str, Any], vpn: dict[str, Any], message: str
 ) -> None:
     document = project(vpn={"image": "vpn", **vpn}, client={"image": "c", **JOINS, **client})
@@ -91,7 +91,7 @@ async def test_changed_sidecar_is_written_together_with_its_owner(cluster: AppCl
 
 
 @simulated
-async def test_completed_sidecar_runs_again_in_a_new_network(cluster: AppCluster) -> None:
+async def test_completed_sidecar_reruns_in_new_network_namespace(cluster: AppCluster) -> None:
     job = {
         "image": "job",
         "network_mode": "service:client",
@@ -106,7 +106,7 @@ async def test_completed_sidecar_runs_again_in_a_new_network(cluster: AppCluster
 
 
 @simulated
-async def test_dry_run_says_that_the_owner_has_no_task(cluster: AppCluster) -> None:
+async def test_dry_run_reports_that_owner_has_no_task(cluster: AppCluster) -> None:
     document = pair()
     document["services"]["vpn"]["deploy"] = {"replicas": 0}
     reason = (await cluster.plan(document))["client"].reason
@@ -114,7 +114,7 @@ async def test_dry_run_says_that_the_owner_has_no_task(cluster: AppCluster) -> N
 
 
 @simulated
-async def test_old_node_refuses_the_deploy(cluster: AppCluster) -> None:
+async def test_sidecar_deploy_is_rejected_with_old_node(cluster: AppCluster) -> None:
     cluster.agent_version = "0.2.0"
     with pytest.raises(InvalidArgument, match="client uses a namespace of another service"):
         await cluster.deploy(pair())

@@ -1,4 +1,4 @@
-"""Which ports a deploy asks the nodes about."""
+"""Which ports a deploy checks on the nodes."""
 
 from collections.abc import Mapping
 from urllib.parse import parse_qs

@@ -1,4 +1,4 @@
-"""Every deploy ends, and says what failed and what stands."""
+"""Every deploy terminates, and reports its failures and the current state."""
 
 import asyncio
 
@@ -6,7 +6,7 @@ from tests.unit.manager.apps.app_cluster import EXIT, AppCluster, after, project
 
 
 @simulated
-async def test_a_crash_loop_fails_each_time(shop: AppCluster) -> None:
+async def test_crash_loop_fails_every_deploy(shop: AppCluster) -> None:
     for outcome in ("nothing to roll back to", "was not changed"):
         verdict = await shop.deploy(project(web="crash"))
         (failure,) = verdict.failures
@@ -20,12 +20,14 @@ async def test_a_crash_loop_fails_each_time(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_a_failed_update_is_rolled_back(shop: AppCluster) -> None:
+async def test_failed_update_is_rolled_back(shop: AppCluster) -> None:
     await shop.deploy(project(web="web", host={"image": "web", "network_mode": "host"}))
     verdict = await shop.deploy(
         project(web="crash", host={"image": "crash", "network_mode": "host"})
     )
-    assert [(one.message, one.rolled_back) for one in verdict.failures] == [(EXIT, True)] * 2
+    assert [(failure.message, failure.rolled_back) for failure in verdict.failures] == [
+        (EXIT, True)
+    ] * 2
     assert verdict.failures[0].outcome.endswith("was rolled back: 1 of 1 tasks run")
     assert verdict.summary.endswith("the app is at version 1")
     assert not (await shop.deploy(project(web="web"))).changed
@@ -33,7 +35,7 @@ async def test_a_failed_update_is_rolled_back(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_the_failure_action_of_the_project_counts(shop: AppCluster) -> None:
+async def test_failure_action_from_compose_file_is_honored(shop: AppCluster) -> None:
     for action, outcome in (
         ("pause", "its update is paused"),
         ("continue", "not rolled back:"),
@@ -47,7 +49,7 @@ async def test_the_failure_action_of_the_project_counts(shop: AppCluster) -> Non
 
 
 @simulated
-async def test_an_update_without_room_leaves_the_old_task(shop: AppCluster) -> None:
+async def test_update_without_capacity_keeps_old_task(shop: AppCluster) -> None:
     await shop.deploy(project(web="web"))
     before, deploy = shop.running("web"), {"resources": {"reservations": {"cpus": "9"}}}
     (failure,) = (await shop.deploy(project(web={"image": "web", "deploy": deploy}))).failures
@@ -58,10 +60,10 @@ async def test_an_update_without_room_leaves_the_old_task(shop: AppCluster) -> N
 
 
 @simulated
-async def test_nothing_is_waited_for_without_end(shop: AppCluster) -> None:
+async def test_deploy_without_progress_times_out(shop: AppCluster) -> None:
     nowhere = {"mode": "global", "placement": {"constraints": ["node.labels.a==b"]}}
     verdict = await shop.deploy(project(a="stuck", b={"image": "b", "deploy": nowhere}))
-    assert [one.message for one in verdict.failures] == [
+    assert [error.message for error in verdict.failures] == [
         "no progress for 320 s: its task is still preparing",
         "no active node matches its placement constraints",
     ]
@@ -71,7 +73,7 @@ async def test_nothing_is_waited_for_without_end(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_a_failed_job_holds_back_what_requires_it(shop: AppCluster) -> None:
+async def test_failed_job_blocks_services_that_require_it(shop: AppCluster) -> None:
     document = project(
         migrate={"image": "crash", "restart": "no"},
         web=after("web", "migrate", "completed_successfully"),
@@ -84,7 +86,7 @@ async def test_a_failed_job_holds_back_what_requires_it(shop: AppCluster) -> Non
 
 
 @simulated
-async def test_services_that_need_not_run(shop: AppCluster) -> None:
+async def test_jobs_cron_jobs_and_zero_replicas_deploy_successfully(shop: AppCluster) -> None:
     nightly = {"mode": "replicated-job", "labels": {"shoal.job.schedule": "0 3 * * *"}}
     for image in ("job:1", "job:2", "job:1"):
         document = project(
@@ -96,7 +98,7 @@ async def test_services_that_need_not_run(shop: AppCluster) -> None:
         await asyncio.sleep(20)
         again = await shop.deploy(document)
         assert not again.changed
-        assert [one.state for one in again.status.services] == [
+        assert [service.state for service in again.status.services] == [
             "completed",
             "running",
             "scheduled",
@@ -104,7 +106,7 @@ async def test_services_that_need_not_run(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_a_service_that_is_removed_meanwhile(shop: AppCluster) -> None:
+async def test_service_removed_during_deploy_fails_it(shop: AppCluster) -> None:
     async with asyncio.TaskGroup() as group:
         deploy = group.create_task(shop.deploy(project(db="slow")))
         await asyncio.sleep(5)
@@ -113,7 +115,9 @@ async def test_a_service_that_is_removed_meanwhile(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_a_store_that_is_away_for_a_while_or_too_long(shop: AppCluster) -> None:
+async def test_deploy_survives_short_store_outage_and_resumes_after_long(
+    shop: AppCluster,
+) -> None:
     for seconds, succeeds in ((40, True), (100, False)):
         document = project(db=f"slow:{seconds}", web=after(f"web:{seconds}", "db"))
         async with asyncio.TaskGroup() as group:
@@ -130,14 +134,14 @@ async def test_a_store_that_is_away_for_a_while_or_too_long(shop: AppCluster) ->
 
 
 @simulated
-async def test_a_hook_that_never_ends(shop: AppCluster) -> None:
+async def test_hanging_post_start_hook_is_reported(shop: AppCluster) -> None:
     web = {"image": "hung", "post_start": [{"command": ["serve"]}]}
     (failure,) = (await shop.deploy(project(web=web))).failures
     assert "post_start" in failure.message
 
 
 @simulated
-async def test_a_full_subnet_is_named(shop: AppCluster) -> None:
+async def test_exhausted_subnet_is_reported(shop: AppCluster) -> None:
     networks = {"networks": {"default": {"ipam": {"config": [{"subnet": "10.9.0.0/29"}]}}}}
     verdict = await shop.deploy(project(web={"image": "web", "scale": 6}) | networks)
     assert (
@@ -146,8 +150,8 @@ async def test_a_full_subnet_is_named(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_a_loopback_port_is_shown_with_its_host(shop: AppCluster) -> None:
-    ports = [{"host_ip": one, "published": "81", "target": 80} for one in ("127.0.0.1", "::1")]
+async def test_loopback_port_is_shown_with_its_node(shop: AppCluster) -> None:
+    ports = [{"host_ip": ip, "published": "81", "target": 80} for ip in ("127.0.0.1", "::1")]
     deploy = {"placement": {"constraints": ["node.hostname==w1"]}}
     verdict = await shop.deploy(project(db={"image": "db", "ports": ports, "deploy": deploy}))
     assert verdict.status.services[0].ports == ("127.0.0.1:81/tcp on w1", "[::1]:81/tcp on w1")
@@ -163,13 +167,13 @@ async def test_old_tasks_that_still_serve_are_counted(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_a_host_that_is_too_old_for_an_option(shop: AppCluster) -> None:
+async def test_node_too_old_for_option_is_reported(shop: AppCluster) -> None:
     (failure,) = (await shop.deploy(project(web="modern"))).failures
     assert "too old for shoal.run.publish: upgrade it" in failure.message
 
 
 @simulated
-async def test_an_old_task_has_the_grace_period_of_its_own_version(shop: AppCluster) -> None:
+async def test_old_task_stops_with_its_own_grace_period(shop: AppCluster) -> None:
     old = {"image": "lingering", "stop_grace_period": "10m"}
     await shop.deploy(project(db=old))
     new = {"image": "db", "deploy": {"update_config": {"order": "stop-first"}}}

@@ -1,4 +1,4 @@
-"""Versions, what they keep, and the way back to them."""
+"""App versions: retention and rollback."""
 
 import asyncio
 from typing import Any
@@ -31,7 +31,9 @@ async def test_ten_versions_keep_their_secrets_and_images(shop: AppCluster) -> N
     assert len(list(shop.memory.secrets())) == 10
     assert b"hush" not in encode(shop.memory.all_keyed(AppVersion))
     hosts = ImageHosts(shop.memory, shop.manager.agents, 0)
-    assert [hosts.services_with(one) for one in hosts.digests_of_apps()] == [["shop_web"]] * 10
+    assert [hosts.services_with(digest) for digest in hosts.digests_of_apps()] == [
+        ["shop_web"]
+    ] * 10
     with pytest.raises(NotFound, match="no version 2; its versions are: 3, 4,"):
         await shop.rollback(2)
     assert (
@@ -51,7 +53,7 @@ async def test_ten_versions_keep_their_secrets_and_images(shop: AppCluster) -> N
 
 
 @simulated
-async def test_failures_do_not_push_out_the_last_good_version(shop: AppCluster) -> None:
+async def test_failed_deploys_do_not_evict_last_good_version(shop: AppCluster) -> None:
     await shop.deploy(project(web="web", mail="mail"))
     for number in range(11):
         await shop.deploy(project(web=f"crash:{number}", mail="mail:2"))
@@ -62,7 +64,7 @@ async def test_failures_do_not_push_out_the_last_good_version(shop: AppCluster) 
 
 
 @simulated
-async def test_a_rollback_restores_services_and_networks_in_order(shop: AppCluster) -> None:
+async def test_rollback_restores_services_and_networks_in_order(shop: AppCluster) -> None:
     volume = {"type": "volume", "source": "data", "target": "/data"}
     db = {"image": "slow", "volumes": [volume], "networks": {"back": {}}}
     await shop.deploy(
@@ -83,7 +85,7 @@ async def test_a_rollback_restores_services_and_networks_in_order(shop: AppClust
 
 
 @simulated
-async def test_a_rollback_without_its_secret_changes_nothing(shop: AppCluster) -> None:
+async def test_rollback_with_missing_secret_changes_nothing(shop: AppCluster) -> None:
     await shop.deploy(release(1))
     await shop.deploy(project(web="web:2"))
     await shop.manager.operations.payloads.remove_secret("shop_key")
@@ -93,7 +95,7 @@ async def test_a_rollback_without_its_secret_changes_nothing(shop: AppCluster) -
 
 
 @simulated
-async def test_a_version_that_came_to_run_without_its_client(shop: AppCluster) -> None:
+async def test_deploy_completed_after_disconnect_is_a_rollback_target(shop: AppCluster) -> None:
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(5):
             await shop.deploy(project(web="slow"))
@@ -104,18 +106,18 @@ async def test_a_version_that_came_to_run_without_its_client(shop: AppCluster) -
 
 
 @simulated
-async def test_an_old_migration_that_fails_does_not_stop_a_rollback(shop: AppCluster) -> None:
+async def test_failing_old_migration_does_not_block_rollback(shop: AppCluster) -> None:
     for number, migrate in ((1, "crash"), (2, "job")):
         web = after(f"web:{number}", "migrate", "completed_successfully")
         await shop.deploy(project(web=web, migrate=migrate))
     verdict = await shop.rollback(1)
-    assert [one.service for one in verdict.failures] == ["migrate"]
+    assert [failure.service for failure in verdict.failures] == ["migrate"]
     assert shop.images()["web"] == "web:1"
-    assert all(one.depends_on for one in shop.memory.all_keyed(AppVersion))
+    assert all(version.depends_on for version in shop.memory.all_keyed(AppVersion))
 
 
 @simulated
-async def test_a_rollback_says_that_it_cannot_undo_a_restart(shop: AppCluster) -> None:
+async def test_rollback_reports_that_a_restart_cannot_be_undone(shop: AppCluster) -> None:
     await shop.deploy(project(web="web"))
     await shop.deploy(project(web="web"), force_recreate=True)
     with pytest.raises(NotFound, match="a restart cannot be undone"):
@@ -123,7 +125,7 @@ async def test_a_rollback_says_that_it_cannot_undo_a_restart(shop: AppCluster) -
 
 
 async def abandon(shop: AppCluster, document: dict[str, Any]) -> None:
-    """Begin a deploy, leave before it ends, and let its updates go on."""
+    """Start a deploy, disconnect before it finishes, and let its updates continue."""
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.5):
             await shop.deploy(document)

@@ -29,7 +29,7 @@ def spec_of(declaration: Declaration) -> ServiceSpec:
 async def compare(
     wanted: Declaration, stored: Declaration | None, **on_n2: object
 ) -> list[Mismatch]:
-    """Without `on_n2`, the node that has the volume does not answer."""
+    """Compare volumes. Without `on_n2`, the node with the volume is unreachable."""
 
     async def ask(node: NodeID, _: str, __: Mapping[str, str]) -> tuple[int, bytes]:
         if node == "n2" and not on_n2:

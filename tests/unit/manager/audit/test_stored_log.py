@@ -23,7 +23,7 @@ def person(name: str) -> Caller:
 
 
 @pytest.mark.looptime
-async def test_an_entry_is_written_with_its_change_or_not_at_all() -> None:
+async def test_entry_is_written_atomically_with_its_change() -> None:
     async with running_manager(clock=VirtualClock()) as made:
 
         async def create(caller: str) -> None:
@@ -34,16 +34,16 @@ async def test_an_entry_is_written_with_its_change_or_not_at_all() -> None:
             for name in "abbc":
                 group.create_task(create(name))
         entries = await made.operations.audit.read(keys.AUDIT, Selection())
-        assert sorted(one.caller.name + one.name for one in entries) == ["aa", "bb", "cc"]
+        assert sorted(entry.caller.name + entry.name for entry in entries) == ["aa", "bb", "cc"]
         stored = await made.kv.range(Prefix(keys.AUDIT.encode()))
-        assert sorted(one.mod_revision for one in stored.kvs) == sorted(
-            one.version for one in made.memory.services()
+        assert sorted(kv.mod_revision for kv in stored.kvs) == sorted(
+            service.version for service in made.memory.services()
         )
         assert not any(key.startswith(keys.AUDIT) for key in made.memory._parts)
 
 
 @pytest.mark.looptime
-async def test_a_full_store_takes_a_removal_and_its_entry_later() -> None:
+async def test_full_store_accepts_removal_and_writes_its_entry_later() -> None:
     async with running_manager() as made:
         log, removals = made.operations.audit, Selection(search="remove")
         await made.operations.services.create(make_spec())
@@ -57,7 +57,7 @@ async def test_a_full_store_takes_a_removal_and_its_entry_later() -> None:
 
 
 @pytest.mark.looptime
-async def test_the_newest_entries_are_kept() -> None:
+async def test_trimming_keeps_newest_entries() -> None:
     async with running_manager(clock=VirtualClock()) as made:
         log, total = made.operations.audit, KEPT_ENTRIES + 5 * TRIM_STEP
         for first in range(0, total, TRIM_STEP):
@@ -66,12 +66,14 @@ async def test_the_newest_entries_are_kept() -> None:
             )
         await log.tidy()
         kept = await log.read(keys.AUDIT, Selection(limit=total))
-        assert [int(one.name) for one in kept] == list(reversed(range(total)))[:KEPT_ENTRIES]
+        assert [int(entry.name) for entry in kept] == list(reversed(range(total)))[
+            :KEPT_ENTRIES
+        ]
         between = Selection(since=kept[9].time, until=kept[4].time)
         assert await log.read(keys.AUDIT, between) == kept[5:10]
 
 
-def test_only_values_that_cannot_be_secret_are_named() -> None:
+def test_description_omits_values_that_may_be_secret() -> None:
     old = make_service()
     new = replace(
         old, spec=replace(make_spec(image="app:2", replicas=3), labels={"a": "t0ken"})
@@ -85,7 +87,7 @@ def test_only_values_that_cannot_be_secret_are_named() -> None:
     )
 
 
-async def test_readers_are_told_what_is_missing(tmp_path: Path) -> None:
+async def test_api_filters_entries_and_warns_about_missing_nodes(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (made, client):
         header = {CALLER: encode_caller(person("Zoë\r\nA: b"))}
         await client.ask("POST", "/secrets/create", {"Name": "key", "Data": "dDBrZW4="}, header)

@@ -1,4 +1,4 @@
-"""What a restore makes of a backup and of the tasks that hosts run an hour later."""
+"""How a restore reconciles a backup with the tasks that nodes run an hour later."""
 
 import pytest
 from msgspec.structs import replace
@@ -66,20 +66,20 @@ LOST = make_node("m3", role=NodeRole.MANAGER, manager=ManagerInfo())
 def running(*tasks: Task, node: Node = N1) -> HostState:
     secrets = DecryptedSecrets({}, lambda _: b"")
     sent = (
-        TaskAssignments().of(tables(), one, node, secrets, drained=False)[0] for one in tasks
+        TaskAssignments().of(tables(), task, node, secrets, drained=False)[0] for task in tasks
     )
     return HostState(
         stamp=Stamp(incarnation=1, epoch=1, revision=9),
         assignments=Assignments(
-            tasks={one.id: one for one in sent}, mesh=MeshPart(subnet=node.subnet)
+            tasks={task.id: task for task in sent}, mesh=MeshPart(subnet=node.subnet)
         ),
-        statuses={one.id: one.status for one in tasks},
+        statuses={task.id: task.status for task in tasks},
     )
 
 
 def restored(*backup: StoredObject, **hosts: HostState) -> Tables:
     objects = (make_cluster(), ME, N1, LOST, *backup)
-    states = {ME.id: running(node=ME)} | {NodeID(name): one for name, one in hosts.items()}
+    states = {ME.id: running(node=ME)} | {NodeID(name): state for name, state in hosts.items()}
     view = tables(*objects)
     survivors = surviving_managers(view, states, {LOST.id})
     for step in steps(tables(*objects), states, survivors, ME.id, ManagerInfo(), 7, NOW):
@@ -91,7 +91,7 @@ def wanted(view: Tables) -> list[str]:
     return [task.id for task in view.tasks() if task.wanted]
 
 
-def test_successors_are_adopted_and_left_alone() -> None:
+def test_replacement_tasks_are_adopted_without_restart() -> None:
     service = make_service(spec=make_spec(replicas=2, env=("ME={{.Task.Name}}",)))
     before = (make_task("old1", service), make_task("old2", service, slot=2, node="m3"))
     gpu = make_generic("gpu", ("b",))
@@ -100,7 +100,7 @@ def test_successors_are_adopted_and_left_alone() -> None:
         make_task("new2", service, slot=2),
     )
     view = restored(service, *before, n1=running(*now))
-    assert [(one.id, one.generic_resources) for one in view.tasks()] == [
+    assert [(task.id, task.generic_resources) for task in view.tasks()] == [
         ("new1", gpu),
         ("new2", ()),
     ]
@@ -117,16 +117,16 @@ def test_tasks_of_a_changed_service_follow_its_update_rules() -> None:
     )
     assert not replicated_mode.decide(view, service.id, NOW, Ids()).groups
     decision = update.decide(view, service.id, NOW, Ids())
-    assert [one.service_spec for one in created(decision)] == [service.spec]
+    assert [task.service_spec for task in created(decision)] == [service.spec]
     assert wanted(settle(view, decision)) == ["new0001", "t1", "t2", "t3"]
 
 
-def test_replicas_that_were_added_go_first() -> None:
+def test_replicas_added_after_backup_are_removed_first() -> None:
     old = make_task("old", slot=2)
     assert wanted(restored(make_service(), old, n1=running(make_task("added"), old))) == ["old"]
 
 
-def test_an_address_stays_with_the_task_that_uses_it() -> None:
+def test_ip_address_stays_with_the_running_task() -> None:
     network, address = NetworkID("net1"), "10.0.0.5/24"
     attached = (NetworkAttachment(network_id=network, addresses=(address,)),)
     endpoint = Endpoint(virtual_ips=(VirtualIP(network_id=network, addr=address),))
@@ -138,7 +138,7 @@ def test_an_address_stays_with_the_task_that_uses_it() -> None:
     assert not any(service.endpoint.virtual_ips for service in view.services())
 
 
-def test_a_completed_job_does_not_run_again_and_a_later_run_goes_on() -> None:
+def test_completed_job_is_not_rerun_and_later_run_continues() -> None:
     job = make_service(spec=make_spec(mode=ServiceMode(replicated_job=ReplicatedJob())))
     later = make_task("later", job, job_iteration=0, desired_state=TaskState.COMPLETE)
     done = make_task("done", job, state=TaskState.COMPLETE, job_iteration=0)
@@ -147,15 +147,15 @@ def test_a_completed_job_does_not_run_again_and_a_later_run_goes_on() -> None:
         assert wanted(settle(view, job_modes.decide(view, job.id, NOW, Ids()))) == expected
 
 
-def test_a_host_that_joined_since_keeps_its_subnet_and_tasks() -> None:
+def test_node_joined_after_backup_keeps_subnet_and_tasks() -> None:
     new = make_node("n9", subnet=LOST.subnet)
     view = restored(make_service(), n9=running(make_task(node="n9"), node=new))
-    assert [one.id for one in view.nodes() if one.subnet == LOST.subnet] == ["n9"]
-    assert [one.id for one in view.nodes() if one.state is not NodeState.READY] == ["m3"]
+    assert [node.id for node in view.nodes() if node.subnet == LOST.subnet] == ["n9"]
+    assert [node.id for node in view.nodes() if node.state is not NodeState.READY] == ["m3"]
     assert wanted(view) == ["t1"]
 
 
-def test_a_claim_leads_to_the_data_and_never_to_the_empty_new_host() -> None:
+def test_volume_claim_points_to_data_never_to_empty_new_host() -> None:
     claim = VolumeClaim(
         id="volume-claim/db/1.data",
         service="db",
@@ -168,10 +168,10 @@ def test_a_claim_leads_to_the_data_and_never_to_the_empty_new_host() -> None:
     has_it = replace(running(node=LOST), volumes=("data",))
     for claimed, host in ((ME.id, lost_disk(ME.id)), (N1.id, LOST.id)):
         view = restored(replace(claim, node_id=claimed), n1=running(), m3=has_it)
-        assert [one.node_id for one in view.all_keyed(VolumeClaim)] == [host]
+        assert [stored.node_id for stored in view.all_keyed(VolumeClaim)] == [host]
 
 
-def test_incarnations_grow_with_the_clock_and_despite_it() -> None:
+def test_incarnation_increases_even_if_clock_goes_back() -> None:
     first = next_incarnation(make_cluster(), {}, at(10))
     assert next_incarnation(make_cluster(), {}, at(11)) > first > 1
     host = replace(running(), stamp=Stamp(incarnation=first, epoch=0, revision=0))
@@ -187,7 +187,7 @@ def test_incarnations_grow_with_the_clock_and_despite_it() -> None:
         (make_node("n9", labels={"disk": "ssd"}), "node.labels.disk==ssd"),
     ],
 )
-def test_a_task_outlives_the_role_or_label_that_the_restore_takes_away(
+def test_task_survives_role_or_label_lost_in_restore(
     node: Node, constraint: str, mode: ServiceMode
 ) -> None:
     placement = Placement(constraints=(constraint, "node.id!=m1"))
@@ -196,34 +196,34 @@ def test_a_task_outlives_the_role_or_label_that_the_restore_takes_away(
     view = restored(service, **{str(node.id): running(task, node=node)})
     without = view.node(node.id)
     assert without is not None
-    # Once the operator has given it back, the constraint counts again.
+    # Once the operator restores the role or label, the constraint applies again.
     for state, runs in ((without, True), (node, True), (without, False)):
         view.put(state)
         lead(view, 3600)
         assert ("t1" in wanted(view)) is runs
 
 
-def test_a_drain_that_has_ended_does_not_return() -> None:
+def test_drain_ended_after_backup_is_not_restored() -> None:
     drained = make_node("n1", availability="drain")
     view = restored(make_service(), drained, n1=running(make_task()))
     assert lead(view, 3600) == ["n1"]
 
 
-def test_a_copy_that_was_under_way_stops_nothing() -> None:
+def test_volume_copy_in_progress_at_backup_stops_no_task() -> None:
     service = make_service(spec=SPEC)
     hold = VolumeHold(id="volume-hold/h", volumes=("data",), source=N1.id, until=at(3610))
     view = restored(service, hold, n1=running(make_task("t1", service)))
     assert lead(view, 3600) == ["n1"]
 
 
-def test_a_service_waits_for_a_volume_that_its_host_no_longer_has() -> None:
+def test_service_waits_for_volume_missing_from_its_node() -> None:
     stale = NodeVolumes(id="node-volumes/n1", report=VolumeReport(local=("data",)))
     claims = cluster().all_keyed(VolumeClaim)
     view = restored(make_service(spec=SPEC), stale, *claims, n1=running())
     assert lead(view, 3600) == [None]
 
 
-def test_marked_copy_on_the_backups_node_is_not_used() -> None:
+def test_outdated_copy_on_backed_up_node_is_not_used() -> None:
     mark = OutdatedVolume(name="data", service=SPEC.name, moved_to="gone")
     view = restored(
         make_service(spec=SPEC),
@@ -235,7 +235,7 @@ def test_marked_copy_on_the_backups_node_is_not_used() -> None:
 
 
 @pytest.mark.parametrize("answers", [True, False])
-def test_claim_follows_a_move_that_the_backups_node_has_missed(answers: bool) -> None:
+def test_claim_follows_volume_move_made_after_backup(answers: bool) -> None:
     claimed = AssignedVolumes(claimed=(ClaimedVolume(name="data", service=SPEC.name, slot=1),))
     old = replace(running(), assignments=Assignments(volumes=claimed), volumes=("data",))
     new = replace(
@@ -250,7 +250,7 @@ def test_claim_follows_a_move_that_the_backups_node_has_missed(answers: bool) ->
 
 
 def naming(*managers: str) -> HostState:
-    listed = tuple(ManagerAddress(node_id=NodeID(one), address=one) for one in managers)
+    listed = tuple(ManagerAddress(node_id=NodeID(name), address=name) for name in managers)
     return replace(running(), assignments=Assignments(managers=ManagerSet(managers=listed)))
 
 
@@ -266,7 +266,7 @@ def naming(*managers: str) -> HostState:
         pytest.param({"n1": "m3"}, "m3", "", id="does not answer"),
     ],
 )
-def test_no_host_is_a_manager_by_its_own_word(
+def test_node_stays_manager_only_if_independently_confirmed(
     lists: dict[str, str], certified: str, survivors: str
 ) -> None:
     states = {NodeID(host): naming(*listed.split()) for host, listed in lists.items()}
@@ -274,11 +274,11 @@ def test_no_host_is_a_manager_by_its_own_word(
     assert sorted(found) == survivors.split()
 
 
-def test_a_returning_manager_gets_no_task_that_is_for_workers() -> None:
+def test_returning_manager_gets_no_worker_only_task() -> None:
     placement = Placement(constraints=("node.role==worker",))
     service = make_service(
         spec=make_spec(mode=ServiceMode(global_=Global()), placement=placement)
     )
     view = restored(service, m3=naming("m3"), n1=naming("m3"))
-    assert [one.id for one in view.nodes() if is_returning(one)] == ["m3"]
+    assert [node.id for node in view.nodes() if is_returning(node)] == ["m3"]
     assert lead(view, 3600) == ["n1"]
