@@ -1,4 +1,4 @@
-"""The leader takes backups when they are due, and a missing one is said aloud."""
+"""The leader takes backups when they are due, and missed backups are reported."""
 
 import asyncio
 from datetime import datetime
@@ -50,7 +50,7 @@ async def take_backups(manager: Manager, save: Save) -> None:
     )
 
 
-async def test_a_failure_is_said_and_the_next_backup_has_every_lasting_key(
+async def test_failure_is_reported_and_next_backup_has_all_persistent_keys(
     tmp_path: Path,
 ) -> None:
     place = tmp_path / "backups"
@@ -107,14 +107,14 @@ async def test_backup_is_taken_once_while_the_store_is_full() -> None:
     assert len(saved) == 1
 
 
-def test_a_backup_that_no_leader_takes_is_overdue() -> None:
+def test_backup_is_overdue_if_no_leader_takes_it() -> None:
     view = tables(make_cluster())
     settle(view, Decision(groups=(set_schedule(view, request(), Sealer(KEY), at(0)),)))
     assert not overdue(view, at(60))
     assert "is overdue" in overdue(view, at(600))
 
 
-def test_a_change_of_the_ca_makes_a_backup_due() -> None:
+def test_ca_rotation_makes_a_backup_due() -> None:
     view = tables(make_cluster(root_ca="old"))
     view.put(begun_backup(view, SCHEDULED, at(0)))
     assert not overdue(view, at(1))
@@ -136,12 +136,12 @@ def test_a_change_of_the_ca_makes_a_backup_due() -> None:
         (request("s3://bucket"), "--s3-endpoint"),
     ],
 )
-def test_a_schedule_that_cannot_work_is_refused(wrong: ScheduleRequest, reason: str) -> None:
+def test_invalid_schedule_is_rejected(wrong: ScheduleRequest, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         set_schedule(tables(), wrong, Sealer(KEY), at(0))
 
 
-async def test_a_restored_schedule_deletes_no_earlier_backup(tmp_path: Path) -> None:
+async def test_restored_schedule_keeps_backups_from_before_the_restore(tmp_path: Path) -> None:
     before, after = (
         f"shoal-{CLUSTER[:12]}-{at(seconds):%Y%m%dT%H%M%SZ}.backup" for seconds in (-30, -10)
     )

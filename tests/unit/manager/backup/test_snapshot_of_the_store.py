@@ -26,7 +26,7 @@ class CompactedOnce(SimulatedKV):
         return page
 
 
-async def test_reading_begins_again_after_a_compaction() -> None:
+async def test_snapshot_restarts_after_compaction() -> None:
     kv = CompactedOnce(SimulatedEtcd(Random(1)))
     await write_records(kv, (Record(f"{number:02}", b"old") for number in range(100)))
     content = b"".join([chunk async for chunk in take_snapshot(kv, b"key", at(0))])

@@ -1,4 +1,4 @@
-"""A hold stops a volume's tasks, and its end says where they start again."""
+"""A hold stops a volume's tasks; how it finishes decides where they restart."""
 
 import pytest
 
@@ -59,7 +59,7 @@ def held() -> Tables:
     return view
 
 
-def test_the_service_follows_a_finished_move() -> None:
+def test_service_follows_its_volume_after_a_move() -> None:
     view = held()
     with pytest.raises(Conflict):
         new_hold(view, MOVE, "second", at(0))
@@ -67,7 +67,7 @@ def test_the_service_follows_a_finished_move() -> None:
     assert lead(view) == ["n2"]
 
 
-def test_the_client_learns_how_long_tasks_may_take() -> None:
+def test_hold_status_reports_stop_time_and_starting_tasks() -> None:
     view = cluster()
     assert status_of(view, new_hold(view, MOVE, "h", at(0))).stop_seconds == 15
     service = make_service(spec=SPEC)
@@ -76,7 +76,7 @@ def test_the_client_learns_how_long_tasks_may_take() -> None:
         assert [place.is_starting for place in places_of(view, "data")] == [is_starting]
 
 
-def test_it_starts_where_it_was_if_the_client_dies() -> None:
+def test_service_restarts_on_source_node_when_hold_expires() -> None:
     view = held()
     assert lead(view, 31) == ["n1"]
     with pytest.raises(NotFound, match="expired"):
@@ -84,7 +84,7 @@ def test_it_starts_where_it_was_if_the_client_dies() -> None:
 
 
 @pytest.mark.parametrize(("state", "host"), [(NodeState.DOWN, "n2"), (NodeState.READY, "n1")])
-def test_a_restore_elsewhere_attracts_it_only_from_a_lost_host(
+def test_restore_on_other_node_moves_service_only_if_its_node_is_down(
     state: NodeState, host: str
 ) -> None:
     view = cluster()
@@ -106,6 +106,6 @@ def test_a_restore_elsewhere_attracts_it_only_from_a_lost_host(
         ),
     ],
 )
-def test_a_move_that_would_strand_a_service_is_refused(spec: ServiceSpec, reason: str) -> None:
+def test_move_that_would_strand_a_service_is_rejected(spec: ServiceSpec, reason: str) -> None:
     with pytest.raises(ClusterError, match=reason):
         new_hold(cluster(spec), MOVE, "h", at(0))

@@ -42,7 +42,7 @@ def counted(count: int) -> bytes:
     return int(counted.calls).to_bytes(count, "big")  # type: ignore[attr-defined]
 
 
-def test_root_is_as_swarms(authority: ClusterAuthority) -> None:
+def test_root_certificate_matches_swarm_format(authority: ClusterAuthority) -> None:
     root = authority.root
     assert root.subject.rfc4514_string() == "CN=swarm-ca"
     assert root.not_valid_after_utc - NOW == timedelta(days=20 * 365)
@@ -51,7 +51,7 @@ def test_root_is_as_swarms(authority: ClusterAuthority) -> None:
     assert again.root == root
 
 
-def test_certificate_says_what_the_store_says_whatever_was_asked(
+def test_certificate_ignores_subject_and_extensions_of_the_csr(
     authority: ClusterAuthority,
 ) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
@@ -97,7 +97,7 @@ def test_certificates_never_outlive_the_root(authority: ClusterAuthority) -> Non
         authority.sign(csr, WORKER, end)
 
 
-def test_bad_requests_are_refused(authority: ClusterAuthority) -> None:
+def test_invalid_csr_or_ca_is_rejected(authority: ClusterAuthority) -> None:
     csr = new_csr_pem(new_key_pem())
     with pytest.raises(InvalidArgument, match="at least 1:00:00"):
         authority.sign(csr, WORKER, NOW, timedelta(minutes=59))
@@ -133,7 +133,9 @@ def test_etcd_certificates_are_for_managers_only() -> None:
     assert "OU=swarm-etcd" in certificate.subject.rfc4514_string()
 
 
-def test_tokens_have_swarms_form_and_decide_the_role(authority: ClusterAuthority) -> None:
+def test_join_tokens_have_swarm_format_and_determine_the_role(
+    authority: ClusterAuthority,
+) -> None:
     tokens = new_tokens(authority.root, counted)
     text = str(tokens.worker)
     assert [len(part) for part in text.split("-")] == [6, 1, 50, 25]

@@ -59,15 +59,15 @@ def trusts(one: Identity, other: Identity) -> bool:
     return find_root(chain, roots) is not None
 
 
-def test_nodes_of_a_step_and_of_the_next_trust_each_other() -> None:
+def test_nodes_in_adjacent_rotation_steps_trust_each_other() -> None:
     nodes = [renewed(step) for step in all_steps()]
-    for one, other in pairwise(nodes):
-        assert trusts(one, other)
-        assert trusts(other, one)
+    for node, other in pairwise(nodes):
+        assert trusts(node, other)
+        assert trusts(other, node)
     assert not trusts(nodes[0], nodes[-1])
 
 
-def test_a_node_that_has_renewed_has_the_word_of_its_step_and_no_other() -> None:
+def test_each_rotation_step_has_a_unique_trust_fingerprint() -> None:
     steps = all_steps()
     words = [cluster.trust for cluster, _ in steps]
     assert [renewed(step).trust for step in steps] == words
@@ -77,7 +77,7 @@ def test_a_node_that_has_renewed_has_the_word_of_its_step_and_no_other() -> None
     assert outdated_nodes(steps[1][0], [follows, waits, left]) == [waits]
 
 
-def test_in_the_end_nothing_of_the_old_ca_is_left() -> None:
+def test_finished_rotation_leaves_nothing_of_the_old_ca() -> None:
     cluster, secrets = all_steps()[-1]
     assert (cluster.root_ca, cluster.next_root) == (NEXT.roots_pem.decode(), "")
     assert (secrets.ca_key, secrets.next_ca_key) == (NEXT.key_pem, b"")
@@ -86,7 +86,7 @@ def test_in_the_end_nothing_of_the_old_ca_is_left() -> None:
         assert parse_token(token).digest == root_digest(NEXT.root)
 
 
-def test_who_signed_a_node_is_known_by_its_word() -> None:
+def test_node_issuer_is_derived_from_its_trust_fingerprint() -> None:
     steps = all_steps()
     signing = steps[2][0]
     early, late = (make_node("n1", trust=steps[n][0].trust) for n in (1, 2))
@@ -94,12 +94,12 @@ def test_who_signed_a_node_is_known_by_its_word() -> None:
     assert issuer_pem(signing, late) == NEXT.roots_pem.decode()
 
 
-def test_joining_hosts_find_the_root_of_their_token_in_every_step() -> None:
+def test_old_root_is_served_to_joining_nodes_until_rotation_ends() -> None:
     for cluster, _ in all_steps()[:-1]:
         assert OLD.root in load_chain(roots_pem(cluster))
 
 
-def test_a_ca_that_ends_soon_is_refused() -> None:
+def test_ca_that_expires_soon_is_rejected() -> None:
     with pytest.raises(InvalidArgument, match="valid for a year at least"):
         check_custom_ca(NEXT, NOW + timedelta(days=20 * 365 - 200))
     check_custom_ca(NEXT, NOW)

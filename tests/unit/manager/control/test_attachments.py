@@ -50,7 +50,7 @@ def attachments(manager: Manager, timeout: float = 5.0) -> Attachments:
     return Attachments(writer, manager.memory, manager.clock, timeout=timeout)
 
 
-async def test_a_container_has_a_place_until_it_leaves(tmp_path: Path) -> None:
+async def test_container_keeps_its_attachment_until_detached(tmp_path: Path) -> None:
     async with attaching(tmp_path) as (manager, client, attach):
         task = await attach.attach(WORKER, request(aliases=("db",)))
         (place,) = task.networks
@@ -72,7 +72,7 @@ async def test_a_container_has_a_place_until_it_leaves(tmp_path: Path) -> None:
         assert (await client.ask("DELETE", "/networks/back"))[0] == 204
 
 
-async def test_asked_again_by_any_manager_the_place_is_the_same(tmp_path: Path) -> None:
+async def test_attach_is_idempotent_across_managers(tmp_path: Path) -> None:
     async with attaching(tmp_path) as (manager, _, attach):
         first = await attach.attach(WORKER, request())
         again = await attachments(manager).attach(
@@ -85,7 +85,7 @@ async def test_asked_again_by_any_manager_the_place_is_the_same(tmp_path: Path) 
         assert elsewhere.id != first.id
 
 
-async def test_asked_again_with_other_names_it_is_known_by_them(tmp_path: Path) -> None:
+async def test_repeated_attach_updates_name_and_aliases(tmp_path: Path) -> None:
     async with attaching(tmp_path) as (_, _, attach):
         first = await attach.attach(WORKER, request(aliases=("db",)))
         other = replace(request(aliases=("store",)), container_name="bob")
@@ -110,7 +110,7 @@ async def test_asked_again_with_other_names_it_is_known_by_them(tmp_path: Path) 
         (request(addresses=("10.8.0.1",)), FailedPrecondition, "is not in subnet 10.9.0.0/24"),
     ],
 )
-async def test_what_cannot_be_is_refused_and_leaves_nothing(
+async def test_invalid_attach_is_rejected_and_stores_nothing(
     tmp_path: Path, asked: AttachmentRequest, error: type[ClusterError], sentence: str
 ) -> None:
     async with attaching(tmp_path) as (manager, client, attach):
@@ -121,7 +121,7 @@ async def test_what_cannot_be_is_refused_and_leaves_nothing(
         assert (await client.ask("DELETE", "/networks/back"))[0] == 204
 
 
-async def test_only_members_attach_and_only_their_own(tmp_path: Path) -> None:
+async def test_only_members_attach_and_nodes_detach_only_own_containers(tmp_path: Path) -> None:
     async with attaching(tmp_path) as (_, client, attach):
         with pytest.raises(PermissionDenied, match="not a member"):
             await attach.attach(NodeID("stranger"), request())
@@ -133,7 +133,7 @@ async def test_only_members_attach_and_only_their_own(tmp_path: Path) -> None:
         assert (await client.ask("POST", "/services/create", spec))[0] == 201
 
 
-async def test_a_services_task_is_nobodys_to_detach(tmp_path: Path) -> None:
+async def test_service_task_cannot_be_detached(tmp_path: Path) -> None:
     async with attaching(tmp_path) as (manager, client, attach):
         spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "x"}}}
         assert (await client.ask("POST", "/services/create", spec))[0] == 201
@@ -142,7 +142,7 @@ async def test_a_services_task_is_nobodys_to_detach(tmp_path: Path) -> None:
             await attach.detach(task.node_id or ME, task.id)
 
 
-async def test_without_a_leader_the_request_says_so_and_may_come_again(tmp_path: Path) -> None:
+async def test_attach_without_leader_fails_and_can_be_retried(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
         body = {"Name": "back", "Attachable": True}
         assert (await client.ask("POST", "/networks/create", body))[0] == 201
@@ -154,7 +154,7 @@ async def test_without_a_leader_the_request_says_so_and_may_come_again(tmp_path:
         assert task.networks
 
 
-async def test_a_removed_node_takes_its_places_along(tmp_path: Path) -> None:
+async def test_removing_a_node_removes_its_attachments(tmp_path: Path) -> None:
     async with attaching(tmp_path) as (manager, client, attach):
         task = await attach.attach(WORKER, request())
         assert (await client.ask("DELETE", "/nodes/w1?force=1"))[0] == 200

@@ -5,7 +5,7 @@ from shoal.model.objects import Endpoint
 from shoal.model.spec.service import EndpointSpec, PortConfig, ServiceSpec
 
 
-def test_automatic_ports_of_one_target_keep_their_numbers() -> None:
+def test_update_keeps_auto_assigned_ports_with_the_same_target() -> None:
     """`--publish 80 --publish 80` makes two ports, and an update changes neither."""
 
     def endpoint(*numbers: int) -> EndpointSpec:

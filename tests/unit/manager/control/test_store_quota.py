@@ -1,4 +1,4 @@
-"""New objects are refused before the store is full; other writes go on."""
+"""New objects are rejected before the store is full; other writes continue."""
 
 import pytest
 
@@ -56,7 +56,7 @@ async def fill(made: Manager) -> int:
     raise AssertionError("nothing was refused")
 
 
-async def test_a_full_store_refuses_what_is_new_and_goes_on() -> None:
+async def test_full_store_rejects_new_objects_but_allows_small_updates() -> None:
     async with running_manager() as made:
         made.etcd.files.quota = 32 * MIB
         services, payloads = made.operations.services, made.operations.payloads
@@ -75,7 +75,7 @@ async def test_a_full_store_refuses_what_is_new_and_goes_on() -> None:
         await payloads.create_config(config("instead"))  # its history does not count
 
 
-async def test_more_tasks_than_there_is_room_for_are_refused() -> None:
+async def test_replica_count_beyond_store_quota_is_rejected() -> None:
     """The leader would fill the store with them, and a full store has no leader."""
     async with running_manager() as made:
         made.etcd.files.quota = 32 * MIB
@@ -93,7 +93,7 @@ async def test_more_tasks_than_there_is_room_for_are_refused() -> None:
         await services.update("web", changed(made, service(2)))
 
 
-async def test_what_deletes_goes_on_where_etcd_takes_no_writes() -> None:
+async def test_deletes_work_while_etcd_is_out_of_space() -> None:
     async with running_manager() as made:
         await made.operations.services.create(service(1))
         made.etcd.files.full = {1}

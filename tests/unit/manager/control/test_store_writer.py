@@ -27,7 +27,7 @@ async def with_lease(made: Manager) -> None:
     await made.operations.services.create(first)
 
 
-async def test_a_lost_answer_is_looked_up() -> None:
+async def test_write_with_lost_response_is_confirmed_by_lookup() -> None:
     async with running_manager() as made:
         await with_lease(made)
         made.etcd.faults.lost_answer = 1.0
@@ -38,7 +38,7 @@ async def test_a_lost_answer_is_looked_up() -> None:
             await made.operations.services.create(SPEC)
 
 
-async def test_a_lost_request_is_not_said_to_have_happened() -> None:
+async def test_lost_request_is_reported_as_unconfirmed() -> None:
     async with running_manager() as made:
         await with_lease(made)
         made.etcd.faults.lost_request = 1.0
@@ -48,7 +48,7 @@ async def test_a_lost_request_is_not_said_to_have_happened() -> None:
         assert made.memory.service_named("web") is None
 
 
-async def test_a_write_given_up_is_decided_again() -> None:
+async def test_abandoned_write_is_retried() -> None:
     """The Raft leader dies with the request: the user waits a moment, and it succeeds."""
     async with running_manager() as made:
         await with_lease(made)
@@ -61,7 +61,7 @@ async def test_a_write_given_up_is_decided_again() -> None:
         assert made.memory.service(identity) is not None
 
 
-async def test_an_answer_that_hangs_is_not_waited_for() -> None:
+async def test_write_does_not_wait_for_hanging_response() -> None:
     """If etcd loses its Raft leader, it answers some requests after 6 to 7 s or never."""
     async with running_manager() as made:
         await with_lease(made)
@@ -98,7 +98,7 @@ class Refusing(SimulatedKV):
         raise Unavailable("the store says: too many requests")
 
 
-async def test_a_store_that_takes_no_write_says_so() -> None:
+async def test_store_rejection_is_reported_to_the_caller() -> None:
     async with running_manager() as made:
         store = Refusing(made.etcd)
         writer = StoreWriter(store, made.memory, made.barrier, SystemIds())
@@ -106,13 +106,13 @@ async def test_a_store_that_takes_no_write_says_so() -> None:
             await writer.write(lambda: (Group((Create(make_service("s1")),)), None))
 
 
-async def test_nothing_to_change_is_not_written() -> None:
+async def test_empty_change_is_not_written() -> None:
     async with running_manager() as made:
         writer = StoreWriter(Refusing(made.etcd), made.memory, made.barrier, SystemIds())
         assert await writer.write(lambda: (Group(()), "as it is")) == "as it is"
 
 
-async def test_an_object_that_never_holds_still_is_given_up() -> None:
+async def test_write_gives_up_after_repeated_conflicts() -> None:
     async with running_manager() as made:
         writer = StoreWriter(made.kv, made.memory, made.barrier, SystemIds())
         stale = make_service("s1", guard=999)

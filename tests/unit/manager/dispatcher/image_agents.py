@@ -1,4 +1,4 @@
-"""Agents that only tell which images they have, and take copies."""
+"""Fake agents that only report their images and accept copies."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
@@ -19,7 +19,7 @@ class Agents:
 
     Attributes:
         images: for each node, the images it has: digest to whether no registry has it.
-        asked: nodes that were asked for an image, in order.
+        asked: the nodes that were queried for an image, in order.
         seeds: the states of volumes, by node and name.
     """
 

@@ -101,7 +101,7 @@ class Manager:
         self.group: StoppableGroup | None = None
 
     def _decrypted(self) -> DecryptedSecrets:
-        """Called each time that assignments are put together."""
+        """Count each time that assignments are built."""
         self.decryptions += 1
         return no_secrets()
 
@@ -128,9 +128,9 @@ class Manager:
 
 
 class Agent:
-    """A host: applies assignments to its "kernel" after a while, and reports that.
+    """A fake agent: applies assignments to its "kernel" after a delay, and reports that.
 
-    `delay` returns the seconds that this takes. An agent without `stuck` set never does it.
+    `delay` returns that delay in seconds. While `stuck` is cleared, nothing is applied.
     """
 
     def __init__(self, name: str, delay: Callable[[], float] = lambda: 0.0) -> None:
@@ -263,7 +263,7 @@ class World:
         self.group: StoppableGroup
 
     async def commit(self, *objects: StoredObject, new: bool = True) -> int:
-        changes = tuple(Create(one) if new else Update(one) for one in objects)
+        changes = tuple(Create(stored) if new else Update(stored) for stored in objects)
         outcome = await Commit(self.kv, self.memory, self.ids).commit([Group(changes)])
         assert not outcome.conflicts
         await self.memory.wait_for(outcome.revision)
@@ -285,8 +285,8 @@ class World:
         made = task(of, name, node_id=NodeID(node))
         status = TaskStatus(state=TaskState.RUNNING, addresses=(name,))
         addresses_of = tuple(
-            NetworkAttachment(network_id=one, addresses=(f"10.0.9.{len(name)}/24",))
-            for one in on
+            NetworkAttachment(network_id=network_id, addresses=(f"10.0.9.{len(name)}/24",))
+            for network_id in on
         )
         await self.commit(replace(made, status=status, networks=addresses_of))
         return made.id
@@ -307,7 +307,7 @@ class World:
     async def written(self) -> int:
         """Return how often managers have written what their sessions applied."""
         found = await self.kv.range(Prefix(f"{ROOT}applied/".encode()))
-        return sum(one.version for one in found.kvs)
+        return sum(pair.version for pair in found.kvs)
 
 
 @asynccontextmanager

@@ -90,7 +90,7 @@ def made(
     )
 
 
-def test_published_ports_lead_to_the_tasks_that_serve() -> None:
+def test_published_ports_route_to_serving_tasks() -> None:
     service = make_service("s1", make_spec(), endpoint=Endpoint(ports=(INGRESS, HOST)))
     tasks = [
         make_task("t1", service, addresses=("10.1.0.2", "10.2.0.2")),
@@ -105,7 +105,7 @@ def test_published_ports_lead_to_the_tasks_that_serve() -> None:
     assert shared_assignments(view).ingress == IngressSet(ports=(expected,))
 
 
-def test_published_ports_do_not_lead_to_a_node_that_is_down() -> None:
+def test_published_ports_do_not_route_to_down_node() -> None:
     service = make_service("s1", make_spec(), endpoint=Endpoint(ports=(INGRESS,)))
     tasks = [
         make_task("t1", service, node="n1", addresses=("10.1.0.2",)),
@@ -116,7 +116,7 @@ def test_published_ports_do_not_lead_to_a_node_that_is_down() -> None:
     assert [backend.node_id for backend in port.backends] == [N1]
 
 
-def test_the_mesh_and_the_managers() -> None:
+def test_assignments_list_mesh_peers_and_managers() -> None:
     manager = make_node(
         "n1",
         role=NodeRole.MANAGER,
@@ -155,7 +155,7 @@ def test_the_mesh_and_the_managers() -> None:
     assert shared_assignments(tables()) == SharedAssignments()
 
 
-def test_a_node_is_told_its_tasks_with_all_resolved() -> None:
+def test_node_gets_its_tasks_with_templates_expanded() -> None:
     spec = make_spec(
         reserve=make_resources(1, GIB),
         ports=(HOST, INGRESS),
@@ -182,7 +182,7 @@ def test_a_node_is_told_its_tasks_with_all_resolved() -> None:
     assert found.tasks[TaskID("t4")].desired_state is S.SHUTDOWN
 
 
-def test_a_global_task_has_its_node_for_the_slot() -> None:
+def test_global_task_uses_node_id_as_slot() -> None:
     service = make_service("s1", make_spec(hostname="{{.Node.Hostname}}{{.Task.Slot}}"))
     task = make_task("t1", service, slot=0)
     found = assignments(make_node("n1", description=None), task).tasks[task.id]
@@ -191,7 +191,7 @@ def test_a_global_task_has_its_node_for_the_slot() -> None:
     assert found.ports == ()
 
 
-def test_a_node_that_is_gone_is_told_nothing() -> None:
+def test_removed_node_gets_no_assignments() -> None:
     assert assignments(make_task()) == NOTHING_ASSIGNED
 
 
@@ -234,9 +234,9 @@ def applied(old: Assignments, change: Difference) -> Assignments:
     secrets = {k: v for k, v in old.secrets.items() if k not in change.removed_secrets}
     configs = {k: v for k, v in old.configs.items() if k not in change.removed_configs}
     return Assignments(
-        tasks={**tasks, **{one.id: one for one in change.tasks}},
-        secrets={**secrets, **{one.id: one for one in change.secrets}},
-        configs={**configs, **{one.id: one for one in change.configs}},
+        tasks={**tasks, **{task.id: task for task in change.tasks}},
+        secrets={**secrets, **{secret.id: secret for secret in change.secrets}},
+        configs={**configs, **{config.id: config for config in change.configs}},
         mesh=change.mesh if change.mesh is not None else old.mesh,
         ingress=change.ingress if change.ingress is not None else old.ingress,
         managers=change.managers if change.managers is not None else old.managers,
@@ -245,9 +245,7 @@ def applied(old: Assignments, change: Difference) -> Assignments:
 
 
 @given(sets, sets)
-def test_a_difference_leads_from_one_set_to_the_next(
-    old: Assignments, new: Assignments
-) -> None:
+def test_applying_diff_yields_the_new_assignments(old: Assignments, new: Assignments) -> None:
     change = difference(old, new)
     if change is None:
         assert old == new
@@ -257,7 +255,7 @@ def test_a_difference_leads_from_one_set_to_the_next(
 
 
 @given(sets, sets)
-def test_a_complete_set_says_every_part_from_nothing(
+def test_complete_diff_rebuilds_assignments_from_empty(
     old: Assignments, new: Assignments
 ) -> None:
     whole = complete_difference(new)
@@ -268,7 +266,7 @@ def test_a_complete_set_says_every_part_from_nothing(
     assert bare == new
 
 
-def test_a_task_is_told_anew_only_where_something_of_it_changed() -> None:
+def test_task_assignment_is_rebuilt_only_when_it_changes() -> None:
     service = make_service("s1", make_spec())
     view = tables(make_node("n1"), service, *(make_task(f"t{n}", service) for n in range(3)))
     drained: set[TaskID] = set()
@@ -277,7 +275,7 @@ def test_a_task_is_told_anew_only_where_something_of_it_changed() -> None:
     def tasks(logins: dict[ServiceID, str] | None = None) -> list[AssignedTask]:
         sealed = DecryptedSecrets(logins or {}, lambda secret: b"")
         found = made(view, N1, sealed, drained, parts)
-        return [found.tasks[one] for one in sorted(found.tasks)]
+        return [found.tasks[task_id] for task_id in sorted(found.tasks)]
 
     before = tasks()
     changed = view.task(TaskID("t1"))
@@ -297,7 +295,7 @@ def test_a_task_is_told_anew_only_where_something_of_it_changed() -> None:
     assert TaskID("t0") not in parts._built
 
 
-def test_a_manager_that_is_to_be_demoted_is_listed_no_more() -> None:
+def test_manager_being_demoted_is_not_listed() -> None:
     """Agents accept connections from listed managers only: demotion acts at once."""
     stays, goes = (
         make_node(name, role=NodeRole.MANAGER, manager=ManagerInfo(addr=f"{name}:2377"))
@@ -305,7 +303,7 @@ def test_a_manager_that_is_to_be_demoted_is_listed_no_more() -> None:
     )
     goes = replace(goes, spec=replace(goes.spec, role=NodeRole.WORKER.value))
     part = shared_assignments(tables(stays, goes))
-    assert [each.node_id for each in part.managers.managers] == [N1]
+    assert [manager.node_id for manager in part.managers.managers] == [N1]
 
 
 class _Poisoned(ContainerSpec, frozen=True):
@@ -323,7 +321,7 @@ def _poisoned(task: Task) -> Task:
     return replace(task, service_spec=replace(task.service_spec, task_template=template))
 
 
-def test_a_task_that_cannot_be_told_keeps_no_other_from_its_node() -> None:
+def test_unbuildable_task_does_not_block_other_tasks() -> None:
     bad = _poisoned(make_task("t1", slot=1))
     view = tables(make_node("n1"), bad, make_task("t2", slot=2))
     parts = TaskAssignments()
@@ -337,7 +335,7 @@ def test_a_task_that_cannot_be_told_keeps_no_other_from_its_node() -> None:
     assert [failure.object_id for failure in parts.failures] == ["t1"]
 
 
-def test_a_task_that_cannot_be_told_any_more_stays_as_told_and_stops_when_it_is_to() -> None:
+def test_unbuildable_task_keeps_last_assignment_and_can_stop() -> None:
     good = make_task("t1")
     parts = TaskAssignments()
     decrypted = DecryptedSecrets({}, lambda secret: b"")
@@ -348,7 +346,7 @@ def test_a_task_that_cannot_be_told_any_more_stays_as_told_and_stops_when_it_is_
     assert assignments == replace(before.tasks[TaskID("t1")], desired_state=S.SHUTDOWN)
 
 
-def test_a_task_is_told_the_log_driver_of_its_service_or_the_clusters() -> None:
+def test_task_gets_service_log_driver_or_cluster_default() -> None:
     default, own = LogDriver(name="none"), LogDriver(name="local")
     service = make_service("s1", make_spec())
     template = replace(service.spec.task_template, log_driver=own)
@@ -361,7 +359,7 @@ def test_a_task_is_told_the_log_driver_of_its_service_or_the_clusters() -> None:
         assert assigned.log_driver == driver
 
 
-def test_a_task_is_told_which_generic_resources_of_its_node_are_its_own() -> None:
+def test_task_gets_its_generic_resources_as_environment() -> None:
     service = make_service("s1", make_spec())
     claims = make_generic("gpu", ("uuid-1",)) + make_generic("ssd", 2)
     task = make_task("t1", service, node="n1", generic_resources=claims)

@@ -60,7 +60,7 @@ class Cluster:
         self.drains.note(Event(before=None, after=self.task()))
 
     def moves(self, name: NodeID, manager: NodeID, revision: int) -> None:
-        """Its session is another manager's."""
+        """Move a node's session to another manager."""
         self.seats[name] = SessionHolder(manager, revision)
         self.mine.pop(name, None)
 
@@ -77,7 +77,7 @@ class Cluster:
         return self.drains.drained(self.view, self.task())
 
 
-def test_a_task_is_drained_once_the_other_nodes_of_its_network_have_applied_it() -> None:
+def test_task_is_drained_once_network_peers_have_applied_the_stop() -> None:
     cluster = Cluster()
     cluster.stop()
     assert not cluster.drained()
@@ -88,7 +88,7 @@ def test_a_task_is_drained_once_the_other_nodes_of_its_network_have_applied_it()
     assert cluster.look() == DrainingResult()
 
 
-def test_every_node_may_lead_a_published_port_to_it() -> None:
+def test_task_with_published_port_waits_for_every_node() -> None:
     cluster = Cluster(ports=(PORT,))
     cluster.stop()
     for name in (N1, N2, N3):
@@ -99,7 +99,7 @@ def test_every_node_may_lead_a_published_port_to_it() -> None:
     assert cluster.drained()
 
 
-def test_a_port_of_the_service_as_it_is_now_counts_too() -> None:
+def test_port_added_to_the_service_delays_draining() -> None:
     cluster = Cluster()
     web = cluster.view.service(cluster.task().service_id)
     assert web is not None
@@ -110,7 +110,7 @@ def test_a_port_of_the_service_as_it_is_now_counts_too() -> None:
     assert not cluster.drained()  # n3
 
 
-def test_a_port_that_the_service_has_just_given_up_counts_too() -> None:
+def test_port_of_previous_spec_delays_draining() -> None:
     """Nodes may not have applied that yet when the tasks are replaced a moment later."""
     cluster = Cluster()
     web = cluster.view.service(cluster.task().service_id)
@@ -127,7 +127,7 @@ def test_a_port_that_the_service_has_just_given_up_counts_too() -> None:
     assert cluster.drained()
 
 
-def test_a_port_of_a_service_that_is_gone_counts_too() -> None:
+def test_port_of_removed_service_delays_draining() -> None:
     cluster = Cluster()
     web = cluster.view.service(cluster.task().service_id)
     assert web is not None
@@ -140,7 +140,7 @@ def test_a_port_of_a_service_that_is_gone_counts_too() -> None:
     assert not cluster.drained()  # n3
 
 
-def test_whom_nobody_can_reach_is_drained_at_once() -> None:
+def test_task_without_possible_clients_is_drained_immediately() -> None:
     cluster = Cluster()
     cluster.nodes.drop("t2")
     cluster.stop()
@@ -153,14 +153,14 @@ def test_whom_nobody_can_reach_is_drained_at_once() -> None:
     assert cluster.drains.drained(cluster.view, found)
 
 
-def test_a_host_port_leads_nobody_elsewhere() -> None:
+def test_host_mode_port_does_not_delay_draining() -> None:
     cluster = Cluster(ports=(replace(PORT, publish_mode="host"),))
     cluster.nodes.drop("t2")
     cluster.stop()
     assert cluster.drained()
 
 
-def test_who_never_ran_took_no_requests() -> None:
+def test_task_that_never_ran_is_drained_immediately() -> None:
     cluster = Cluster()
     cluster.nodes.move(T1, TaskState.STARTING, desired_state=TaskState.SHUTDOWN)
     cluster.drains.note(Event(before=None, after=cluster.task()))
@@ -168,13 +168,13 @@ def test_who_never_ran_took_no_requests() -> None:
     assert cluster.drained()
 
 
-def test_a_task_that_is_to_run_is_not_drained() -> None:
+def test_running_task_is_not_drained() -> None:
     cluster = Cluster()
     assert not cluster.drained()
     assert not cluster.drains
 
 
-def test_removal_after_shutdown_begins_nothing_anew() -> None:
+def test_removal_after_shutdown_does_not_restart_draining() -> None:
     cluster = Cluster()
     cluster.stop()
     cluster.mine[N2] = OwnSession(STOPPED_AT, 10)
@@ -194,7 +194,7 @@ def test_an_ended_task_is_forgotten() -> None:
     assert not cluster.drains
 
 
-def test_who_has_no_session_is_not_waited_for() -> None:
+def test_node_without_session_is_not_waited_for() -> None:
     cluster = Cluster()
     cluster.stop()
     del cluster.mine[N2]
@@ -202,7 +202,7 @@ def test_who_has_no_session_is_not_waited_for() -> None:
     assert cluster.look().nodes == {N1}
 
 
-def test_a_stopping_task_whose_node_has_no_session_waits_for_one() -> None:
+def test_draining_waits_until_task_node_has_a_session() -> None:
     cluster = Cluster()
     cluster.stop()
     cluster.mine[N2] = OwnSession(STOPPED_AT, 10)
@@ -212,7 +212,7 @@ def test_a_stopping_task_whose_node_has_no_session_waits_for_one() -> None:
     assert cluster.look().nodes == {N1}
 
 
-def test_sessions_of_another_manager_count_by_what_it_wrote() -> None:
+def test_sessions_on_another_manager_count_by_its_record() -> None:
     cluster = Cluster()
     cluster.moves(N2, M2, 20)
     cluster.stop()
@@ -225,7 +225,7 @@ def test_sessions_of_another_manager_count_by_what_it_wrote() -> None:
     assert cluster.look().nodes == {N1}
 
 
-def test_what_a_manager_wrote_before_a_session_says_nothing_of_it() -> None:
+def test_record_older_than_a_session_does_not_cover_it() -> None:
     cluster = Cluster()
     cluster.moves(N2, M2, 61)
     cluster.says(M2, 60, T1)
@@ -237,7 +237,7 @@ def test_what_a_manager_wrote_before_a_session_says_nothing_of_it() -> None:
     assert cluster.drained()
 
 
-def test_a_session_that_is_being_opened_has_applied_nothing() -> None:
+def test_opening_session_counts_as_having_applied_nothing() -> None:
     cluster = Cluster()
     cluster.stop()
     cluster.mine[N2] = OwnSession(0, 0)
@@ -245,7 +245,7 @@ def test_a_session_that_is_being_opened_has_applied_nothing() -> None:
     assert not cluster.drained()
 
 
-def test_for_other_managers_nodes_a_manager_writes_once_what_its_sessions_applied() -> None:
+def test_manager_writes_progress_once_for_other_managers_tasks() -> None:
     cluster = Cluster()
     cluster.moves(N1, M2, 20)
     cluster.stop()
@@ -253,7 +253,7 @@ def test_for_other_managers_nodes_a_manager_writes_once_what_its_sessions_applie
     cluster.mine[N2] = OwnSession(STOPPED_AT, 10)
     assert cluster.look().record == Applied(revision=90, tasks=(T1,))
     assert cluster.look() == DrainingResult()
-    cluster.mine[N2] = OwnSession(85, 80)  # it came back meanwhile: this was written after that
+    cluster.mine[N2] = OwnSession(85, 80)  # it reconnected, but the record is newer
     assert cluster.look() == DrainingResult()
     cluster.view._revision = 99
     cluster.mine[N2] = OwnSession(97, 95)
@@ -261,7 +261,7 @@ def test_for_other_managers_nodes_a_manager_writes_once_what_its_sessions_applie
     assert not cluster.drains.drained(cluster.view, cluster.task())  # another manager decides
 
 
-def test_a_drained_task_whose_node_went_to_another_manager_is_vouched_for_there() -> None:
+def test_drained_state_is_written_when_node_changes_manager() -> None:
     cluster = Cluster()
     cluster.stop()
     cluster.mine[N2] = OwnSession(STOPPED_AT, 10)
@@ -270,7 +270,7 @@ def test_a_drained_task_whose_node_went_to_another_manager_is_vouched_for_there(
     assert cluster.look().record == Applied(revision=90, tasks=(T1,))
 
 
-def test_a_session_that_memory_does_not_show_yet_is_waited_for() -> None:
+def test_session_not_yet_in_memory_is_waited_for() -> None:
     cluster = Cluster()
     cluster.moves(N1, M2, 20)
     cluster.stop()
@@ -278,7 +278,7 @@ def test_a_session_that_memory_does_not_show_yet_is_waited_for() -> None:
     assert cluster.look() == DrainingResult()
 
 
-def test_a_manager_that_is_gone_is_not_waited_for() -> None:
+def test_lost_manager_is_not_waited_for() -> None:
     cluster = Cluster()
     cluster.moves(N2, M2, 20)
     cluster.stop()
@@ -301,7 +301,7 @@ def test_progress_is_the_revision_of_the_last_message_applied() -> None:
     assert progress.reached(40, current=True) == 40
 
 
-def test_progress_believes_only_what_can_be() -> None:
+def test_progress_ignores_invalid_sequence_numbers() -> None:
     progress = AppliedProgress()
     progress.sent(1, 10)
     progress.applied(7)  # of the earlier numbering
@@ -314,7 +314,7 @@ def test_progress_believes_only_what_can_be() -> None:
     assert progress.reached(40, current=True) == 40
 
 
-def test_progress_counts_a_set_in_several_messages_by_its_last() -> None:
+def test_progress_counts_split_assignments_at_the_last_message() -> None:
     progress = AppliedProgress()
     progress.sent(1, 10)
     progress.applied(1)
@@ -326,15 +326,19 @@ def test_progress_counts_a_set_in_several_messages_by_its_last() -> None:
     assert progress.reached(40, current=False) == 20
 
 
-def test_a_traefik_whose_agent_has_no_session_is_waited_for_until_it_is_down() -> None:
+def test_traefik_without_session_is_waited_for_until_node_is_down() -> None:
     cluster, web = Cluster(), service("web", "a")
     proxy = replace(service("proxy"), spec=proxy_spec(IngressSpec()))
     routed = replace(web, spec=replace(web.spec, labels={"shoal.ingress.host": "a.test:80"}))
-    for each in (routed, proxy, replace(placed(proxy, "t3", N3), status=cluster.task().status)):
-        cluster.view.put(each)
+    for stored in (
+        routed,
+        proxy,
+        replace(placed(proxy, "t3", N3), status=cluster.task().status),
+    ):
+        cluster.view.put(stored)
     cluster.stop()
     cluster.mine[N2] = OwnSession(STOPPED_AT, 10)
-    for sessions in (cluster.mine, cluster.seats):  # the store learns of the end a bit later
+    for sessions in (cluster.mine, cluster.seats):  # the store sees the session end a bit later
         del sessions[N3]
         cluster.look()
         assert not cluster.drained()

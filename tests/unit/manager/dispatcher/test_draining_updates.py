@@ -1,4 +1,4 @@
-"""Connection draining with several managers and slow nodes: never too early, always at last."""
+"""Connection draining with several managers and slow nodes: never early, but eventual."""
 
 import asyncio
 
@@ -58,8 +58,8 @@ async def test_a_published_port_waits_for_all_nodes() -> None:
         assert await made.written() == 2
 
 
-async def test_a_port_newer_than_the_task_is_taken_back_from_all_nodes() -> None:
-    """The task's own spec does not have the port yet, but the service's port leads to it."""
+async def test_port_added_after_task_start_is_drained_on_all_nodes() -> None:
+    """The task's own spec lacks the port, but the service's port routes to it."""
     async with world(2, 2) as made:
         await spread_two(made)
         task = await made.task("t333", "n1")
@@ -108,7 +108,7 @@ async def test_a_dead_managers_sessions_are_no_longer_waited_for() -> None:
         await until(lambda: task in made.agents["n1"].drained_at)
 
 
-async def test_a_session_that_is_doubted_ends_and_the_next_one_counts() -> None:
+async def test_doubted_session_ends_and_the_next_one_stays_open() -> None:
     async with world(5, 2) as made:
         await made.add(Agent("n1"), "m1")
         manager, agent = made.managers["m1"], made.agents["n1"]
@@ -126,7 +126,7 @@ async def test_a_session_that_is_doubted_ends_and_the_next_one_counts() -> None:
         assert not after.ended.is_set()
 
 
-async def test_a_node_that_changes_its_manager_is_waited_for_there() -> None:
+async def test_node_that_switches_manager_is_still_waited_for() -> None:
     async with world(5, 3) as made:
         await made.add(Agent("n1"), "m1")
         await made.add(Agent("n2"), "m2")
@@ -152,7 +152,7 @@ async def test_a_node_that_changes_its_manager_is_waited_for_there() -> None:
         assert not moving.serves(task)
 
 
-async def test_a_stopping_tasks_node_may_change_its_manager() -> None:
+async def test_draining_completes_when_task_node_switches_manager() -> None:
     async with world(6, 3) as made:
         await spread(made)
         host, client, task = made.agents["n1"], made.agents["n2"], TaskID("t1")
@@ -170,7 +170,7 @@ async def test_a_stopping_tasks_node_may_change_its_manager() -> None:
         assert await made.written() == 0  # one manager has both sessions by now
 
 
-async def test_a_write_whose_answer_is_lost_is_done_again() -> None:
+async def test_lost_progress_write_is_retried() -> None:
     async with world(8, 2) as made:
         await made.add(Agent("n1"), "m1")
         await made.add(Agent("n2", lambda: 1.0), "m2")
@@ -186,7 +186,7 @@ async def test_a_write_whose_answer_is_lost_is_done_again() -> None:
         await until(lambda: task in made.agents["n1"].drained_at)
 
 
-async def test_nothing_is_judged_or_written_while_nothing_stops() -> None:
+async def test_nothing_is_checked_or_written_while_no_task_stops() -> None:
     async with world(7, 3) as made:
         await spread(made)
         await until(lambda: made.agents["n2"].serves(TaskID("t1")))
@@ -202,7 +202,7 @@ async def test_nothing_is_judged_or_written_while_nothing_stops() -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-async def test_by_chance_nobody_is_drained_too_early_and_all_are_in_the_end(seed: int) -> None:
+async def test_random_faults_never_drain_early_and_always_drain_eventually(seed: int) -> None:
     async with world(seed, 3) as made:
         rng = made.rng
         made.etcd.faults = Faults(
@@ -213,7 +213,7 @@ async def test_by_chance_nobody_is_drained_too_early_and_all_are_in_the_end(seed
         early: list[tuple[str, str]] = []
 
         def drained(host: Agent, task: TaskID) -> None:
-            """All others that have had their session since before the stop are done with it."""
+            """Record agents that were connected since the stop but still route to it."""
             for agent in made.agents.values():
                 steady = agent.manager is not None and since[agent.node] < stopped[task]
                 if agent is not host and steady and agent.serves(task):
@@ -250,10 +250,10 @@ async def test_by_chance_nobody_is_drained_too_early_and_all_are_in_the_end(seed
             60,
         )
         assert not early
-        assert await made.written() <= 3 * 8 * 3  # a manager and task, and once more a move
+        assert await made.written() <= 3 * 8 * 3  # per manager and task, plus one per move
 
 
-async def test_heartbeats_and_acknowledgements_put_nothing_together_anew() -> None:
+async def test_heartbeats_and_acks_do_not_rebuild_assignments() -> None:
     async with world(8, 3) as made:
         await spread(made)
         await until(lambda: made.agents["n2"].serves(TaskID("t1")))

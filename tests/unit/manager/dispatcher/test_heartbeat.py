@@ -20,7 +20,7 @@ async def set_heartbeat(of: World, seconds: int) -> None:
     await of.commit(replace(cluster, spec=spec), new=False)
 
 
-async def test_sessions_follow_the_setting() -> None:
+async def test_open_sessions_follow_heartbeat_setting() -> None:
     async with world(1, 1) as made:
         agent = Agent("n1")
         await made.add(agent, "m1")
@@ -36,7 +36,7 @@ async def test_sessions_follow_the_setting() -> None:
         assert session.silence_limit == 6
 
 
-async def test_an_agent_that_is_slower_than_the_setting_is_silent() -> None:
+async def test_session_ends_if_agent_misses_shortened_heartbeat() -> None:
     async with world(1, 1) as made:
         agent = Agent("n1")
         await made.add(agent, "m1")

@@ -1,4 +1,4 @@
-"""Updated network assignments equal new ones, and a change only costs its own part."""
+"""Incremental network assignments equal a full rebuild, and reuse unchanged parts."""
 
 import msgspec
 from hypothesis import example, given
@@ -13,7 +13,7 @@ from tests.unit.manager.orchestration.allocator.objects import network, service
 
 MINE = UserContainer(container_id="c" * 64, container_name="mine", network_id=NetworkID("a"))
 PERSONS = {"": MINE, "renamed": msgspec.structs.replace(MINE, container_name="renamed")}
-"""Containers that are no service's, in place of its name."""
+"""Standalone containers, used in place of a service name."""
 NETWORKS = (NetworkID("a"), NetworkID("b"))
 steps = st.one_of(
     st.tuples(
@@ -45,12 +45,12 @@ ANOTHERS: list[tuple[object, ...]] = [
     ("task", 1, "s1", N1, TaskState.ASSIGNED, ("a",)),
     ("task", 1, "s2", N1, TaskState.ASSIGNED, ("a",)),
 ]
-"""A task is another service's than before, and nothing else of it changes."""
+"""A task changes its service, and nothing else."""
 RENAMED: list[tuple[object, ...]] = [
     ("task", 1, "", N1, TaskState.ASSIGNED, ("a",)),
     ("task", 1, "renamed", N1, TaskState.ASSIGNED, ("a",)),
 ]
-"""A person's container gets another name."""
+"""A standalone container is renamed."""
 
 
 def do(cluster: NodeAssignments, step: tuple[object, ...]) -> None:
@@ -86,8 +86,8 @@ def made(number: int, of: str, on: NodeID, state: TaskState, names: tuple[str, .
         desired_state=TaskState.RUNNING,
         attached=PERSONS.get(of),
         networks=tuple(
-            NetworkAttachment(network_id=NetworkID(each), addresses=(f"10.64.0.{number}/24",))
-            for each in names
+            NetworkAttachment(network_id=NetworkID(name), addresses=(f"10.64.0.{number}/24",))
+            for name in names
         ),
     )
 
@@ -102,7 +102,7 @@ def look(cluster: NodeAssignments) -> None:
 @example(taken=LEAVES, eager=True)
 @example(taken=ANOTHERS, eager=True)
 @example(taken=RENAMED, eager=True)
-def test_a_part_after_changes_is_as_if_made_at_once(
+def test_incremental_assignments_equal_full_rebuild(
     taken: list[tuple[object, ...]], eager: bool
 ) -> None:
     cluster = NodeAssignments(network("a"), network("b"))
@@ -114,7 +114,7 @@ def test_a_part_after_changes_is_as_if_made_at_once(
     look(cluster)
 
 
-def test_a_change_of_a_task_makes_nothing_else_anew() -> None:
+def test_task_change_reuses_all_other_assignments() -> None:
     cluster = small()
     before = cluster.parts.of(cluster.view, NetworkID("a"))
     cluster.move("t1", TaskState.RUNNING, desired_state=TaskState.SHUTDOWN)
