@@ -16,8 +16,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = "Flags replace the whole configuration. Without flags, it is printed."
     add = parser.add_argument
     add("switch", nargs="?", choices=("off",), help="remove the provider, and end its sessions")
-    add("--issuer", metavar="URL", type=str.strip)
-    add("--client-id", metavar="ID", type=str.strip)
+    add("--issuer", metavar="URL", type=str.strip, help="the provider's issuer URL")
+    add("--client-id", metavar="ID", type=str.strip, help="the client ID at the provider")
     add(
         "--client-secret",
         dest="secret_kind",

@@ -22,7 +22,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=_version,
         default=0,
         metavar="VERSION",
-        help="a version from `shoal history` (default: the last one that did not fail)",
+        help="a version from `shoal history` (default: the last working one that differs)",
     )
     add_rollout_arguments(parser)
     add_connection_arguments(parser)

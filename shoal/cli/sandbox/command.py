@@ -26,8 +26,8 @@ _BASE_VARIABLE = "SHOAL_SANDBOX_DIR"
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     verbs = parser.add_subparsers(dest="sandbox_verb", required=True, metavar="VERB")
     up = _verb(verbs, "up", "create hosts and, unless --bare, join them into a cluster")
-    up.add_argument("--managers", type=int, default=3, metavar="M")
-    up.add_argument("--workers", type=int, default=2, metavar="W")
+    up.add_argument("--managers", type=int, default=3, metavar="M", help="default: 3")
+    up.add_argument("--workers", type=int, default=2, metavar="W", help="default: 2")
     up.add_argument(
         "--bare", action="store_true", help="start the hosts without forming a cluster"
     )

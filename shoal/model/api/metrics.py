@@ -46,31 +46,31 @@ _NODE = ("node", "node_id")
 
 METRICS = {
     "node_info": _gauge("Always 1.", "node", "version"),
-    "node_cpus": _gauge("Processor cores of the host."),
-    "node_cpu_usage_seconds_total": _counter("Processor time used on the host."),
+    "node_cpus": _gauge("CPU cores of the host."),
+    "node_cpu_usage_seconds_total": _counter("CPU time used on the host."),
     "node_memory_size_bytes": _gauge("Memory of the host."),
-    "node_memory_available_bytes": _gauge("Memory that programs can still get."),
+    "node_memory_available_bytes": _gauge("Available memory of the host."),
     "node_disk_size_bytes": _gauge("Size of the disk with Shoal's state."),
-    "node_disk_available_bytes": _gauge("Free space on that disk."),
+    "node_disk_available_bytes": _gauge("Free space on the state disk."),
     "node_network_receive_bytes_total": _counter("Bytes that the host has received."),
     "node_network_transmit_bytes_total": _counter("Bytes that the host has sent."),
     "node_containers": _gauge("Containers on the host.", "state"),
     "node_archived_logs_bytes": _gauge("Size of the logs of removed tasks."),
-    "container_start_time_seconds": _gauge("Unix time of its start.", *_CONTAINER),
-    "container_cpu_usage_seconds_total": _counter("Processor time used.", *_CONTAINER),
+    "container_start_time_seconds": _gauge("Start time, in Unix seconds.", *_CONTAINER),
+    "container_cpu_usage_seconds_total": _counter("CPU time used.", *_CONTAINER),
     "container_cpu_throttled_seconds_total": _counter(
-        "Time waited because of its CPU limit.", *_CONTAINER
+        "Time throttled by the CPU limit.", *_CONTAINER
     ),
     "container_memory_working_set_bytes": _gauge(
         "Memory in use, without inactive file cache.", *_CONTAINER
     ),
-    "container_memory_limit_bytes": _gauge("Its memory limit, if it has one.", *_CONTAINER),
+    "container_memory_limit_bytes": _gauge("Memory limit, if set.", *_CONTAINER),
     "container_network_receive_bytes_total": _counter("Bytes received.", *_CONTAINER),
     "container_network_transmit_bytes_total": _counter("Bytes sent.", *_CONTAINER),
     "container_disk_read_bytes_total": _counter("Bytes read from disks.", *_CONTAINER),
     "container_disk_written_bytes_total": _counter("Bytes written to disks.", *_CONTAINER),
-    "container_threads": _gauge("Its processes and threads.", *_CONTAINER),
-    "container_healthy": _gauge("1 if its health check passes, if it has one.", *_CONTAINER),
+    "container_threads": _gauge("Processes and threads.", *_CONTAINER),
+    "container_healthy": _gauge("1 if healthy; absent without a health check.", *_CONTAINER),
     "container_restarts_total": _counter("Restarts by `docker run --restart`.", *_CONTAINER),
     "service_restarts_total": _counter(
         "Tasks on this host that exited unexpectedly and will be replaced.", "service"
@@ -78,16 +78,16 @@ METRICS = {
     "ingress_requests_total": _counter(
         "Requests to this host's ingress, by HTTP status.", "service", "code"
     ),
-    "manager_up": _gauge("1 if this host's manager answers."),
+    "manager_up": _gauge("1 if this host's manager responds."),
     "manager_is_leader": _gauge("1 if this manager leads and has a quorum."),
-    "manager_has_quorum": _gauge("1 if a majority of the managers answers."),
+    "manager_has_quorum": _gauge("1 if a majority of managers is reachable."),
     "cluster_node_ready": _gauge("1 if the node is ready.", *_NODE, "role", "availability"),
-    "cluster_node_reserved_cpus": _gauge("Cores that its tasks reserve.", *_NODE),
-    "cluster_node_reserved_memory_bytes": _gauge("Memory that its tasks reserve.", *_NODE),
+    "cluster_node_reserved_cpus": _gauge("CPU cores reserved by tasks.", *_NODE),
+    "cluster_node_reserved_memory_bytes": _gauge("Memory reserved by tasks.", *_NODE),
     "cluster_tasks": _gauge("Tasks in the store, including ended ones.", "state"),
     "service_desired_tasks": _gauge("Tasks that should run.", *_SERVICE, "mode"),
-    "service_running_tasks": _gauge("Tasks that run.", *_SERVICE, "mode"),
-    "service_update_state": _gauge("1 for the state of its last update.", *_SERVICE, "state"),
+    "service_running_tasks": _gauge("Running tasks.", *_SERVICE, "mode"),
+    "service_update_state": _gauge("1 for the state of the last update.", *_SERVICE, "state"),
     "certificate_expiry_time_seconds": _gauge(
         "Unix time at which a domain's certificate expires.", "name"
     ),
@@ -99,6 +99,6 @@ METRICS = {
     "control_loop_errors_total": _counter("Internal errors of deciders."),
     "store_revision": _gauge("The revision that this manager has read."),
     "store_used_bytes": _gauge("Data in this manager's etcd."),
-    "store_file_bytes": _gauge("Size of its file, including free pages."),
-    "store_quota_bytes": _gauge("The largest size of that file."),
+    "store_file_bytes": _gauge("etcd file size, including free pages."),
+    "store_quota_bytes": _gauge("Maximum etcd file size."),
 }
