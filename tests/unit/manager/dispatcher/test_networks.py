@@ -95,7 +95,7 @@ def small() -> NodeAssignments:
     return cluster
 
 
-def test_a_node_is_told_of_the_networks_it_has_tasks_on_and_no_others() -> None:
+def test_node_receives_only_networks_it_has_tasks_on() -> None:
     cluster = small()
     assignments = cluster.at(N1)
     (found,) = assignments.networks.values()
@@ -123,14 +123,16 @@ def test_a_node_is_told_of_the_networks_it_has_tasks_on_and_no_others() -> None:
     assert (other.networks, other.endpoints, other.services) == ({}, {}, {})
 
 
-def test_one_change_is_one_endpoint() -> None:
+def test_task_change_sends_only_its_endpoint() -> None:
     cluster = small()
     before = cluster.at(N1)
     assert cluster.move("t2", TaskState.RUNNING, desired_state=TaskState.SHUTDOWN) == {"a"}
     after = cluster.at(N1)
     assignments = difference(before, after)
     assert assignments is not None
-    assert [(one.task_id, one.serving) for one in assignments.endpoints] == [("t2", False)]
+    assert [(endpoint.task_id, endpoint.serving) for endpoint in assignments.endpoints] == [
+        ("t2", False)
+    ]
     assert (assignments.networks, assignments.services, assignments.tasks) == ((), (), ())
     cluster.move("t2", TaskState.SHUTDOWN)
     assignments = difference(after, cluster.at(N1))
@@ -140,7 +142,7 @@ def test_one_change_is_one_endpoint() -> None:
     assert cluster.at(N2).networks == {}, "nothing of it runs there any more"
 
 
-def test_what_others_need_not_know_touches_no_network() -> None:
+def test_irrelevant_change_affects_no_network() -> None:
     cluster = small()
     cluster.at(N1)
     found = cluster.view.task(TaskID("t2"))
@@ -152,7 +154,7 @@ def test_what_others_need_not_know_touches_no_network() -> None:
     assert cluster.at(N1).endpoints["a/t2"].underlay == "198.51.100.2"
 
 
-def test_serving_is_running_and_meant_to() -> None:
+def test_endpoint_serves_only_if_state_and_desired_state_are_running() -> None:
     cluster = small()
     for state, desired, serving in (
         (TaskState.STARTING, TaskState.RUNNING, False),
@@ -163,8 +165,8 @@ def test_serving_is_running_and_meant_to() -> None:
         assert cluster.at(N1).endpoints["a/t2"].serving is serving
 
 
-def test_nothing_serves_on_a_node_that_is_down_whatever_it_said_last() -> None:
-    """Nobody stops a global service's task there, so it stays RUNNING in the store."""
+def test_endpoint_on_down_node_stops_serving() -> None:
+    """A global service's task there is never stopped, so the store says RUNNING."""
     cluster = small()
     before = cluster.at(N1)
     down = msgspec.structs.replace(node(N2), state=NodeState.DOWN)
@@ -172,14 +174,18 @@ def test_nothing_serves_on_a_node_that_is_down_whatever_it_said_last() -> None:
     after = cluster.at(N1)
     assignments = difference(before, after)
     assert assignments is not None
-    assert [(one.task_id, one.serving) for one in assignments.endpoints] == [("t2", False)]
+    assert [(endpoint.task_id, endpoint.serving) for endpoint in assignments.endpoints] == [
+        ("t2", False)
+    ]
     cluster.put(msgspec.structs.replace(down, state=NodeState.READY))
     assignments = difference(after, cluster.at(N1))
     assert assignments is not None
-    assert [(one.task_id, one.serving) for one in assignments.endpoints] == [("t2", True)]
+    assert [(endpoint.task_id, endpoint.serving) for endpoint in assignments.endpoints] == [
+        ("t2", True)
+    ]
 
 
-def test_a_service_is_known_by_its_aliases_and_without_addresses_for_dnsrr() -> None:
+def test_dnsrr_service_has_aliases_and_no_virtual_ip() -> None:
     web = service("web", "a", mode="dnsrr")
     template = web.spec.task_template
     networks = (msgspec.structs.replace(template.networks[0], aliases=("db", "sql")),)
@@ -195,7 +201,7 @@ def test_a_service_is_known_by_its_aliases_and_without_addresses_for_dnsrr() -> 
     assert assignments.tasks[TaskID("t1")].networks[0].aliases == ("db", "sql")
 
 
-def test_a_service_that_leaves_a_network_is_known_there_until_its_tasks_are_gone() -> None:
+def test_service_stays_listed_on_old_network_while_it_has_tasks() -> None:
     cluster = small()
     cluster.at(N1)
     bare = cluster.view.service(ServiceID("web"))
@@ -207,7 +213,7 @@ def test_a_service_that_leaves_a_network_is_known_there_until_its_tasks_are_gone
     assert cluster.at(N1).services == {}
 
 
-def test_ingress_ports_say_where_their_backends_are() -> None:
+def test_published_port_lists_backend_address_and_node() -> None:
     ports = (PortConfig(target_port=80, published_port=8080),)
     web = service("web", ports=ports)
     labelled = msgspec.structs.replace(web.spec, labels={"shoal.ingress.local-only": "true"})
@@ -222,14 +228,14 @@ def test_ingress_ports_say_where_their_backends_are() -> None:
     assert [(b.address, b.port, b.node_id) for b in port.backends] == [("10.129.1.9", 80, N1)]
 
 
-def test_a_thousand_endpoints_on_five_nodes_are_cheap_to_change() -> None:
+def test_changing_one_of_1000_endpoints_rebuilds_only_that_one() -> None:
     services = [service(f"s{n:03}", "a") for n in range(200)]
     tasks = [
         placed(services[n % 200], f"t{n:04}", NodeID(f"n{n % 3 + 1}"), n) for n in range(1000)
     ]
     cluster = NodeAssignments(network("a", "10.64.0.0/16"), *services, *tasks)
-    for one in tasks:
-        cluster.move(one.id, TaskState.RUNNING)
+    for replica in tasks:
+        cluster.move(replica.id, TaskState.RUNNING)
     before = {name: cluster.at(name) for name in (N1, N2, N3)}
     cluster.move("t0500", TaskState.RUNNING, desired_state=TaskState.SHUTDOWN)
     part = shared_assignments(cluster.view)
@@ -237,9 +243,9 @@ def test_a_thousand_endpoints_on_five_nodes_are_cheap_to_change() -> None:
         assignments = cluster.at(name, part)
         sent = difference(before[name], assignments)
         assert sent is not None
-        assert [one.task_id for one in sent.endpoints] == ["t0500"]
+        assert [endpoint.task_id for endpoint in sent.endpoints] == ["t0500"]
         assert (sent.services, sent.networks, sent.removed_endpoints) == ((), (), ())
-        # Made once for all nodes, and only changed parts are made again.
+        # Built once for all nodes, and only changed parts are rebuilt.
         found = cluster.parts.of(cluster.view, NetworkID("a"))
         assert found is not None
         assert assignments.endpoints is found.endpoints

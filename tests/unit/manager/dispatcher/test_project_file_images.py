@@ -49,7 +49,7 @@ def cluster(spec: ServiceSpec) -> Memory:
     return view
 
 
-async def test_mounted_and_seed_images_are_needed_and_copied_except_data(
+async def test_mounted_and_seed_images_are_kept_and_all_but_data_copied(
     tmp_path: Path,
 ) -> None:
     view = cluster(spec_with("data"))
@@ -64,7 +64,7 @@ async def test_mounted_and_seed_images_are_needed_and_copied_except_data(
     assert copies == [["m1", "w1"], ["m1", "w1"], ["m1"]]
 
 
-def test_label_that_names_no_uploaded_image_is_ignored() -> None:
+def test_invalid_image_name_in_label_is_ignored() -> None:
     assert "not@valid" not in image_names(spec_with("data", tracked="not@valid"))
 
 
@@ -77,7 +77,7 @@ def test_label_that_names_no_uploaded_image_is_ignored() -> None:
         (SeedState(), []),
     ],
 )
-async def test_data_image_is_released_once_its_volume_has_no_use_for_it(
+async def test_data_image_is_released_once_volume_is_seeded_or_written(
     tmp_path: Path, state: SeedState, expected: list[str]
 ) -> None:
     async with Agents(tmp_path, {"w1": {}}).serving() as agents:
@@ -109,7 +109,7 @@ async def test_data_image_stays_while_a_volume_may_need_it(tmp_path: Path, case:
         assert await ImageHosts(view, agents, 7946).seeded(DIGESTS) == []
 
 
-def test_deployers_tags_do_not_concern_uploaded_images() -> None:
+def test_deployer_image_checks_ignore_uploaded_file_images() -> None:
     assert [image.familiar for image in images_of(spec_with("data"))] == ["app:1"]
 
 

@@ -1,6 +1,4 @@
-"""Which secrets and configs a node gets, with templates filled in, and in messages of which
-size.
-"""
+"""The secrets and configs that a node receives: templates and message sizes."""
 
 import pytest
 
@@ -64,13 +62,13 @@ def assignments(of: Task, template: str = TEMPLATE, *, secret: bool = True) -> A
     )
 
 
-def test_payloads_are_opened_and_expanded_for_a_task() -> None:
+def test_secrets_are_decrypted_and_templates_expanded_per_task() -> None:
     found = assignments(task())
     assert found.secrets == {"s1": Payload(id="s1", data=b"opened sealed")}
     assert found.configs["c1"].data == b"as it is {{}}"
     assert found.configs["c2.t1"].data == b"web opened sealed as it is {{}} x"
     (assigned,) = found.tasks.values()
-    assert [one.config_id for one in assigned.container.configs] == ["c1", "c2.t1"]
+    assert [ref.config_id for ref in assigned.container.configs] == ["c1", "c2.t1"]
 
 
 @pytest.mark.parametrize(
@@ -82,23 +80,25 @@ def test_payloads_are_opened_and_expanded_for_a_task() -> None:
         (TaskState.RUNNING, TaskState.REMOVE),
     ],
 )
-def test_who_consumes_no_more_is_told_nothing(state: TaskState, desired: TaskState) -> None:
+def test_stopped_or_stopping_task_gets_no_secrets_or_configs(
+    state: TaskState, desired: TaskState
+) -> None:
     found = assignments(task(state, desired))
     assert len(found.tasks) == 1
     assert (found.secrets, found.configs) == ({}, {})
 
 
-def test_what_cannot_be_given_says_why() -> None:
+def test_missing_secret_or_failed_template_yields_error() -> None:
     found = assignments(task(), '{{secret "nope"}}', secret=False)
     assert found.secrets["s1"].error == "one does not exist any more"
     assert "secret target nope not found" in found.configs["c2.t1"].error
 
 
-def test_large_payloads_follow_in_messages_of_bounded_size() -> None:
+def test_large_configs_are_split_into_bounded_messages() -> None:
     names = [f"c{number}" for number in range(5)]
     change = Difference(configs=tuple(Payload(id=name, data=b"x" * 40) for name in names))
     found = split_difference(change, 100)
     assert [len(part.configs) for part in found] == [2, 2, 1]
-    assert [one.id for part in found for one in part.configs] == names
+    assert [config.id for part in found for config in part.configs] == names
     small = complete_difference(assignments(task()))
     assert split_difference(small) == [small]

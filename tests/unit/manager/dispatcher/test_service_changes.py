@@ -1,4 +1,4 @@
-"""Which changes of a service concern every node."""
+"""Which service changes must be sent to every node."""
 
 import pytest
 
@@ -25,5 +25,7 @@ PLAIN, PUBLISHED = make_service(endpoint=Endpoint()), make_service(endpoint=PORT
         (PLAIN, make_service(endpoint=Endpoint(), registry_auth=b"new"), False),
     ],
 )
-def test_who_hears(before: Service | None, after: Service | None, by_tasks: bool) -> None:
+def test_only_published_port_and_auth_changes_go_to_all_nodes(
+    before: Service | None, after: Service | None, by_tasks: bool
+) -> None:
     assert is_sent_with_tasks(Event(before=before, after=after)) is by_tasks

@@ -1,4 +1,4 @@
-"""Sessions are balanced over the managers that can be reached, and then stay where they are."""
+"""Sessions are balanced across the reachable managers, and then stay stable."""
 
 import asyncio
 from collections import Counter
@@ -35,7 +35,9 @@ M1, M2, M3 = NodeID("m1"), NodeID("m2"), NodeID("m3")
         ({M1: 7}, 0),
     ],
 )
-def test_who_has_more_than_another_lets_some_go(held: dict[NodeID, int], expected: int) -> None:
+def test_manager_with_more_sessions_closes_the_surplus(
+    held: dict[NodeID, int], expected: int
+) -> None:
     assert surplus_sessions(held, M1) == expected
 
 
@@ -81,8 +83,12 @@ class Cluster:
         return address not in self._silent
 
     def choose(self, left: NodeID) -> NodeID:
-        """Where an agent goes whose session with `left` has ended."""
-        return next(one for one in self._others if one != left and one not in self._silent)
+        """Return the manager that an agent picks after leaving `left`."""
+        return next(
+            manager
+            for manager in self._others
+            if manager != left and manager not in self._silent
+        )
 
     async def _stay(self, agent: Agent) -> None:
         while agent.manager is not None:
@@ -103,7 +109,7 @@ def _without_session(event: Event) -> bool:
 
 
 @pytest.mark.looptime
-async def test_sessions_of_one_manager_come_to_all() -> None:
+async def test_sessions_spread_from_one_manager_to_all() -> None:
     async with world(1, 3) as made:
         cluster = Cluster(made)
         await cluster.start(7)
@@ -118,7 +124,7 @@ async def test_sessions_of_one_manager_come_to_all() -> None:
 
 
 @pytest.mark.looptime
-async def test_a_manager_out_of_reach_is_left_none() -> None:
+async def test_unreachable_manager_gets_no_sessions() -> None:
     async with world(1, 3) as made:
         cluster = Cluster(made, silent=("m3",))
         await cluster.start(6)
@@ -127,10 +133,10 @@ async def test_a_manager_out_of_reach_is_left_none() -> None:
 
 
 @pytest.mark.looptime
-async def test_an_agent_that_comes_back_is_left_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_agent_that_returns_is_not_moved_again(monkeypatch: pytest.MonkeyPatch) -> None:
     async with world(1, 2) as made:
         cluster = Cluster(made)
-        monkeypatch.setattr(cluster, "choose", lambda left: left)  # it reaches no other one
+        monkeypatch.setattr(cluster, "choose", lambda left: left)  # it reaches no other manager
         await cluster.start(4)
         await asyncio.sleep(300)
         assert cluster.held() == [0, 4]

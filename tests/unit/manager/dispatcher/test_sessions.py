@@ -56,7 +56,7 @@ class Lab:
         return node is not None and node.session is not None
 
     async def become(self, cluster: Cluster) -> None:
-        """The store holds this cluster, and memory knows."""
+        """Store this cluster and wait until memory has it."""
         commit = Commit(self.etcd.client(), self.memory, SeededIds(4))
         outcome = await commit.commit([Group((Create(cluster),))])
         await self.memory.wait_for(outcome.revision)
@@ -85,7 +85,7 @@ async def running() -> AsyncIterator[Lab]:
         group.stop()
 
 
-async def test_a_closed_session_leaves_no_key() -> None:
+async def test_closing_session_deletes_its_key() -> None:
     async with running() as lab:
         session = await lab.sessions.register(NODE, NodeReport(), NEVER)
         await lab.until(held=True)
@@ -94,8 +94,8 @@ async def test_a_closed_session_leaves_no_key() -> None:
         assert lab.manager_lease.lease is not None
 
 
-async def test_a_store_that_does_not_answer_is_asked_again() -> None:
-    """The manager's lease goes on, so a key that is left behind would keep the node ready."""
+async def test_key_deletion_is_retried_while_store_is_unavailable() -> None:
+    """The manager's lease stays alive, so a leftover key would keep the node ready."""
     async with running() as lab:
         session = await lab.sessions.register(NODE, NodeReport(), NEVER)
         await lab.until(held=True)
@@ -110,7 +110,7 @@ async def test_a_store_that_does_not_answer_is_asked_again() -> None:
 @pytest.mark.parametrize(
     "faults", [Faults(lost_answer=1.0), Faults(lost_request=1.0), Faults(late_request=1.0)]
 )
-async def test_a_registration_of_unknown_outcome_leaves_no_key(faults: Faults) -> None:
+async def test_registration_with_unknown_outcome_leaves_no_key(faults: Faults) -> None:
     async with running() as lab:
         lab.etcd.faults = faults
         with pytest.raises(ClusterError):
@@ -121,7 +121,7 @@ async def test_a_registration_of_unknown_outcome_leaves_no_key(faults: Faults) -
         assert lab.sessions.of(NODE) is None
 
 
-async def test_a_node_leaves_whatever_it_said_before_and_may_say_it_again() -> None:
+async def test_leave_is_idempotent_and_undone_by_registering() -> None:
     async with running() as lab:
         session = await lab.sessions.register(NODE, NodeReport(addr="10.0.0.1"), NEVER)
         for _ in range(2):
@@ -138,7 +138,7 @@ async def test_a_node_leaves_whatever_it_said_before_and_may_say_it_again() -> N
         assert not node.left
 
 
-async def test_what_a_host_reaches_is_kept_apart_from_its_description() -> None:
+async def test_host_routes_are_stored_separately_from_description() -> None:
     async with running() as lab:
         routes = ("10.1.0.0/16", "nonsense", "fd01::/64")
         session = await lab.sessions.register(NODE, NodeReport(), NEVER, routes)
@@ -154,7 +154,7 @@ async def test_what_a_host_reaches_is_kept_apart_from_its_description() -> None:
         assert node.routes == ()
 
 
-async def test_the_key_of_a_newer_session_stays() -> None:
+async def test_closing_old_session_keeps_key_of_newer_one() -> None:
     async with running() as lab:
         first = await lab.sessions.register(NODE, NodeReport(), NEVER)
         second = await lab.sessions.register(NODE, NodeReport(), NEVER)
@@ -164,8 +164,8 @@ async def test_the_key_of_a_newer_session_stays() -> None:
         assert lab.sessions.of(NODE) is second
 
 
-async def test_what_was_applied_in_an_earlier_incarnation_is_not_waited_for() -> None:
-    """After `force-new-cluster` the revisions start from the beginning."""
+async def test_revision_from_earlier_incarnation_is_not_awaited() -> None:
+    """After `force-new-cluster` the revisions restart."""
     async with running() as lab:
         await lab.become(Cluster(id=ClusterID("c"), incarnation=2))
         ahead = Stamp(incarnation=1, epoch=9, revision=10**6)
@@ -174,7 +174,7 @@ async def test_what_was_applied_in_an_earlier_incarnation_is_not_waited_for() ->
         assert lab.sessions.of(NODE) is session
 
 
-async def test_a_manager_of_an_earlier_incarnation_serves_nobody_of_the_later() -> None:
+async def test_manager_rejects_agent_from_later_incarnation() -> None:
     async with running() as lab:
         await lab.become(Cluster(id=ClusterID("c"), incarnation=1))
         later = Stamp(incarnation=2, epoch=1, revision=1)
@@ -182,8 +182,8 @@ async def test_a_manager_of_an_earlier_incarnation_serves_nobody_of_the_later() 
             await lab.sessions.register(NODE, NodeReport(), later)
 
 
-async def test_a_manager_that_knows_of_no_leader_yet_speaks_no_older_word() -> None:
-    """Without a leader it knows no epoch, and the agent would refuse its assignments."""
+async def test_manager_without_leader_sends_no_older_stamp() -> None:
+    """Without a leader it has no epoch, and the agent would reject its assignments."""
     async with world(5, 1) as made:
         agent = Agent("n1")
         await made.commit(Node(id=agent.node, addr="192.0.2.1"))

@@ -1,4 +1,4 @@
-"""Task statuses: stored once, only from the current session, never an older one last."""
+"""Task statuses are stored once, in order, and only from the current session."""
 
 import asyncio
 
@@ -21,7 +21,7 @@ SESSION = b"shoal/session/n1"
 
 
 async def connected(made: ManagerStore) -> int:
-    """Node n1 with a session and an assigned task. Yields the session's revision."""
+    """Create node n1 with a session and a task; return the session's revision."""
     await made.create(make_node("n1"), make_task("t1", state=S.ASSIGNED))
     session = encode(NodeSession(manager=NodeID("m1"), session="1"))
     revision = (await made.kv.txn((), (Put(SESSION, session),))).revision
@@ -55,7 +55,7 @@ async def test_the_last_of_several_reports_is_stored() -> None:
         assert task_of(made).status == TaskStatus(state=S.RUNNING, timestamp=at(2))
 
 
-async def test_reports_that_are_of_no_use_are_acknowledged_and_not_stored() -> None:
+async def test_obsolete_reports_are_acknowledged_but_not_stored() -> None:
     async with simulated_store() as made:
         session = await connected(made)
         await store(made, report(session, S.RUNNING))
@@ -69,7 +69,7 @@ async def test_reports_that_are_of_no_use_are_acknowledged_and_not_stored() -> N
         assert task_of(made).status.state is S.RUNNING
 
 
-async def test_a_session_that_has_ended_writes_nothing() -> None:
+async def test_report_from_closed_session_is_not_stored() -> None:
     async with simulated_store() as made:
         session = await connected(made)
         await made.kv.txn((), (DeleteRange(SESSION),))
@@ -77,7 +77,7 @@ async def test_a_session_that_has_ended_writes_nothing() -> None:
         assert task_of(made).status.state is S.ASSIGNED
 
 
-async def test_a_task_that_goes_meanwhile_leaves_no_status_behind() -> None:
+async def test_report_for_deleted_task_leaves_no_status_key() -> None:
     async with simulated_store() as made:
         session = await connected(made)
         await made.write(Delete(task_of(made)))
@@ -85,7 +85,7 @@ async def test_a_task_that_goes_meanwhile_leaves_no_status_behind() -> None:
         assert "shoal/status/t1" not in await made.keys()
 
 
-async def test_a_write_given_up_and_done_late_lowers_nothing() -> None:
+async def test_late_write_does_not_overwrite_newer_status() -> None:
     """The older report reaches the store after the newer one."""
     async with simulated_store() as made:
         session = await connected(made)
@@ -97,7 +97,7 @@ async def test_a_write_given_up_and_done_late_lowers_nothing() -> None:
         assert task_of(made).status.state is S.FAILED
 
 
-async def test_an_answer_that_hangs_is_not_waited_for() -> None:
+async def test_hanging_store_response_does_not_block_status_write() -> None:
     async with simulated_store() as made:
         session = await connected(made)
         begun = asyncio.get_running_loop().time()
@@ -107,7 +107,7 @@ async def test_an_answer_that_hangs_is_not_waited_for() -> None:
         assert task_of(made).status.state is S.RUNNING
 
 
-async def test_another_write_of_the_task_is_decided_again() -> None:
+async def test_status_write_is_retried_after_concurrent_task_change() -> None:
     async with simulated_store() as made:
         session = await connected(made)
         stale = task_of(made)

@@ -1,4 +1,4 @@
-"""What services need is kept on two hosts, and a lost image is said to be lost."""
+"""Images that services need are kept on two nodes, and lost images are reported."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -28,9 +28,9 @@ def memory(*things: StoredObject) -> Memory:
 
 
 def copies(managers: Sequence[str], agents: Agents, old: str = "") -> ImageCopies:
-    nodes = [make_node(each, role=MANAGER) for each in managers]
+    nodes = [make_node(name, role=MANAGER) for name in managers]
     nodes += make_node("w1"), make_node("w2")
-    view = memory(*(replace(each, shares_images=each.id != old) for each in nodes))
+    view = memory(*(replace(node, shares_images=node.id != old) for node in nodes))
     return ImageCopies(view, ImageHosts(view, agents, 7946), agents)
 
 
@@ -42,7 +42,7 @@ def copies(managers: Sequence[str], agents: Agents, old: str = "") -> ImageCopie
         (("m1",), ("m1",), ["m1", "w1"]),
     ],
 )
-async def test_two_hosts_keep_an_image_managers_first(
+async def test_image_is_kept_on_two_nodes_preferring_managers(
     tmp_path: Path, managers: tuple[str, ...], having: tuple[str, ...], expected: list[str]
 ) -> None:
     hosts = {node: {DIGEST: True} if node in having else {} for node in (*managers, "w1", "w2")}
@@ -51,25 +51,25 @@ async def test_two_hosts_keep_an_image_managers_first(
         assert nodes_with(agents, DIGEST) == expected
 
 
-async def test_an_agent_of_an_earlier_version_gets_no_copy(tmp_path: Path) -> None:
+async def test_old_agent_gets_no_copy(tmp_path: Path) -> None:
     async with Agents(tmp_path, {"m1": {DIGEST: True}, "m2": {}, "w1": {}}).serving() as agents:
         assert await copies(("m1", "m2"), agents, old="m2").keep(NAME)
         assert nodes_with(agents, DIGEST) == ["m1", "w1"]
 
 
-async def test_the_copy_on_a_worker_without_tasks_is_found_again(tmp_path: Path) -> None:
+async def test_copy_on_worker_without_tasks_is_found(tmp_path: Path) -> None:
     async with Agents(tmp_path, {"m1": {}, "w1": {DIGEST: True}}).serving() as agents:
         assert await copies(("m1",), agents).keep(NAME)
         assert nodes_with(agents, DIGEST) == ["m1", "w1"]
 
 
-async def test_what_a_registry_has_is_not_copied(tmp_path: Path) -> None:
+async def test_registry_image_is_not_copied(tmp_path: Path) -> None:
     async with Agents(tmp_path, {"m1": {DIGEST: False}, "m2": {}}).serving() as agents:
         assert await copies(("m1", "m2"), agents).keep(NAME)
         assert nodes_with(agents, DIGEST) == ["m1"]
 
 
-async def test_lost_images_name_the_host_that_had_them(tmp_path: Path) -> None:
+async def test_lost_image_error_names_nodes_that_had_it(tmp_path: Path) -> None:
     service = make_service(spec=make_spec(image=NAME))
     container = TaskStatus(state=TaskState.RUNNING, container=ContainerStatus(container_id="c"))
     task = replace(make_task(service=service, node="w1"), status=container)

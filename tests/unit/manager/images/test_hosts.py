@@ -1,4 +1,4 @@
-"""Services name images that no registry has only once every host can get them."""
+"""Services use images that no registry has only once every node can fetch them."""
 
 from pathlib import Path
 
@@ -23,7 +23,7 @@ from tests.unit.manager.dispatcher.image_agents import Agents
         (NodeState.UNKNOWN, False, False, True),
     ],
 )
-def test_a_host_of_an_earlier_version_counts_while_it_is_up(
+def test_old_node_blocks_image_sharing_unless_it_is_down(
     tmp_path: Path, state: NodeState, has_reported: bool, shares: bool, expected: bool
 ) -> None:
     description = NodeDescription(hostname="w1") if has_reported else None

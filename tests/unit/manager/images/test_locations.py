@@ -1,25 +1,25 @@
-"""Hosts that need an image at the same moment take it from each other, without circles."""
+"""Nodes that need an image at the same time fetch it from each other, without cycles."""
 
 import pytest
 
 from manager.images.locations import source_in_line
 from shoal.model.ids import NodeID
 
-WAITING = [NodeID(each) for each in "abcdefg"]
+WAITING = [NodeID(name) for name in "abcdefg"]
 
 
 def sources(*having: str) -> str:
-    found = (source_in_line(each, [NodeID(h) for h in having], WAITING) for each in WAITING)
-    return "".join(each or "-" for each in found)
+    found = (source_in_line(node, [NodeID(h) for h in having], WAITING) for node in WAITING)
+    return "".join(source or "-" for source in found)
 
 
-def test_one_asks_the_registry_and_each_host_serves_two() -> None:
+def test_first_node_pulls_from_registry_and_each_node_serves_two() -> None:
     assert sources() == "-aabbcc"
     assert sources("X") == "XXaabbc"
     assert sources("X", "Y") == "XXYYaab"
 
 
 @pytest.mark.parametrize("having", [(), ("X",), ("X", "Y")])
-def test_who_is_not_in_line_yet_comes_last(having: tuple[str, ...]) -> None:
-    late = source_in_line(NodeID("z"), [NodeID(each) for each in having], WAITING)
+def test_node_not_yet_queued_pulls_from_a_queued_node(having: tuple[str, ...]) -> None:
+    late = source_in_line(NodeID("z"), [NodeID(name) for name in having], WAITING)
     assert late in WAITING

@@ -49,4 +49,6 @@ class Apps:
         return routing_table(self.view)
 
     def problems(self) -> str:
-        return "\n".join(f"{each.service}: {each.message}" for each in self.table().problems)
+        return "\n".join(
+            f"{problem.service}: {problem.message}" for problem in self.table().problems
+        )

@@ -27,7 +27,9 @@ SERVER = "services.web.loadbalancer.server"
         ({}, None),
     ],
 )
-def test_ports_are_those_of_its_routers(options: dict[str, Any], expected: object) -> None:
+def test_routed_ports_come_from_the_service_routers(
+    options: dict[str, Any], expected: object
+) -> None:
     apps = Apps()
     service = apps.add(labelled("web", **options), ())
     found = routed_ports(apps.view, make_task("t", service, state=TaskState.STARTING))

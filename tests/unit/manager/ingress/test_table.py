@@ -1,4 +1,4 @@
-"""Which tasks, ports and middlewares the routing table has, and who may have a host name."""
+"""The routing table's tasks, ports and middlewares, and the ownership of domains."""
 
 import pytest
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from tests.unit.manager.ingress.apps import Apps, labelled
 RULE = {"routers.web.rule": "Host(`a.test`)"}
 
 
-def test_only_tasks_that_get_requests_are_reachable() -> None:
+def test_only_serving_tasks_are_backends() -> None:
     apps = Apps(labelled("unrouted"))
     web = apps.add(labelled("web", "a.test:80"), ["10.0.0.1"])
     apps.view.put(make_node("n3", state=NodeState.DOWN))
@@ -34,7 +34,7 @@ def test_a_task_keeps_its_port_if_an_update_will_replace_it(image: str, old_port
     assert apps.table().routing.backends == {("10.0.0.1", old_port), ("10.0.0.2", 8080)}
 
 
-def test_the_default_port_is_the_published_one_and_then_the_exposed_one() -> None:
+def test_default_port_is_published_port_then_exposed_port() -> None:
     apps = Apps(labelled("web", "a.test"))
     assert (apps.table().routing.backends, apps.problems()) == (frozenset(), "")
     exposed = ExposedPorts(id=ExposedPorts.id_for("web"), by_image={"app:1": ()})
@@ -46,7 +46,7 @@ def test_the_default_port_is_the_published_one_and_then_the_exposed_one() -> Non
     assert apps.table().routing.backends == {("127.0.0.1", 3000)}
 
 
-def test_two_apps_may_use_the_same_names() -> None:
+def test_two_apps_may_use_same_middleware_name() -> None:
     gzip, use = {"middlewares.m.compress": "true"}, {"routers.web.middlewares": "m"}
     apps = Apps(
         labelled("x_web", "x.test:80", gzip | use),
@@ -54,7 +54,7 @@ def test_two_apps_may_use_the_same_names() -> None:
         labelled("y_other", http=gzip),
     )
     routers = apps.table().routing.http["routers"].values()
-    assert [each["middlewares"][0] for each in routers if "tls" in each] == [
+    assert [router["middlewares"][0] for router in routers if "tls" in router] == [
         "m.x_web",
         "m.y_other",
     ]
@@ -69,15 +69,13 @@ def test_two_apps_may_use_the_same_names() -> None:
         ({"middlewares.m.forwardauth.address": "http://sso:9091"}, "no service sso"),
     ],
 )
-def test_a_middleware_that_cannot_work_closes_the_route(
-    labels: dict[str, str], sentence: str
-) -> None:
+def test_invalid_middleware_disables_the_route(labels: dict[str, str], sentence: str) -> None:
     apps = Apps(labelled("web", "a.test:80", labels | {"routers.web.middlewares": "m"}))
     assert sentence in apps.problems()
     assert not apps.table().routing.backends
 
 
-def test_the_host_name_of_another_app_is_refused() -> None:
+def test_domain_of_another_app_is_rejected() -> None:
     view = Apps(labelled("shop_web", "a.test")).view
     check_routes(view, labelled("shop_api", "a.test/api"))
     for spec in (labelled("blog_web", "A.test/blog"), labelled("alone", http=RULE)):
@@ -85,14 +83,14 @@ def test_the_host_name_of_another_app_is_refused() -> None:
             check_routes(view, spec)
 
 
-def test_a_wrong_label_is_refused_unless_the_service_has_it_already() -> None:
+def test_invalid_label_is_rejected_unless_already_on_service() -> None:
     wrong = labelled("web", http=RULE | {"routers.web.tsl": "true"})
     check_routes(Apps(wrong).view, wrong)
     with pytest.raises(InvalidArgument, match=r"label traefik\.http\.routers\.web\.tsl"):
         check_routes(Apps().view, wrong)
 
 
-def test_while_it_is_off_only_the_domain_label_is_checked() -> None:
+def test_with_ingress_off_only_domain_label_is_checked() -> None:
     view = tables(make_service("s", labelled("shop_web", "b.test", RULE)))
     check_routes(view, labelled("blog_web", http=RULE | {"routers.web.middlewares": "x@file"}))
     with pytest.raises(InvalidArgument, match="belongs to service shop_web"):

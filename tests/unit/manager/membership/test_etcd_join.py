@@ -1,4 +1,4 @@
-"""An etcd member that was removed while it was off deletes its data only once it knows that."""
+"""An etcd member removed while offline deletes its data only once that is confirmed."""
 
 import asyncio
 import random
@@ -28,9 +28,9 @@ pytestmark = pytest.mark.looptime
 
 
 class Others:
-    """The other managers, and what they answer, one answer after another.
+    """Fake other managers that return the given responses in order.
 
-    It also stands for the host's supervisor.
+    It also acts as the host's supervisor.
     """
 
     def __init__(self, *said: bool | ClusterError) -> None:
@@ -68,8 +68,8 @@ def member(state: Path, others: Others, *, data: bool) -> EtcdMember:
     return EtcdMember(config, NodeID("m1"), ClusterID("c"), tls, others, kv)
 
 
-async def test_it_ends_when_the_others_do_not_hold_it(tmp_path: Path) -> None:
-    """No answer, or a refusal because this node is no longer a manager, proves nothing yet."""
+async def test_watch_raises_once_others_confirm_removal(tmp_path: Path) -> None:
+    """A timeout, or a rejection because this node was demoted, proves nothing yet."""
     others = Others(Unavailable("no quorum"), PermissionDenied("a worker"), True, False)
     began = asyncio.get_running_loop().time()
     with pytest.raises(MemberRemoved):
@@ -78,7 +78,7 @@ async def test_it_ends_when_the_others_do_not_hold_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("healthy", "data"), [(True, True), (False, False)])
-async def test_nobody_is_asked_while_all_is_well_or_nothing_is_there(
+async def test_others_are_not_queried_when_healthy_or_without_data(
     tmp_path: Path, healthy: bool, data: bool
 ) -> None:
     others = Others()
@@ -89,8 +89,8 @@ async def test_nobody_is_asked_while_all_is_well_or_nothing_is_there(
             )
 
 
-async def test_a_manager_does_not_ask_itself(tmp_path: Path) -> None:
-    """The last that it has heard may be its own demotion."""
+async def test_manager_does_not_query_itself(tmp_path: Path) -> None:
+    """Its last known state may be its own demotion."""
     config = HostConfig(state=str(tmp_path), address="127.0.0.1")
     others = RemoteMemberAPI(
         config, Mock(Identity), lambda: [config.manager_address], ManagerFiles(config)

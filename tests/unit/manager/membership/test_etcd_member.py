@@ -1,4 +1,4 @@
-"""Which members may be removed, etcd's command line, and joins one after another."""
+"""Which etcd members may be removed, and etcd's command line."""
 
 import pytest
 
@@ -29,19 +29,19 @@ def group(*names: str, learners: tuple[str, ...] = ()) -> list[Member]:
         (group("a", "b", learners=("c",)), {"a", "c"}, False),
     ],
 )
-def test_a_removal_leaves_a_quorum_or_is_refused(
+def test_removal_is_refused_if_it_would_lose_quorum(
     members: list[Member], reachable: set[str], removable: bool
 ) -> None:
     assert (removal_refusal(members, 1, reachable) == "") is removable
 
 
-def test_learners_and_strangers_are_always_removable() -> None:
+def test_learners_and_unknown_members_are_always_removable() -> None:
     members = group("a", learners=("b",))
     assert removal_refusal(members, 2, set()) == ""
     assert removal_refusal(members, 9, set()) == ""
 
 
-def test_the_refusal_counts() -> None:
+def test_refusal_message_states_manager_counts() -> None:
     assert "leaves 1 managers out of 3, and the remaining 2 need 2" in removal_refusal(
         group("a", "b", "c"), 3, {"a", "c"}
     )
@@ -60,7 +60,7 @@ def test_the_command_line_names_the_node_and_its_cluster() -> None:
     assert not any("force" in flag for flag in argv)
 
 
-def test_flags_have_the_names_that_each_etcd_knows() -> None:
+def test_flag_names_depend_on_etcd_version() -> None:
     def named(version: tuple[int, ...]) -> list[str]:
         tls, config = PeerTLS("c", "k", "a"), HostConfig(address="fd00::1")
         argv = etcd_argv(config, NodeID("n1"), ClusterID("c1"), tls, (), version)

@@ -19,8 +19,8 @@ def manager(name: str, info: ManagerInfo | None) -> Node:
     )
 
 
-def test_this_manager_alone_is_left_and_the_rest_stays() -> None:
-    """Also if it was just joining and not in the list yet."""
+def test_only_this_manager_remains_and_other_state_is_kept() -> None:
+    """Even if it was still joining and not yet in the manager list."""
     view = tables(
         make_cluster(incarnation=4),
         manager("m1", None),

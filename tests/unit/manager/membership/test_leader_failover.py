@@ -32,7 +32,7 @@ M1, M2, M3, W1, W2 = (NodeID(name) for name in ("m1", "m2", "m3", "w1", "w2"))
 
 
 class Lab:
-    """A store with three managers and two workers, as m2 sees it when it begins to lead."""
+    """A store with three managers and two workers, seen by m2 as it becomes leader."""
 
     def __init__(self) -> None:
         self.etcd = SimulatedEtcd(random.Random(1))
@@ -59,7 +59,7 @@ class Lab:
         await self.memory.wait_for(outcome.revision)
 
     async def answers(self, address: str) -> bool:
-        """As after a power cut of m1's host."""
+        """Respond as after a power failure of m1's host."""
         self.asked.append(address)
         await asyncio.sleep(0.3)
         return address != M1
@@ -98,14 +98,14 @@ async def running() -> AsyncIterator[Lab]:
         group.stop()
 
 
-async def test_what_a_silent_manager_holds_and_its_own_host_are_doubted() -> None:
+async def test_dead_manager_and_its_agents_are_marked_disconnected() -> None:
     async with running() as lab:
         await lab.fail_over()
         assert lab.doubted() == {M1, M3, W1}
         assert sorted(lab.asked) == [M1, M3], "each once, and not itself"
 
 
-async def test_who_has_another_session_meanwhile_is_not_doubted() -> None:
+async def test_node_with_new_session_stays_connected() -> None:
     async with running() as lab, asyncio.TaskGroup() as group:
         group.create_task(lab.fail_over())
         await asyncio.sleep(0.1)
@@ -116,7 +116,7 @@ async def test_who_has_another_session_meanwhile_is_not_doubted() -> None:
         assert lab.doubted() == {M1}
 
 
-async def test_a_conflict_is_written_again() -> None:
+async def test_write_conflict_is_retried() -> None:
     async with running() as lab, asyncio.TaskGroup() as group:
         group.create_task(lab.fail_over())
         await asyncio.sleep(0.2)
@@ -127,7 +127,7 @@ async def test_a_conflict_is_written_again() -> None:
         assert lab.doubted() == {M1, M3, W1}
 
 
-async def test_who_leads_no_more_doubts_nobody() -> None:
+async def test_former_leader_marks_no_node_disconnected() -> None:
     async with running() as lab:
         lab.epoch -= 1  # an earlier leader's
         with pytest.raises(TimeoutError):
@@ -136,7 +136,7 @@ async def test_who_leads_no_more_doubts_nobody() -> None:
         assert lab.doubted() == set()
 
 
-async def test_the_time_without_a_store_is_no_nodes_silence() -> None:
+async def test_store_outage_does_not_count_against_node_grace() -> None:
     async with running() as lab:
         now = lab.clock.now()
         for name, seconds in ((W1, 30), (W2, 5)):
@@ -155,10 +155,10 @@ async def test_the_time_without_a_store_is_no_nodes_silence() -> None:
 
 
 @pytest.mark.parametrize(("silence", "counted"), [(0.0, 0.0), (0.9, 0.9), (60.0, 1.5)])
-async def test_the_grace_of_who_is_doubted_has_begun_with_the_silence(
+async def test_grace_period_starts_when_old_leader_went_silent(
     silence: float, counted: float
 ) -> None:
-    """Within limits: a minute without a leader does not mean a minute without the host."""
+    """Up to a limit: a minute without a leader does not mean a minute without the node."""
     async with running() as lab:
         await lab.fail_over(silence)
         since = lab.clock.now() - timedelta(seconds=counted)

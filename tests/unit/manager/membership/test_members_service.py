@@ -1,4 +1,4 @@
-"""A change of role that is under way gives way to what a user has asked for meanwhile."""
+"""A role change in progress yields to a newer role change by a user."""
 
 import pytest
 
@@ -28,7 +28,9 @@ def manager_list(store: ManagerStore) -> ManagerList:
 @pytest.mark.parametrize(
     ("wanted", "entry"), [(NodeRole.MANAGER, INFO), (NodeRole.WORKER, None)]
 )
-async def test_the_wanted_role_stays(wanted: NodeRole, entry: ManagerInfo | None) -> None:
+async def test_manager_list_change_keeps_desired_role(
+    wanted: NodeRole, entry: ManagerInfo | None
+) -> None:
     node = make_node("changing", role=wanted, manager=entry)
     async with simulated_store() as store:
         await store.create(node)

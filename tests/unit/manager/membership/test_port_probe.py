@@ -1,4 +1,4 @@
-"""What a connection attempt says about a port, without waking the program behind it."""
+"""Probing a port with a connection attempt, without waking the listening program."""
 
 import socket
 
@@ -8,7 +8,7 @@ from manager.membership.port_probe import is_host_up, is_listening
 
 
 @pytest.mark.parametrize(("host", "named"), [("127.0.0.1", "127.0.0.1"), ("::1", "[::1]")])
-async def test_a_knock_tells_who_listens_and_does_not_wake_them(host: str, named: str) -> None:
+async def test_probe_detects_listener_without_waking_it(host: str, named: str) -> None:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family) as listener:
         listener.setblocking(False)

@@ -1,4 +1,4 @@
-"""If a host still answers on its agent's port, the leader waits for its daemons to restart."""
+"""If a host still responds on its agent's port, the leader waits for its daemons to restart."""
 
 import asyncio
 import random
@@ -94,7 +94,7 @@ async def running() -> AsyncIterator[Lab]:
 
 
 @pytest.mark.looptime
-async def test_a_host_that_answers_is_spared_and_one_that_is_silent_is_not() -> None:
+async def test_reachable_host_gets_extra_grace_and_unreachable_goes_down() -> None:
     async with running() as lab:
         lab.restarting.add(W1)
         await lab.lose(W1)
@@ -113,7 +113,7 @@ async def test_a_host_that_answers_is_spared_and_one_that_is_silent_is_not() -> 
 
 
 @pytest.mark.looptime
-async def test_daemons_that_do_not_return_are_given_up() -> None:
+async def test_node_goes_down_if_daemons_do_not_return() -> None:
     async with running() as lab:
         lab.restarting.add(W1)
         await lab.lose(W1)
@@ -127,7 +127,7 @@ async def test_daemons_that_do_not_return_are_given_up() -> None:
 
 
 @pytest.mark.looptime
-async def test_a_host_that_dies_while_it_is_spared_goes_with_the_next_grace() -> None:
+async def test_host_that_dies_during_extra_grace_goes_down_at_next_check() -> None:
     async with running() as lab:
         lab.restarting.add(W1)
         await lab.lose(W1)

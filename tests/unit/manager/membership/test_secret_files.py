@@ -25,7 +25,7 @@ def texts(directory: Path) -> bytes:
     return b"".join(file.read_bytes() for file in directory.rglob("*") if file.is_file())
 
 
-def test_a_locked_key_is_not_on_the_disk_and_opens_with_its_unlock_key(
+def test_locked_data_key_is_encrypted_on_disk_and_needs_unlock_key(
     config: HostConfig,
 ) -> None:
     files = ManagerFiles(config)
@@ -48,7 +48,7 @@ def test_a_locked_key_is_not_on_the_disk_and_opens_with_its_unlock_key(
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
 
-def test_a_rotated_key_alone_opens_it_and_without_autolock_it_lies_plain_again(
+def test_rotation_revokes_old_key_and_disabling_stores_plain_key(
     config: HostConfig,
 ) -> None:
     files = ManagerFiles(config)
@@ -66,7 +66,7 @@ def test_a_rotated_key_alone_opens_it_and_without_autolock_it_lies_plain_again(
     assert [file.name for file in config.manager_secrets.iterdir()] == ["data.key"]
 
 
-def test_what_does_not_change_is_not_written_again(config: HostConfig) -> None:
+def test_unchanged_autolock_does_not_rewrite_files(config: HostConfig) -> None:
     files = ManagerFiles(config)
     files.save_data_key(KEY)
     files.apply_autolock(KEY, FIRST)
@@ -75,14 +75,14 @@ def test_what_does_not_change_is_not_written_again(config: HostConfig) -> None:
     assert texts(Path(config.state)) == before
 
 
-def test_without_any_key_the_host_has_to_join_again(config: HostConfig) -> None:
+def test_missing_data_key_advises_joining_again(config: HostConfig) -> None:
     with pytest.raises(NotFound, match="join again"):
         ManagerFiles(config).data_key()
     assert not is_locked(config)
 
 
 @pytest.mark.parametrize("text", ["", "x", "SWMKEY-1-", f"{FIRST}AA", FIRST[9:], "SWMKEY-1-é"])
-def test_what_is_no_unlock_key_is_refused_by_name(text: str) -> None:
+def test_malformed_unlock_key_is_rejected_with_field_name(text: str) -> None:
     with pytest.raises(InvalidArgument, match="SWMKEY-1- followed by 43") as refusal:
         parse_unlock_key(text)
     assert refusal.value.field == "UnlockKey"

@@ -1,4 +1,4 @@
-"""A cluster whose ingress is on, and services with a host name."""
+"""A cluster with the ingress on, and services with a domain."""
 
 from typing import Any
 

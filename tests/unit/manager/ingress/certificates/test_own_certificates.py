@@ -1,4 +1,4 @@
-"""Certificates as users bring them: from their files, through the API, to ingress hosts."""
+"""User-supplied certificates: from their files, through the API, to ingress nodes."""
 
 import ssl
 import textwrap
@@ -32,7 +32,7 @@ FORMS: dict[str, Callable[[str], bytes]] = {
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_any_form_and_order_gives_the_same(tmp_path: Path, form: str) -> None:
+def test_any_encoding_and_file_order_gives_same_bundle(tmp_path: Path, form: str) -> None:
     authority = TlsAuthority(tmp_path)
     leaf, key = authority.sign("web")
     chain = load_chain(leaf.read_bytes() + authority.file.read_bytes())
@@ -44,7 +44,7 @@ def test_any_form_and_order_gives_the_same(tmp_path: Path, form: str) -> None:
     assert load_key(bundle.key_pem).public_key() == chain[0].public_key()
 
 
-def test_each_mistake_is_named(tmp_path: Path) -> None:
+def test_invalid_bundle_gets_a_specific_error(tmp_path: Path) -> None:
     leaf, key = (file.read_bytes() for file in TlsAuthority(tmp_path).sign("web"))
     locked = [
         load_key(key).private_bytes(Encoding.PEM, form, BestAvailableEncryption(b"secret"))
@@ -60,14 +60,14 @@ def test_each_mistake_is_named(tmp_path: Path) -> None:
         (leaf + key[:50] + key[90:], "key is damaged"),
         (ssl.PEM_cert_to_DER_cert(leaf.decode()), "not PEM"),
         (leaf * 1000, "larger than 64 KiB"),
-        *((leaf + one, "has a passphrase") for one in locked),
+        *((leaf + encrypted, "has a passphrase") for encrypted in locked),
     ):
         (tmp_path / "given").write_bytes(content)
         with pytest.raises(InvalidArgument, match=message):
             read_bundle(read_pem_files([str(tmp_path / "given")]))
 
 
-async def test_add_replace_and_remove(tmp_path: Path) -> None:
+async def test_certificate_can_be_added_replaced_and_removed(tmp_path: Path) -> None:
     authority = TlsAuthority(tmp_path)
     expired, short, long = (
         {"Pem": read_pem_files([str(file) for file in authority.sign("web", days=days)])}
@@ -92,7 +92,7 @@ async def test_add_replace_and_remove(tmp_path: Path) -> None:
             ] == expected
 
 
-async def test_the_ca_is_made_once_and_is_not_the_nodes(tmp_path: Path) -> None:
+async def test_ingress_ca_is_created_once_and_differs_from_node_ca(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         root = await client.get("/shoal/v1/ingress/ca")
         assert await client.get("/shoal/v1/ingress/ca") == root

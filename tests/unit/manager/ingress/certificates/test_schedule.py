@@ -1,4 +1,4 @@
-"""Who signs a name, when, and what the list says about it."""
+"""Which CA signs a domain, when it is renewed, and its status in the list."""
 
 from datetime import timedelta
 
@@ -38,8 +38,8 @@ def certificate(source: Source, name: str = NAME, days: int = 90) -> Certificate
 
 def inventory(*objects: StoredObject, directory: str = DIRECTORY) -> Inventory:
     tables = Tables()
-    for one in (*ingress_on(acme_directory=directory), *objects):
-        tables.put(one)
+    for stored in (*ingress_on(acme_directory=directory), *objects):
+        tables.put(stored)
     return Inventory(tables)
 
 
@@ -55,7 +55,9 @@ def inventory(*objects: StoredObject, directory: str = DIRECTORY) -> Inventory:
         *((name, PUBLIC, "no public authority") for name in (NAME, "nas", "a.home.arpa")),
     ],
 )
-def test_which_names_are_ordered(name: str, spec: IngressSpec, reason: str) -> None:
+def test_acme_is_used_only_for_eligible_domains(
+    name: str, spec: IngressSpec, reason: str
+) -> None:
     found = why_not_acme(name, spec)
     assert reason in found if reason else not found
 
@@ -64,14 +66,14 @@ def test_which_names_are_ordered(name: str, spec: IngressSpec, reason: str) -> N
     ("source", "days", "due"),
     [(Source.ACME, 90, 60), (Source.ACME, 6, 4), (Source.OWN, 365, 358)],
 )
-def test_the_next_certificate_is_ordered_in_time(source: Source, days: int, due: int) -> None:
+def test_renewal_is_ordered_before_expiry(source: Source, days: int, due: int) -> None:
     state = inventory(routed(NAME), certificate(source, days=days))
     early = plan(state, START)
     assert (early.order, early.sign, early.wake_at) == ((), (), START + due * DAY)
     assert plan(state, START + due * DAY).order == (NAME,)
 
 
-def test_the_clusters_ca_renews_its_own_and_gives_way() -> None:
+def test_cluster_certificate_is_renewed_until_acme_replaces_it() -> None:
     stand_in = certificate(Source.CLUSTER)
     state = inventory(routed(NAME), stand_in)
     assert statuses(state, START)[0].state == "pending"
@@ -80,7 +82,7 @@ def test_the_clusters_ca_renews_its_own_and_gives_way() -> None:
     assert plan(state, START).changes == (Delete(stand_in),)
 
 
-def test_another_authority_is_asked_while_the_old_certificate_serves() -> None:
+def test_new_acme_directory_is_used_while_old_certificate_serves() -> None:
     state = inventory(routed(NAME), certificate(Source.ACME), directory="https://b.test/dir")
     assert (plan(state, START).order, plan(state, START).sign) == ((NAME,), ())
 
@@ -101,7 +103,7 @@ def test_an_unused_certificate_is_kept_until_it_expires_and_not_renewed() -> Non
     assert plan(inventory(expired), unused.not_after).changes == (Delete(expired),)
 
 
-def test_the_back_off_outlives_its_app() -> None:
+def test_backoff_outlives_removed_app() -> None:
     order = CertificateOrder(
         id=CertificateOrder.id_for(NAME), name=NAME, directory=DIRECTORY, retry_after=START
     )
@@ -109,7 +111,7 @@ def test_the_back_off_outlives_its_app() -> None:
     assert plan(inventory(order), START + DAY).changes == (Delete(order),)
 
 
-def test_the_end_of_an_own_certificate_is_said_before_and_after() -> None:
+def test_own_certificate_expiry_is_reported_before_and_after() -> None:
     own = certificate(Source.OWN)
     (row,) = statuses(inventory(routed(NAME), own, directory=""), START + 70 * DAY)
     assert row.message == f"it expires on {own.not_after:%F}: add a new one before then"
@@ -119,14 +121,14 @@ def test_the_end_of_an_own_certificate_is_said_before_and_after() -> None:
     assert (row.state, row.source) == ("expired", Source.CLUSTER)
 
 
-def test_a_clock_that_is_ahead_causes_no_run_of_orders() -> None:
+def test_clock_running_ahead_causes_no_repeated_orders() -> None:
     now = START + 400 * DAY
     fresh = replace(certificate(Source.ACME), updated_at=now, expired=True)
     found = plan(inventory(routed(NAME), fresh), now)
     assert (found.order, found.changes) == ((), ())
 
 
-def test_what_a_wrong_clock_did_is_undone() -> None:
+def test_effects_of_wrong_clock_are_undone() -> None:
     valid = certificate(Source.ACME)
     assert plan(inventory(replace(valid, expired=True)), START).changes == (Update(valid),)
     state = inventory(routed(NAME), replace(valid, updated_at=START + 400 * DAY))
@@ -135,7 +137,7 @@ def test_what_a_wrong_clock_did_is_undone() -> None:
     assert plan(state, START - DAY).sign == (NAME,)
 
 
-def test_a_back_off_by_a_wrong_clock_does_not_outlast_the_certificate() -> None:
+def test_backoff_from_wrong_clock_does_not_block_renewal() -> None:
     then, identity = START + 400 * DAY, CertificateOrder.id_for(NAME)
     order = CertificateOrder(
         id=identity, updated_at=then, name=NAME, directory=DIRECTORY, retry_at=then
@@ -145,7 +147,7 @@ def test_a_back_off_by_a_wrong_clock_does_not_outlast_the_certificate() -> None:
     assert Delete(order) not in plan(state, then - timedelta(hours=1)).changes
 
 
-def test_retry_after_in_seconds_and_as_a_date() -> None:
+def test_retry_after_is_parsed_as_seconds_or_date() -> None:
     tomorrow = START + DAY
     for header in ("86400", f"{tomorrow:%a, %d %b %Y %T} GMT", tomorrow.ctime()):
         assert parse_retry_after(header, START) == tomorrow

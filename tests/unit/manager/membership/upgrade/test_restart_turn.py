@@ -53,7 +53,7 @@ class Managers:
 
 
 @pytest.mark.parametrize(("count", "seconds"), [(2, 150), (3, 5), (5, 5)])
-async def test_all_at_once_become_one_at_a_time(count: int, seconds: float) -> None:
+async def test_simultaneous_restarts_are_serialized(count: int, seconds: float) -> None:
     numbers = range(1, count + 1)
     managers = await Managers().start(*numbers)
     async with asyncio.TaskGroup() as group:
@@ -73,14 +73,14 @@ async def test_with_one_of_three_down_only_that_one_restarts() -> None:
     assert managers.most_down == 1
 
 
-async def test_five_can_spare_a_second_one() -> None:
+async def test_five_managers_allow_restart_with_one_down() -> None:
     managers = await Managers().start(1, 2, 3, 4, 5)
     managers.down.add("5")
     await managers.restart(1)
     assert managers.most_down == 2
 
 
-async def test_the_turn_of_a_dead_host_ends() -> None:
+async def test_restart_lock_of_dead_host_expires() -> None:
     managers = await Managers().start(1, 2, 3)
     kv = managers.etcd.client()
     await kv.txn((), (Put(keys.RESTARTING_KEY, b"2", (await kv.lease_grant(120)).id),))

@@ -39,7 +39,7 @@ MAIL = {"kind": "mail", "url": "smtp://a.test", "to": ("a@b.test",)}
         ({**MAIL, "user": "me"}, "password"),
     ],
 )
-def test_a_wrong_channel_is_refused_without_quoting_credentials(given: Any, told: str) -> None:
+def test_invalid_channel_is_rejected_without_leaking_credentials(given: Any, told: str) -> None:
     with pytest.raises(InvalidArgument, match=told) as refusal:
         checked(ChannelSpec(**{"kind": "webhook", "url": "http://a.test", **given}))
     assert "t0ken" not in str(refusal.value)
@@ -57,7 +57,7 @@ async def test_credentials_are_neither_shown_nor_stored_in_the_clear(tmp_path: P
         assert "t0ken" not in str([status, await made.kv.range(Prefix(b""))])
 
 
-async def test_settings_and_silences_take_durations(tmp_path: Path) -> None:
+async def test_settings_and_silences_parse_durations(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         await client.ask(
             "POST",
