@@ -88,7 +88,7 @@ class Lab:
         )
 
     async def elect(self, node: NodeID | None) -> None:
-        """Earlier leaders are not stopped, as if they had not noticed."""
+        """Elect a leader; earlier ones keep running, as if they had not noticed."""
         made = self.manager
         await made.kv.txn((), (DeleteRange(keys.LEADER_KEY),))
         if node is not None:
@@ -149,7 +149,7 @@ async def alerting() -> AsyncIterator[Lab]:
             task.cancel()
 
 
-async def test_one_cause_is_one_alert_whoever_leads() -> None:
+async def test_alert_keeps_its_id_across_leader_changes() -> None:
     async with alerting() as lab:
         await lab.configuration.change_settings(SettingsSpec(repeat="5m"))
         assert await lab.sent_during(10, CRASH) == await lab.sent_during(10) == []
@@ -163,52 +163,52 @@ async def test_one_cause_is_one_alert_whoever_leads() -> None:
         (last,) = await lab.sent_during(400)
         assert (last.id, last.status) == (first.id, "resolved")
         events = await lab.manager.operations.audit.read(keys.EVENTS, Selection())
-        assert [one.action for one in events] == ["resolve", "fire"]
+        assert [event.action for event in events] == ["resolve", "fire"]
         (new,) = await lab.sent_during(60, CRASH)
         assert new.id != first.id
 
 
-async def test_a_service_is_not_called_well_when_its_host_is_lost() -> None:
+async def test_service_alert_is_not_resolved_when_its_node_is_lost() -> None:
     async with alerting() as lab:
         await lab.sent_during(60, CRASH)
-        assert [one.cause for one in await lab.sent_during(60, HOST)] == [HOST.id]
+        assert [message.cause for message in await lab.sent_during(60, HOST)] == [HOST.id]
 
 
-async def test_a_warning_that_gets_worse_is_told_again_and_to_more_channels() -> None:
+async def test_escalated_warning_is_resent_and_reaches_more_channels() -> None:
     async with alerting() as lab:
         await lab.add("ntfy", severity="error")
         (first,) = await lab.sent_during(60, problem("store", "store-filling", "warning"))
-        assert [one.id for one in await lab.sent_during(60, STORE)] == [first.id] * 2
+        assert [message.id for message in await lab.sent_during(60, STORE)] == [first.id] * 2
 
 
 @pytest.mark.parametrize(
     ("match", "heard"),
     [("all", []), (" Web", [HOST.id]), ("w1", [CRASH.id]), ("crash-loop", [HOST.id])],
 )
-async def test_a_silence_holds_messages_back_until_it_ends(
+async def test_silence_suppresses_messages_until_it_expires(
     match: str, heard: list[str]
 ) -> None:
     async with alerting() as lab:
         await lab.manager.create(make_service())
         await lab.configuration.silence(SilenceSpec(match=match, duration="1m"))
-        assert [one.cause for one in await lab.sent_during(50, CRASH, HOST)] == heard
-        assert "silenced" in {one.state for one in lab.status.alerts}
+        assert [message.cause for message in await lab.sent_during(50, CRASH, HOST)] == heard
+        assert "silenced" in {alert.state for alert in lab.status.alerts}
         assert len(await lab.sent_during(50, CRASH, HOST)) == 2 - len(heard)
         assert not lab.manager.memory.all_keyed(AlertSilence)
 
 
-async def test_a_broken_channel_is_shown_and_tried_again_alone() -> None:
+async def test_broken_channel_shows_its_error_and_is_retried_alone() -> None:
     async with alerting() as lab:
         await lab.add("ntfy")
         lab.broken = {"ntfy"}
         (first,) = await lab.sent_during(100, CRASH)
-        assert [one.error for one in lab.status.channels] == ["it is broken", ""]
+        assert [channel.error for channel in lab.status.channels] == ["it is broken", ""]
         lab.broken = set()
-        assert [one.id for one in await lab.sent_during(200, CRASH)] == [first.id]
-        assert [one.error for one in lab.status.channels] == ["", ""]
+        assert [message.id for message in await lab.sent_during(200, CRASH)] == [first.id]
+        assert [channel.error for channel in lab.status.channels] == ["", ""]
 
 
-async def test_without_a_quorum_each_manager_says_so_and_the_heartbeat_stops() -> None:
+async def test_each_manager_reports_lost_quorum_and_heartbeat_stops() -> None:
     async with alerting() as lab:
         await lab.add("heartbeat")
         await lab.add("ntfy")
@@ -216,7 +216,7 @@ async def test_without_a_quorum_each_manager_says_so_and_the_heartbeat_stops() -
         await lab.sent_during(100)
         lab.manager.etcd.quorum = False
         sent = await lab.sent_during(200, problem("quorum", "quorum-lost"), HOST)
-        assert sorted((one.manager, one.cause) for one in sent) == [
+        assert sorted((message.manager, message.cause) for message in sent) == [
             ("m1", "quorum"),
             ("m2", "quorum"),
         ]
@@ -224,14 +224,14 @@ async def test_without_a_quorum_each_manager_says_so_and_the_heartbeat_stops() -
         lab.manager.etcd.quorum = True
         sent = [*sent, *await lab.sent_during(50)]
         (stored,) = lab.status.alerts
-        assert ([one.id for one in sent], stored.state, lab.beats) == (
+        assert ([message.id for message in sent], stored.state, lab.beats) == (
             [stored.id] * 4,
             "resolved",
             3,
         )
 
 
-async def test_a_manager_that_starts_without_a_quorum_says_so_once_and_tells_the_end() -> None:
+async def test_manager_started_without_quorum_alerts_once_then_resolves() -> None:
     lost = problem("quorum", "quorum-lost")
     async with alerting() as lab:
         made = lab.manager
@@ -249,7 +249,7 @@ async def test_a_manager_that_starts_without_a_quorum_says_so_once_and_tells_the
             with suppress(TimeoutError):
                 async with asyncio.timeout(20):
                     await lab.run_startup(deliver, kept)
-        assert [(one.id, one.link, one.manager) for one in sent] == [
+        assert [(message.id, message.link, message.manager) for message in sent] == [
             (of_others.id, f"https://10.0.0.1:2385/#/alerts?id={of_others.id}", "m1")
         ]
         assert b"a.test/t" not in disk[-1]
@@ -259,25 +259,29 @@ async def test_a_manager_that_starts_without_a_quorum_says_so_once_and_tells_the
         with suppress(TimeoutError):
             async with asyncio.timeout(100):
                 await lab.run_leaderless(ME, deliver, kept)
-        assert [(one.id, one.status) for one in sent[1:]] == [(of_others.id, "resolved")]
+        assert [(message.id, message.status) for message in sent[1:]] == [
+            (of_others.id, "resolved")
+        ]
         assert not kept.known.told
 
 
-async def test_a_full_store_is_told_once_although_that_cannot_be_stored() -> None:
+async def test_full_store_alert_is_sent_once_although_it_cannot_be_stored() -> None:
     async with alerting() as lab:
         lab.manager.etcd.files.full = {1}
         (sent,) = await lab.sent_during(100, STORE)
         lab.manager.etcd.files.full = set()
         assert await lab.sent_during(10, STORE) == []
-        assert [one.id for one in lab.status.alerts] == [sent.id]
+        assert [alert.id for alert in lab.status.alerts] == [sent.id]
 
 
-async def test_a_store_too_full_for_a_leader_is_told_by_each_manager() -> None:
+async def test_each_manager_reports_full_store_without_a_leader() -> None:
     async with alerting() as lab:
         await lab.elect(None)
-        assert [one.cause for one in await lab.sent_during(60, STORE, CRASH)] == ["store"] * 2
+        assert [message.cause for message in await lab.sent_during(60, STORE, CRASH)] == [
+            "store"
+        ] * 2
         await lab.elect(ME)
-        assert [one.status for one in await lab.sent_during(60, STORE)] == ["firing"]
+        assert [message.status for message in await lab.sent_during(60, STORE)] == ["firing"]
 
 
 async def test_only_the_last_resolved_alerts_are_kept() -> None:
@@ -288,4 +292,4 @@ async def test_only_the_last_resolved_alerts_are_kept() -> None:
         await lab.sent_during(30, CRASH)
         assert len(lab.status.alerts) == KEPT_RESOLVED + 1
         await lab.configuration.remove_channel("webhook")
-        assert {one.state for one in lab.status.alerts} == {"resolved"}
+        assert {alert.state for alert in lab.status.alerts} == {"resolved"}

@@ -1,4 +1,4 @@
-"""Which problems a cluster has: one for a cause, the worst first, and no false alarms."""
+"""Problem diagnosis: one problem per cause, worst first, and no false alarms."""
 
 from typing import Any
 
@@ -40,7 +40,7 @@ WEB, EXIT, DAY = make_service(), "task: non-zero exit (1)", 86400
 
 def problems(*objects: StoredObject, now: float = 10, **facts: Any) -> tuple[Problem, ...]:
     view = tables(make_node(), *objects)
-    standings = [standing_of(view, one) for one in view.services()]
+    standings = [standing_of(view, service) for service in view.services()]
     return diagnose(view, [s for s in standings if not s.is_calm], Facts(now=at(now), **facts))
 
 
@@ -64,7 +64,7 @@ def manager(name: str, state: NodeState = NodeState.READY) -> Node:
     return make_node(name, state=state, manager=ManagerInfo())
 
 
-def test_a_task_that_starts_is_a_problem_only_when_it_takes_long() -> None:
+def test_starting_task_is_a_problem_only_when_slow() -> None:
     starting = make_task(state=TaskState.PREPARING)
     assert not problems(WEB, starting)
     assert (
@@ -83,31 +83,31 @@ def test_a_task_that_starts_is_a_problem_only_when_it_takes_long() -> None:
         (TaskState.READY, TaskOutput(), ""),
     ],
 )
-def test_people_who_look_are_warned_of_a_silent_task_after_3_s(
+def test_eager_diagnosis_warns_of_slow_start_after_3_seconds(
     state: TaskState, output: TaskOutput, summary: str
 ) -> None:
     task = make_task(state=state)
     assert not problems(WEB, task, now=2, eager=True)
     found = problems(WEB, task, now=3, eager=True, outputs={task.id: output})
     wanted = [("warning", f"web is still starting: {summary}")] if summary else []
-    assert [(one.severity, one.title) for one in found] == wanted
+    assert [(problem.severity, problem.title) for problem in found] == wanted
 
 
-def test_one_crash_is_over_when_the_next_task_runs() -> None:
+def test_single_crash_is_resolved_when_the_next_task_runs() -> None:
     assert problems(WEB, crashed(1))[0].kind == "task-failed"
     assert not problems(WEB, crashed(1), make_task(created=2))
     assert not problems(WEB, crashed(-DAY), crashed(1), make_task(created=2))
 
 
-def test_tasks_that_ended_with_their_hosts_have_not_crashed() -> None:
+def test_tasks_stopped_by_host_shutdown_are_not_crashes() -> None:
     power_cut = crashed(1, err=f"task: non-zero exit (255): {EXIT_CODE_LOST}")
     reboot = crashed(7, err=f"task: {ENDED_BY_SHUTDOWN}")
     assert not problems(WEB, power_cut, reboot, make_task(created=7))
 
 
-def test_a_crash_loop_stays_the_same_problem_until_a_task_lasts() -> None:
+def test_crash_loop_persists_until_a_task_stays_up() -> None:
     loop, running = (WEB, crashed(1), crashed(7)), make_task(created=7)
-    assert [one.kind for one in problems(*loop)] == ["crash-loop"]
+    assert [problem.kind for problem in problems(*loop)] == ["crash-loop"]
     assert problems(*loop, running) == problems(*loop)
     assert not problems(*loop, running, now=60)
 
@@ -123,7 +123,9 @@ def test_a_crash_loop_stays_the_same_problem_until_a_task_lasts() -> None:
         (EXIT, "write: No space left on device", "a disk is full"),
     ],
 )
-def test_the_cause_comes_from_error_and_last_words(err: str, log: str, summary: str) -> None:
+def test_cause_is_derived_from_error_and_last_log_lines(
+    err: str, log: str, summary: str
+) -> None:
     secret = SecretReference(secret_name="key", file=ReferenceFile(name="key"))
     service = make_service(spec=make_spec(secrets=(secret,)))
     (problem,) = problems(
@@ -132,23 +134,25 @@ def test_the_cause_comes_from_error_and_last_words(err: str, log: str, summary: 
     assert (problem.title, problem.logs) == (f"web is down: {summary}", (log,))
 
 
-def test_a_lost_host_is_blamed_only_for_services_that_it_could_run() -> None:
+def test_lost_node_is_blamed_only_for_services_it_could_run() -> None:
     services = bound_to("n2"), bound_to("nowhere")
-    tasks = [waiting(one, "no suitable node (1 of 2: node is down)") for one in services]
+    tasks = [
+        waiting(service, "no suitable node (1 of 2: node is down)") for service in services
+    ]
     found = problems(make_node("n2", state=NodeState.DOWN), *services, *tasks)
-    assert [(one.id, one.severity, one.services) for one in found] == [
+    assert [(problem.id, problem.severity, problem.services) for problem in found] == [
         ("host/n2", "critical", ("on-n2",)),
         ("service/on-nowhere", "critical", ("on-nowhere",)),
     ]
 
 
-def test_a_service_that_waits_for_a_drained_host_gets_it_activated() -> None:
+def test_service_waiting_for_drained_node_offers_to_activate_it() -> None:
     service, node = bound_to("n2"), make_node("n2", availability="drain")
     (problem,) = problems(node, service, waiting(service, "no suitable node"))
     assert problem.actions[0].label == f"Activate {node.hostname}"
 
 
-def test_a_task_whose_volume_is_gone_gets_both_ways_out() -> None:
+def test_lost_volume_offers_restore_and_abandon_commands() -> None:
     mount = Mount(type="volume", source="data", target="/data")
     service = make_service(spec=make_spec(mounts=(mount,)))
     claim = VolumeClaim(
@@ -172,7 +176,7 @@ def test_a_task_whose_volume_is_gone_gets_both_ways_out() -> None:
     assert problem.actions[1].command == restore
 
 
-def test_a_full_disk_is_one_problem_with_its_tasks_and_its_store() -> None:
+def test_full_disk_is_one_problem_covering_tasks_and_store() -> None:
     usages = {"n1": HostUsage(disk_bytes=1 << 30, is_disk_full=True)}
     stores = {"n1": StoreUsage(quota=100, file=95, data=95)}
     task = crashed(1, err="[Errno 28] No space left on device")
@@ -181,9 +185,9 @@ def test_a_full_disk_is_one_problem_with_its_tasks_and_its_store() -> None:
     assert problems(stores=stores)[0].title == "The managers' store is 95% full"
 
 
-def test_the_quorum_at_risk_and_lost() -> None:
+def test_quorum_at_risk_and_quorum_loss_are_reported() -> None:
     two, third = (manager("m1"), manager("m2")), manager("m3", NodeState.DOWN)
-    assert [one.kind for one in problems(*two)] == ["quorum-at-risk"]
+    assert [problem.kind for problem in problems(*two)] == ["quorum-at-risk"]
     assert not problems(*two, manager("m3"))
     (risk,) = problems(*two, third)
     assert risk.title.endswith("is down: the quorum is at risk")
@@ -191,7 +195,7 @@ def test_the_quorum_at_risk_and_lost() -> None:
     assert (lost.kind, lost.hosts) == ("quorum-lost", (two[1].hostname, third.hostname))
 
 
-def test_an_update_that_was_rolled_back_does_not_pass_for_a_success() -> None:
+def test_rolled_back_update_is_reported_as_a_problem() -> None:
     status = UpdateStatus(state=UpdateState.ROLLBACK_COMPLETED, started_at=at(0))
     bad = make_service(spec=make_spec(image="app:2"), spec_version=2)
     back, tasks = (
@@ -204,7 +208,7 @@ def test_an_update_that_was_rolled_back_does_not_pass_for_a_success() -> None:
     assert not problems(replace(back, previous_spec=bad.spec), *tasks)
 
 
-def test_certificates_and_backups_come_after_what_is_broken() -> None:
+def test_certificate_and_backup_problems_rank_below_outages() -> None:
     own = CertificateStatus(
         name="a",
         state=CertificateState.READY,
@@ -217,5 +221,5 @@ def test_certificates_and_backups_come_after_what_is_broken() -> None:
     found = problems(
         make_cluster(id="cluster"), backup, WEB, crashed(1), certificates=certificates
     )
-    assert [one.id for one in found] == ["service/web", "certificate/a", "backup"]
+    assert [problem.id for problem in found] == ["service/web", "certificate/a", "backup"]
     assert found[1].title.startswith("The certificate for a and b expires on")

@@ -32,7 +32,7 @@ def with_errors(*objects: StoredObject, route: FailingRoute = ROUTE) -> list[Pro
     return [problem for problem in found if "web" in problem.services]
 
 
-def test_domains_without_an_ingress_are_a_problem_with_a_button() -> None:
+def test_domains_with_ingress_off_are_a_problem_with_an_action() -> None:
     (problem,) = problems(WEB, TASK)
     assert problem.title == "a.test and b.test cannot be reached: the ingress is off"
     assert (problem.severity, problem.services) == ("critical", ("web",))
@@ -48,7 +48,7 @@ def test_traefik_labels_need_the_ingress_only_if_it_was_on() -> None:
     ]
 
 
-def test_a_route_that_answers_mostly_5xx_is_a_problem() -> None:
+def test_route_with_mostly_5xx_responses_is_a_problem() -> None:
     (problem,) = with_errors(WEB, TASK)
     assert problem.title == "Requests to https://a.test fail with status 502"
     assert (problem.severity, problem.since) == ("critical", at(2))
@@ -61,7 +61,7 @@ def test_errors_from_before_a_change_or_of_a_removed_route_do_not_count() -> Non
     assert not with_errors(WEB, TASK, route=replace(ROUTE, router=":gone.test"))
 
 
-def test_errors_of_a_crashed_service_are_no_second_problem() -> None:
+def test_errors_of_crashed_service_are_not_a_second_problem() -> None:
     assert [problem.id for problem in with_errors(WEB, crashed(1, WEB))] == ["service/web"]
 
 

@@ -1,4 +1,4 @@
-"""Which node is named when paths between ready nodes do not work."""
+"""Which node is blamed when ready nodes cannot reach each other."""
 
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
@@ -31,7 +31,7 @@ def test_node_behind_nat_is_one_problem_with_a_remedy() -> None:
         assert words in problem.reason
 
 
-def test_closed_vxlan_port_is_blamed_on_the_node_that_reaches_nobody() -> None:
+def test_closed_vxlan_port_is_blamed_on_the_isolated_node() -> None:
     (problem,) = problems(a="b", b="acd", c="b", d="b")
     assert problem.id == "unreachable/b"
     assert "logs and exec" not in problem.reason

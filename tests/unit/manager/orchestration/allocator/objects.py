@@ -41,7 +41,7 @@ def service(name: str, *on: str, **endpoint: Any) -> Service:
         name=name,
         task_template=TaskSpec(
             container_spec=ContainerSpec(image="x"),
-            networks=tuple(NetworkAttachmentConfig(target=one) for one in on),
+            networks=tuple(NetworkAttachmentConfig(target=target) for target in on),
         ),
         endpoint_spec=EndpointSpec(**endpoint),
     )
@@ -80,10 +80,10 @@ def allocate_all(into: Tables) -> Tables:
     for one in list(into.networks()):
         apply_decision(into, networks.decide(into, one.id, NOW, IDS))
     for row in (ports, virtual_ips, task_addresses):
-        for each in list(into.services()):
-            apply_decision(into, row.decide(into, each.id, NOW, IDS))
-    for one in list(into.networks()):
-        apply_decision(into, networks.delete_removed(into, one.id, NOW, IDS))
+        for service in list(into.services()):
+            apply_decision(into, row.decide(into, service.id, NOW, IDS))
+    for network in list(into.networks()):
+        apply_decision(into, networks.delete_removed(into, network.id, NOW, IDS))
     return into
 
 
@@ -91,33 +91,33 @@ def addresses_of(of: Tables, name: str) -> list[str]:
     """Return the addresses of one task."""
     found = of.task(TaskID(name))
     assert found is not None
-    return [address for one in found.networks for address in one.addresses]
+    return [address for attachment in found.networks for address in attachment.addresses]
 
 
 def recompute_network_use(view: Tables, identity: str) -> NetworkUse:
-    """Return the use of a network, counted anew from all objects."""
+    """Recount a network's usage from all objects."""
     use = NetworkUse()
     holders: list[str] = [
         address
-        for one in view.tasks()
-        if not one.ended
-        for place in one.networks
+        for task in view.tasks()
+        if not task.ended
+        for place in task.networks
         if place.network_id == identity
         for address in place.addresses
     ]
     holders += [
         ip.addr
-        for one in view.services()
-        for ip in one.endpoint.virtual_ips
+        for service in view.services()
+        for ip in service.endpoint.virtual_ips
         if ip.network_id == identity
     ]
     for address in holders:
         number = address_to_int(address)
         use.taken[number] = use.taken.get(number, 0) + 1
-    for one in view.tasks():
-        waits = one.status.state is TaskState.NEW and one.status.err and not one.networks
-        if waits and one.wanted and identity in _targets(one):
-            use.waiting[one.service_id] = use.waiting.get(one.service_id, 0) + 1
+    for task in view.tasks():
+        waits = task.status.state is TaskState.NEW and task.status.err and not task.networks
+        if waits and task.wanted and identity in _targets(task):
+            use.waiting[task.service_id] = use.waiting.get(task.service_id, 0) + 1
     return use
 
 

@@ -47,7 +47,7 @@ def ips(view: Tables, name: str = "web") -> list[str]:
     return [ip.addr for ip in found.endpoint.virtual_ips]
 
 
-def test_range_leaves_out_what_is_not_for_tasks() -> None:
+def test_range_excludes_reserved_addresses() -> None:
     span = range_of("10.9.0.0/24", "", frozenset({"10.9.0.1", "10.9.0.7"}))
     assert span.size == 252
     part = range_of("10.9.0.0/16", "10.9.4.0/24", frozenset({"10.9.0.1", "10.9.4.9"}))
@@ -56,7 +56,7 @@ def test_range_leaves_out_what_is_not_for_tasks() -> None:
     assert range_of("fd00::/64", "", frozenset({"fd00::1"})).size == 2**64 - 2
 
 
-def test_addresses_are_given_once_and_not_again_at_once() -> None:
+def test_addresses_are_unique_and_not_reused_immediately() -> None:
     web = service("web", "a")
     view = tables(network("a", "10.9.0.0/29"), web, task(web, "t1"), task(web, "t2"))
     allocate_all(view)
@@ -74,7 +74,7 @@ def test_addresses_are_given_once_and_not_again_at_once() -> None:
     assert addresses_of(view, "t5") == ["10.9.0.3/29"], "the search begins again at the start"
 
 
-def test_an_exhausted_range_is_said_and_cured() -> None:
+def test_exhausted_range_is_reported_until_an_address_is_freed() -> None:
     web = service("web", "a", mode="dnsrr")
     config = IPAMConfig(subnet="10.9.0.0/24", ip_range="10.9.0.8/31")
     view = tables(network("a", config=(config,)), web)
@@ -93,7 +93,7 @@ def test_an_exhausted_range_is_said_and_cured() -> None:
     assert view.network_use(NetworkID("a")).waiting == {}
 
 
-def test_a_virtual_ip_that_is_not_to_be_had_holds_the_tasks() -> None:
+def test_tasks_wait_while_no_virtual_ip_is_available() -> None:
     web, late = service("web", "a"), service("xlate", "a")
     view = tables(network("a", "10.9.0.0/30"), web, late, task(late, "t"))
     allocate_all(view)
@@ -106,7 +106,7 @@ def test_a_virtual_ip_that_is_not_to_be_had_holds_the_tasks() -> None:
     assert virtual_ips.lacks_virtual_ip(view, late)
 
 
-def test_services_on_both_families_and_on_the_ingress_network() -> None:
+def test_service_gets_ipv4_ipv6_and_ingress_virtual_ips() -> None:
     web = service("web", "a", ports=(PortConfig(target_port=80, published_port=80),))
     view = tables(network("a", enable_ipv6=True), network("in", ingress=True), web)
     allocate_all(view)
@@ -120,7 +120,7 @@ def test_services_on_both_families_and_on_the_ingress_network() -> None:
     assert len(ips(view, "plain")) == 2
 
 
-def test_a_network_that_is_gone_is_said() -> None:
+def test_removed_network_is_reported_on_the_task() -> None:
     web = service("web", "nowhere")
     view = allocate_all(tables(web, task(web, "t")))
     waiting = view.task(TaskID("t"))
@@ -128,14 +128,14 @@ def test_a_network_that_is_gone_is_said() -> None:
     assert waiting.status.err == "network nowhere was removed"
 
 
-def test_nodes_subnets_stay_clear_of_the_services_addresses() -> None:
+def test_node_subnets_avoid_the_virtual_ip_range() -> None:
     new = Node(id=NodeID("n1"), description=NodeDescription())
     view = tables(new, Node(id=NodeID("n2"), subnet="10.129.1.0/24"))
     apply_decision(view, node_subnets.decide(view, "", NOW, IDS))
     assert [node.subnet for node in view.nodes()] == ["10.129.4.0/22", "10.129.1.0/24"]
 
 
-def test_a_node_changes_over_to_a_new_ingress_pool_once_it_is_empty() -> None:
+def test_node_moves_to_new_ingress_pool_once_it_has_no_tasks() -> None:
     web = service("web")
     old = "10.129.1.0/24"
     view = tables(
@@ -167,7 +167,9 @@ STEPS = st.lists(
 
 @settings(max_examples=150, deadline=None)
 @given(STEPS)
-def test_never_twice_never_leaked_and_counted_right(steps: list[tuple[str, int]]) -> None:
+def test_addresses_are_never_duplicated_leaked_or_miscounted(
+    steps: list[tuple[str, int]],
+) -> None:
     view = allocate_all(tables(network("a", "10.9.0.0/28", enable_ipv6=True), network("b")))
     services = [service(f"s{n}", "a", *(["b"] if n % 2 else [])) for n in range(3)]
     for position, (step, number) in enumerate(steps):
@@ -209,15 +211,15 @@ def _drafted(view: Tables) -> dict[str, dict[int, int]]:
     before = {key: dict(view.network_use(NetworkID(key)).taken) for key in "ab"}
     draft = Draft(view)
     for row in (virtual_ips, task_addresses):
-        for each in list(draft.services()):
-            for group in row.decide(draft, each.id, NOW, IDS).groups:
+        for drafted in list(draft.services()):
+            for group in row.decide(draft, drafted.id, NOW, IDS).groups:
                 draft.apply(group.changes)
     for key in "ab":
         assert view.network_use(NetworkID(key)).taken == before[key]
     return {key: dict(draft.network_use(NetworkID(key)).taken) for key in "ab"}
 
 
-def test_five_thousand_tasks_on_one_network() -> None:
+def test_allocation_handles_five_thousand_tasks_on_one_network() -> None:
     count = 5000
     web = service("web", "a")
     view = tables(network("a", "10.64.0.0/16"), web)
@@ -228,10 +230,12 @@ def test_five_thousand_tasks_on_one_network() -> None:
     view.put(more)
     tasks = [task(more, f"u{number}") for number in range(200)]
     draft = Draft(view)
-    draft.apply([Update(one) for one in tasks])
+    draft.apply([Update(new_task) for new_task in tasks])
     for row in (virtual_ips, task_addresses):
         for group in row.decide(draft, more.id, NOW, IDS).groups:
             draft.apply(group.changes)
     held = draft.network_use(NetworkID("a")).taken
     assert len(held) == count + 202
-    assert all(isinstance(one, Task) for one in draft.tasks_on_network(NetworkID("a")))
+    assert all(
+        isinstance(attached, Task) for attached in draft.tasks_on_network(NetworkID("a"))
+    )

@@ -36,7 +36,7 @@ def filled(published: int, target: int = 80, protocol: str = "tcp") -> PortConfi
 def service(
     name: str, *wanted: PortConfig, has: tuple[PortConfig, ...] | None = None
 ) -> Service:
-    """Return a service that asks for ports, and perhaps has got some already."""
+    """Return a service that requests ports, and may already have some allocated."""
     spec = make_spec(name=name, ports=wanted)
     endpoint = Endpoint()
     if has is not None:
@@ -50,44 +50,44 @@ def decided(name: str, *objects: StoredObject) -> tuple[PortConfig, ...] | None:
     return found[name].endpoint.ports if found else None
 
 
-def test_nothing_to_publish() -> None:
+def test_no_change_without_unallocated_ports() -> None:
     assert decided("s1") is None
     assert decided("s1", make_service()) is None
     assert decided("a", service("a", port(), has=(filled(30000),))) is None
 
 
-def test_an_explicit_port_is_taken_and_spelled_out() -> None:
+def test_explicit_port_is_allocated_with_defaults_filled_in() -> None:
     assert decided("a", service("a", port(8080))) == (filled(8080),)
 
 
-def test_an_automatic_port_is_the_lowest_that_nobody_has_or_asks_for() -> None:
+def test_automatic_port_is_the_lowest_free_one() -> None:
     taken = service("b", port(), port(0, 81), has=(filled(30000), filled(30002, 81)))
     wants = service("a", port(0, 1), port(0, 2), port(30001, 3))
     assert decided("a", taken, wants) == (filled(30003, 1), filled(30004, 2), filled(30001, 3))
 
 
-def test_protocols_have_their_own_numbers() -> None:
+def test_protocols_have_separate_port_numbers() -> None:
     taken = service("b", port(), has=(filled(30000),))
     assert decided("a", taken, service("a", port(protocol="udp"))) == (
         filled(30000, protocol="udp"),
     )
 
 
-def test_ports_of_the_host_are_not_the_allocators() -> None:
+def test_host_mode_ports_are_not_allocated() -> None:
     host = port(8080, publish_mode="host")
     taken = service("b", host, has=(replace(host, protocol="tcp"),))
     wants = service("a", host, port(8080, 81))
     assert decided("a", taken, wants) == (replace(host, protocol="tcp"), filled(8080, 81))
 
 
-def test_a_number_is_kept_through_an_update() -> None:
+def test_automatic_port_is_kept_across_an_update() -> None:
     before = service("a", port(0, 80), port(0, 81), has=(filled(30005), filled(30000, 81)))
     again = make_spec(name="a", ports=(port(0, 81), port(0, 82), port(0, 80)))
     changed = replace(before, spec=again)
     assert decided("a", changed) == (filled(30000, 81), filled(30001, 82), filled(30005))
 
 
-def test_a_number_that_was_chosen_by_hand_or_is_taken_is_not_kept() -> None:
+def test_explicit_or_taken_port_is_not_kept_as_automatic_port() -> None:
     by_hand = replace(
         service("a", port(99), has=(filled(99),)), spec=make_spec(ports=(port(),))
     )
@@ -99,7 +99,7 @@ def test_a_number_that_was_chosen_by_hand_or_is_taken_is_not_kept() -> None:
     assert decided("a", lost, other) == (filled(30000), filled(30002, 9))
 
 
-def test_a_port_that_another_has_is_waited_for_with_all_the_others() -> None:
+def test_port_conflict_blocks_all_ports_of_the_service() -> None:
     taken = service("b", port(80), has=(filled(80),))
     wants = service("a", port(), port(80, 81))
     assert decided("a", taken, wants) is None
@@ -109,14 +109,14 @@ def test_a_port_that_another_has_is_waited_for_with_all_the_others() -> None:
     assert ports.why_unallocated(tables(wants), wants) is None, "they are there to be had"
 
 
-def test_a_small_pool_is_cut_smaller_and_other_sizes_are_kept_clear_of() -> None:
+def test_node_subnet_size_depends_on_pool_and_avoids_overlaps() -> None:
     small, large = make_cluster(node_pool="10.1.0.0/16"), make_cluster(node_pool="10.128.0.0/9")
     new = make_node("n1", subnet="")
     assert given(small, new, make_node("n2", subnet="10.1.0.0/22")) == {"n1": "10.1.4.0/24"}
     assert given(large, new, make_node("n2", subnet="10.129.1.0/24")) == {"n1": "10.129.4.0/22"}
 
 
-def test_a_pool_that_is_used_up_says_so() -> None:
+def test_exhausted_port_range_is_reported() -> None:
     numbers = range(ports.FIRST_AUTOMATIC, ports.LAST_AUTOMATIC + 1)
     everything = tuple(filled(number, number) for number in numbers)
     holder = service("b", *(port(0, number) for number in numbers), has=everything)
@@ -126,7 +126,7 @@ def test_a_pool_that_is_used_up_says_so() -> None:
     assert said.startswith("no free tcp port for target port 9000: all of 30000 to 32767")
 
 
-def test_published_are_the_ingress_ports_that_have_a_number() -> None:
+def test_published_ports_are_ingress_ports_with_a_number() -> None:
     host = port(8080, publish_mode="host")
     endpoint = Endpoint(ports=(filled(80), host, port(0)))
     assert list(ports.published_ports(endpoint)) == [filled(80)]
@@ -151,7 +151,7 @@ def test_new_tasks_become_pending() -> None:
     assert passed_on(new) == NOTHING
 
 
-def test_tasks_whose_ports_are_not_to_be_had_say_why_once() -> None:
+def test_task_reports_port_conflict_once() -> None:
     taken, wants = service("b", port(80), has=(filled(80),)), service("a", port(80))
     new = make_task("t1", wants, state=S.NEW, node=None)
     task = updated(passed_on(taken, wants, new))["t1"]
@@ -181,7 +181,7 @@ def test_each_node_gets_the_lowest_free_subnet_and_keeps_it() -> None:
     assert given(None, nodes[0]) == {}
 
 
-def test_a_node_gets_a_subnet_once_its_agent_has_said_what_its_host_routes() -> None:
+def test_node_gets_subnet_after_reporting_its_routes() -> None:
     pool = make_cluster(node_pool="10.64.0.0/11")
     assert given(pool, make_node("n1", subnet="", description=None)) == {}
     lan = make_node("n1", subnet="", routes=("10.64.65.0/24",))
@@ -191,7 +191,7 @@ def test_a_node_gets_a_subnet_once_its_agent_has_said_what_its_host_routes() -> 
     }
 
 
-def test_a_nodes_subnet_meets_no_network_that_its_user_has_put_there() -> None:
+def test_node_subnet_avoids_user_defined_networks() -> None:
     pool = make_cluster(node_pool="10.64.0.0/11")
     spec = NetworkSpec(name="a", ipam=IPAM(config=(IPAMConfig(subnet="10.64.64.0/21"),)))
     network = Network(id=NetworkID("a"), spec=spec)
@@ -201,7 +201,7 @@ def test_a_nodes_subnet_meets_no_network_that_its_user_has_put_there() -> None:
     assert [node.subnet for node in updated(decision, Node).values()] == ["10.64.72.0/22"]
 
 
-def test_five_thousand_nodes_have_room_in_the_usual_pool() -> None:
+def test_default_pool_fits_five_thousand_nodes() -> None:
     pool = make_cluster(node_pool=NODE_POOLS[0])
     found = given(pool, *(make_node(f"n{n:04}", subnet="") for n in range(5000)))
     sizes = Counter(subnet.partition("/")[2] for subnet in found.values())
@@ -209,7 +209,7 @@ def test_five_thousand_nodes_have_room_in_the_usual_pool() -> None:
     assert sizes["24"] == 3992
 
 
-def test_a_pool_that_is_used_up_or_too_small_gives_none() -> None:
+def test_exhausted_or_too_small_pool_gives_no_subnet() -> None:
     small = make_cluster(node_pool="10.1.0.0/23")
     nodes = [make_node(f"n{n}", subnet="") for n in (1, 2, 3)]
     assert given(small, *nodes) == {"n1": "10.1.1.0/24"}

@@ -26,7 +26,7 @@ N1 = NodeID("n1")
 
 
 def container(name: str, on: str = "a", *addresses: str, **more: Any) -> Task:
-    """Return the container of a user on n1 that asks for an address on a network."""
+    """Return a standalone container on n1 that requests an address on a network."""
     return Task(
         id=TaskID(name),
         service_id=ServiceID(""),
@@ -60,7 +60,7 @@ def dual(**more: Any) -> Tables:
     return allocate_all(tables(net, web, task(web, "t1")))
 
 
-def test_any_address_of_each_family_and_the_place_at_once() -> None:
+def test_container_is_assigned_with_an_address_of_each_family() -> None:
     view = dual()
     view.put(container("c1"))
     (found,) = placed(view, "c1")
@@ -71,7 +71,7 @@ def test_any_address_of_each_family_and_the_place_at_once() -> None:
     assert attachments.decide(view, "c1", NOW, IDS).groups == ()
 
 
-def test_wanted_addresses_are_given_outside_of_the_range_too() -> None:
+def test_requested_address_may_be_outside_the_ip_range() -> None:
     view = dual()
     view.put(container("c1", "a", "10.5.0.7", "fd05::77"))
     (found,) = placed(view, "c1")
@@ -89,9 +89,7 @@ def test_wanted_addresses_are_given_outside_of_the_range_too() -> None:
         ("10.5.0.129", "address 10.5.0.129 of network a is already in use by task web.0.t1"),
     ],
 )
-def test_an_address_that_is_not_to_be_had_is_refused_with_the_reason(
-    address: str, sentence: str
-) -> None:
+def test_unavailable_address_is_rejected_with_the_reason(address: str, sentence: str) -> None:
     view = dual(auxiliary_addresses={"router": "10.5.0.9"})
     view.put(container("c1", "a", address))
     (found,) = placed(view, "c1")
@@ -99,7 +97,7 @@ def test_an_address_that_is_not_to_be_had_is_refused_with_the_reason(
     assert (found.status.state, found.networks) == (TaskState.NEW, ())
 
 
-def test_two_containers_never_get_one_address() -> None:
+def test_two_containers_never_get_the_same_address() -> None:
     view = dual()
     for name in ("c1", "c2"):
         view.put(container(name, "a", "10.5.0.7"))
@@ -108,14 +106,14 @@ def test_two_containers_never_get_one_address() -> None:
     assert second.status.err.endswith("already in use by container c1")
 
 
-def test_a_family_that_the_network_has_not_is_refused() -> None:
+def test_address_of_unconfigured_ip_family_is_rejected() -> None:
     view = allocate_all(tables(network("a", "10.5.0.0/24")))
     view.put(container("c1", "a", "fd05::5"))
     (found,) = placed(view, "c1")
     assert found.status.err == "network a has no IPv6 subnet for address fd05::5"
 
 
-def test_an_exhausted_network_says_so_and_a_free_address_wakes_who_waits() -> None:
+def test_freed_address_wakes_container_waiting_on_exhausted_network() -> None:
     view = allocate_all(tables(network("a", "10.5.0.0/30")))
     for name in ("c1", "c2"):
         view.put(container(name))
@@ -129,13 +127,13 @@ def test_an_exhausted_network_says_so_and_a_free_address_wakes_who_waits() -> No
     assert second.networks[0].addresses == ("10.5.0.2/30",)
 
 
-def test_nobody_else_looks_at_containers() -> None:
+def test_other_deciders_ignore_standalone_containers() -> None:
     view = dual()
     view.put(Node(id=N1, state=NodeState.DOWN, down_since=NOW.replace(year=2020)))
     view.put(container("c1"))
     placed(view, "c1")
-    assert [one.id for one in view.attached_tasks()] == ["c1"]
-    assert not [one for one in view.pending_tasks() if one.attached]
+    assert [attached.id for attached in view.attached_tasks()] == ["c1"]
+    assert not [pending for pending in view.pending_tasks() if pending.attached]
     assert view.totals(N1).tasks == 0
     for row in TABLE:
         for key in row.all_keys(view):
@@ -143,7 +141,7 @@ def test_nobody_else_looks_at_containers() -> None:
                 assert "c1" not in [change.object.id for change in group.changes], row.name
 
 
-def test_a_removed_node_lets_its_containers_go() -> None:
+def test_removing_a_node_deletes_its_attachments() -> None:
     view = dual()
     view.put(container("c1"))
     placed(view, "c1")

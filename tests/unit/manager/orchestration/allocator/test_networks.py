@@ -29,7 +29,7 @@ def why(view: Tables, name: str) -> str | None:
     return networks.why_unallocated(view, view.network(NetworkID(name)), name)
 
 
-def test_automatic_subnets_meet_nothing() -> None:
+def test_automatic_subnets_do_not_overlap() -> None:
     view = tables(
         network("a"),
         network("b"),
@@ -42,7 +42,7 @@ def test_automatic_subnets_meet_nothing() -> None:
     assert len({found(view, name).vni for name in "abc"}) == 3
 
 
-def test_the_pool_of_the_nodes_is_left_alone() -> None:
+def test_automatic_subnets_avoid_the_node_pool() -> None:
     view = Tables()
     view.put(cluster(default_addr_pool=("10.127.255.0/24", "10.128.0.0/9"), subnet_size=24))
     view.put(network("a"))
@@ -60,7 +60,7 @@ def routing(name: str, *routes: str) -> Node:
     return Node(id=NodeID(name), routes=routes, description=NodeDescription())
 
 
-def test_automatic_subnets_meet_no_route_of_any_host() -> None:
+def test_automatic_subnets_avoid_all_host_routes() -> None:
     lan, vpn = routing("n1", "10.0.1.0/24", "fd00::/9"), routing("n2", "10.0.2.0/23")
     view = allocate_all(tables(lan, vpn, network("a", enable_ipv6=True)))
     four, six = (network_of(pool.subnet) for pool in found(view, "a").pools)
@@ -68,13 +68,13 @@ def test_automatic_subnets_meet_no_route_of_any_host() -> None:
     assert not six.overlaps(network_of("fd00::/9"))
 
 
-def test_where_all_is_routed_the_widest_routes_are_met() -> None:
+def test_only_widest_routes_are_overlapped_if_everything_is_routed() -> None:
     host = routing("n1", "10.0.0.0/9", "10.128.0.0/9", "10.0.0.0/15", "10.2.0.0/24")
     view = allocate_all(tables(host, network("a")))
     assert found(view, "a").pools[0].subnet == "10.2.1.0/24"
 
 
-def test_who_asks_for_a_subnet_gets_it_where_a_host_has_a_route_or_might_have_been() -> None:
+def test_explicit_subnet_may_overlap_host_routes_and_unused_node_pool() -> None:
     view = tables(routing("n1", "10.9.0.0/16"), network("in", ingress=True))
     allocate_all(view)
     for name, subnet in (("a", "10.9.7.0/24"), ("b", "10.155.7.0/24")):
@@ -97,23 +97,23 @@ def test_who_asks_for_a_subnet_gets_it_where_a_host_has_a_route_or_might_have_be
         (["10.0.0.0/8", "10.77.1.0/24", "fd00::/64"], "10.32.0.0/11"),
     ],
 )
-def test_a_new_clusters_hosts_are_where_nobody_is(avoided: list[str], expected: str) -> None:
+def test_new_cluster_node_pool_avoids_subnets_in_use(avoided: list[str], expected: str) -> None:
     assert pool_of_nodes(avoided) == expected
 
 
-def test_a_pool_of_the_users_own() -> None:
+def test_subnets_come_from_custom_address_pool() -> None:
     view = Tables()
     view.put(cluster(default_addr_pool=("172.20.0.0/16", "172.30.0.0/28"), subnet_size=20))
     for number in range(17):
         view.put(network(f"n{number:02}"))
     allocate_all(view)
-    subnets = [one.pools[0].subnet for one in view.networks() if one.pools]
+    subnets = [allocated.pools[0].subnet for allocated in view.networks() if allocated.pools]
     assert subnets[:2] == ["172.20.16.0/20", "172.20.32.0/20"]
     assert subnets[15] == "172.20.0.0/20", "Swarm has `ingress` there, so it comes last"
     assert len(set(subnets)) == 16
 
 
-def test_dual_stack_without_a_word_gets_a_unique_local_prefix() -> None:
+def test_dual_stack_network_defaults_to_unique_local_prefix() -> None:
     view = allocate_all(tables(network("a", enable_ipv6=True), network("b", enable_ipv6=True)))
     six = [found(view, name).pools[1] for name in "ab"]
     assert all(pool.subnet.startswith("fd") and pool.subnet.endswith("/64") for pool in six)
@@ -145,7 +145,7 @@ def test_gateway_is_the_first_address_that_is_not_reserved() -> None:
     assert found(view, "a").pools[0].gateway == "10.9.0.3"
 
 
-def test_identifiers_asked_for_twice() -> None:
+def test_duplicate_vxlan_id_is_reported() -> None:
     view = allocate_all(
         tables(
             network("a", options={VXLAN_IDS: "5000"}),
@@ -156,7 +156,7 @@ def test_identifiers_asked_for_twice() -> None:
     assert why(view, "b") == "network b: VXLAN identifier 5000 belongs to network a"
 
 
-def test_overlapping_subnets_of_two_writers_at_once() -> None:
+def test_overlap_of_concurrently_created_subnets_is_reported() -> None:
     view = allocate_all(tables(network("a", "10.9.0.0/16"), network("b", "10.9.7.0/24")))
     assert found(view, "a").allocated
     assert why(view, "b") == (
@@ -164,7 +164,7 @@ def test_overlapping_subnets_of_two_writers_at_once() -> None:
     )
 
 
-def test_vnis_are_spread_and_never_taken() -> None:
+def test_chosen_vnis_are_in_range_and_unique() -> None:
     taken: set[int] = set()
     for number in range(500):
         one = vni.choose(NetworkID(f"n{number}"), taken)
@@ -179,7 +179,7 @@ def test_vnis_are_spread_and_never_taken() -> None:
     )
 
 
-def test_a_removed_network_goes_with_its_last_task() -> None:
+def test_removed_network_is_deleted_after_its_last_task() -> None:
     web = service("web", "a")
     view = allocate_all(tables(network("a"), web, task(web, "t")))
     view.put(msgspec.structs.replace(found(view, "a"), pending_delete=True))
@@ -204,12 +204,14 @@ def test_a_removed_network_goes_with_its_last_task() -> None:
         ("255.255.255.0/24", 25, ["255.255.255.128/25", "255.255.255.0/32"], None),
     ],
 )
-def test_first_free(pool: str, size: int, taken: list[str], expected: str | None) -> None:
-    spans = [span_of(network_of(one)) for one in taken]
+def test_first_free_returns_lowest_unused_subnet(
+    pool: str, size: int, taken: list[str], expected: str | None
+) -> None:
+    spans = [span_of(network_of(subnet)) for subnet in taken]
     assert first_free([pool], size, spans) == expected
 
 
-def test_the_ingress_network_stands_for_the_nodes_pool() -> None:
+def test_ingress_network_uses_the_node_pool() -> None:
     one = network("ingress", ingress=True)
     view = allocate_all(tables(one))
     assert found(view, "ingress").pools == (NetworkPool(subnet="10.128.0.0/9"),)

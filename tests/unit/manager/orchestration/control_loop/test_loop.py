@@ -86,7 +86,7 @@ async def test_a_new_service_is_assigned_in_one_commit() -> None:
             assert {task.version for task in tasks} == {created + 1}
 
 
-async def test_thousands_of_tasks_are_written_in_pieces() -> None:
+async def test_thousands_of_tasks_are_written_in_batches() -> None:
     """Nothing else runs during a decision, so neither the lease nor sessions are renewed."""
     async with simulated_store() as made:
         await cluster(made, "n1", "n2")
@@ -100,7 +100,7 @@ async def test_thousands_of_tasks_are_written_in_pieces() -> None:
             assert max(pieces) <= MAX_GROUPS
 
 
-async def test_a_write_that_is_late_doubles_nothing() -> None:
+async def test_delayed_write_creates_no_duplicate_tasks() -> None:
     """The loop decides again only once it is certain that its write will never happen."""
     async with simulated_store() as made:
         await cluster(made, "n1")
@@ -112,7 +112,7 @@ async def test_a_write_that_is_late_doubles_nothing() -> None:
             assert sorted(task.slot for task in tasks) == [1, 2, 3]
 
 
-async def test_a_clock_that_is_set_back_does_not_delay_a_wake(
+async def test_clock_set_back_does_not_delay_a_timer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     seen: list[datetime] = []
@@ -130,7 +130,7 @@ async def test_a_clock_that_is_set_back_does_not_delay_a_wake(
         assert len(seen) == 2
 
 
-async def test_a_wake_is_kept_until_its_time() -> None:
+async def test_decider_runs_again_at_its_wake_time() -> None:
     seen: list[float] = []
 
     def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -146,7 +146,7 @@ async def test_a_wake_is_kept_until_its_time() -> None:
         assert seen[1] == pytest.approx(30)
 
 
-async def test_a_conflict_is_decided_again_on_what_is_there() -> None:
+async def test_conflict_is_retried_with_current_state() -> None:
     async with simulated_store() as made:
         await made.create(make_node("n1"))
         rounds: list[str] = []
@@ -172,7 +172,7 @@ async def test_a_conflict_is_decided_again_on_what_is_there() -> None:
         assert "moved" in rounds
 
 
-async def test_what_the_store_refuses_is_decided_again_after_a_pause() -> None:
+async def test_rejected_write_is_retried_after_a_delay() -> None:
     times: list[float] = []
 
     def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -195,7 +195,7 @@ def with_message(node: Node, message: str) -> Node:
     return replace(node, message=message)
 
 
-async def test_a_leader_that_is_none_any_more_does_not_ask_without_a_pause() -> None:
+async def test_deposed_leader_does_not_retry_in_a_tight_loop() -> None:
     """It may notice late; until then all its writes are in conflict."""
     decided: list[datetime] = []
 
@@ -237,7 +237,7 @@ def row_of_nodes(decide: Decide) -> tuple[Row, ...]:
     return (replace(row, error_field=failing_keys.NODE_MESSAGE),)
 
 
-async def test_a_decider_that_raises_on_one_key_keeps_no_other_waiting() -> None:
+async def test_decider_error_on_one_key_does_not_block_others() -> None:
     decide = poisoned("n2")
     async with simulated_store() as made:
         await made.create(*(make_node(node, joined_from="") for node in ("n1", "n2", "n3")))
@@ -251,7 +251,7 @@ async def test_a_decider_that_raises_on_one_key_keeps_no_other_waiting() -> None
         assert 4 <= len(times) <= 8, "again and again, but less and less often"
 
 
-async def test_users_read_that_a_decider_fails_until_it_does_no_more() -> None:
+async def test_decider_error_is_shown_to_users_until_it_recovers() -> None:
     decide = poisoned("n2", until=10)
     async with simulated_store() as made:
         await made.create(make_node("n1", joined_from=""), make_node("n2", joined_from=""))
@@ -267,7 +267,7 @@ async def test_users_read_that_a_decider_fails_until_it_does_no_more() -> None:
             assert {node.message for node in made.memory.nodes()} == {""}
 
 
-async def test_a_new_leader_takes_away_what_the_one_before_said() -> None:
+async def test_new_leader_clears_error_messages_of_the_previous_one() -> None:
     async with simulated_store() as made:
         await made.create(make_node("n1", message="internal error in row: it is tried again"))
         async with leading(made, row_of_nodes(poisoned("n2"))):
@@ -275,7 +275,7 @@ async def test_a_new_leader_takes_away_what_the_one_before_said() -> None:
         assert [node.message for node in made.memory.nodes()] == [""]
 
 
-async def test_what_cannot_be_written_keeps_no_other_waiting() -> None:
+async def test_unwritable_change_does_not_block_others() -> None:
     def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         node = view.node(NodeID(key))
         if node is None or node.message:
@@ -290,7 +290,7 @@ async def test_what_cannot_be_written_keeps_no_other_waiting() -> None:
         assert [node.message for node in made.memory.nodes()] == ["", "good", "good"]
 
 
-async def test_an_event_that_no_row_can_read_wakes_every_key() -> None:
+async def test_error_in_wake_function_wakes_every_key() -> None:
     seen: list[str] = []
 
     @on_change_of(Node)
@@ -311,7 +311,7 @@ async def test_an_event_that_no_row_can_read_wakes_every_key() -> None:
         assert seen == ["n1", "n1", "n2"]
 
 
-async def test_a_stream_of_changes_shares_passes_and_a_single_one_does_not_wait() -> None:
+async def test_bursts_are_batched_and_single_change_is_handled_immediately() -> None:
     decided: dict[str, datetime] = {}
 
     def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

@@ -38,7 +38,7 @@ def woken(
         ({"addr": ""}, True),
     ],
 )
-def test_a_node_moves_when_other_tasks_fit_it(
+def test_node_changed_is_true_only_for_scheduling_fields(
     changes: dict[str, object], expected: bool
 ) -> None:
     before = make_node()
@@ -59,12 +59,14 @@ def test_a_node_moves_when_other_tasks_fit_it(
         (S.COMPLETE, S.ORPHANED, False),
     ],
 )
-def test_a_task_turns_when_it_runs_or_ends(before: S, after: S, expected: bool) -> None:
+def test_task_changed_is_true_when_task_starts_running_or_ends(
+    before: S, after: S, expected: bool
+) -> None:
     event = Event(before=make_task(state=before), after=make_task(state=after))
     assert task_changed(event) is expected
 
 
-def test_a_task_turns_when_something_else_is_desired_of_it() -> None:
+def test_task_changed_is_true_for_new_desired_state_or_spec() -> None:
     task = make_task()
     assert task_changed(Event(before=task, after=replace(task, desired_state=S.SHUTDOWN)))
     assert task_changed(Event(before=task, after=replace(task, spec_version=2)))
@@ -73,7 +75,7 @@ def test_a_task_turns_when_something_else_is_desired_of_it() -> None:
     assert not task_changed(Event(after=make_node()))
 
 
-def test_a_new_node_wakes_what_it_may_have_been_waited_for() -> None:
+def test_new_node_wakes_deciders_that_may_wait_for_it() -> None:
     service, node = make_service(), make_node()
     pending = make_task(state=S.PENDING, node=None)
     keys = woken(Event(after=node), service, node, pending)
@@ -90,18 +92,18 @@ def test_a_new_node_wakes_what_it_may_have_been_waited_for() -> None:
     }
 
 
-def test_a_node_that_only_said_something_wakes_its_health_alone() -> None:
+def test_node_message_change_wakes_only_health_and_orphans() -> None:
     node = make_node()
     event = Event(before=node, after=replace(node, message="x"))
     assert woken(event, node, make_service()) == {"node health": ["n1"], "orphans": ["n1"]}
 
 
-def test_a_node_that_goes_wakes_the_services_of_its_tasks() -> None:
+def test_removed_node_wakes_the_services_of_its_tasks() -> None:
     keys = woken(Event(before=make_node()), make_service(), make_task())
     assert keys["replicated"] == keys["start"] == keys["reaper"] == ["s1"]
 
 
-def test_a_task_wakes_its_service_when_it_turns() -> None:
+def test_task_wakes_its_service_only_on_relevant_changes() -> None:
     service = make_service()
     new = make_task(state=S.NEW, node=None)
     assert woken(Event(after=new), service, new)["allocate"] == ["s1"]
@@ -113,7 +115,7 @@ def test_a_task_wakes_its_service_when_it_turns() -> None:
     assert woken(quiet, service) == {}
 
 
-def test_the_scheduler_wakes_only_where_something_waits() -> None:
+def test_scheduler_wakes_only_if_tasks_are_pending() -> None:
     pending = make_task("p", state=S.PENDING, node=None)
     dead = Event(before=make_task(), after=make_task(state=S.FAILED))
     assert "schedule" not in woken(dead, make_service())
@@ -121,7 +123,7 @@ def test_the_scheduler_wakes_only_where_something_waits() -> None:
     assert woken(Event(after=pending), pending)["schedule"] == [""]
 
 
-def test_ports_that_are_let_go_wake_the_services_that_wait() -> None:
+def test_released_ports_wake_waiting_services() -> None:
     port = PortConfig(target_port=80, published_port=80, protocol="tcp")
     waits = make_service("w", make_spec(name="w", ports=(port,)))
     holder = make_service("h", make_spec(name="h"), endpoint=Endpoint(ports=(port,)))
@@ -133,7 +135,7 @@ def test_ports_that_are_let_go_wake_the_services_that_wait() -> None:
     assert woken(Event(before=holder, after=same), waits, same)["ports"] == ["h"]
 
 
-def test_the_cluster_wakes_what_follows_its_settings() -> None:
+def test_cluster_update_wakes_subnets_and_reaper() -> None:
     cluster = make_cluster()
     keys = woken(Event(before=cluster, after=cluster), make_service(), cluster)
     assert keys == {"subnets": [""], "reaper": ["s1"]}
@@ -146,7 +148,7 @@ def test_a_spec_version_wakes_the_reaper() -> None:
     assert woken(Event(after=version)) == {"reaper": ["s1"]}
 
 
-def test_a_new_leader_looks_at_everything() -> None:
+def test_new_leader_checks_all_keys() -> None:
     orphan = make_task("t1", make_service("gone"), node="lost")
     view = tables(make_service(), make_node(), orphan)
     keys = {name: list(row.all_keys(view)) for name, row in ROWS.items()}
@@ -157,7 +159,7 @@ def test_a_new_leader_looks_at_everything() -> None:
     assert keys["node health"] == ["n1"]
 
 
-def test_events_are_about_something() -> None:
+def test_event_requires_an_object() -> None:
     with pytest.raises(ValueError, match="needs an object"):
         _ = Event().object
     assert isinstance(Event(before=make_task()).object, Task)
@@ -165,7 +167,7 @@ def test_events_are_about_something() -> None:
     assert make_node(resources=Resources()).description is not None
 
 
-def test_a_new_leader_reaps_the_specs_of_a_service_that_was_removed_before_it() -> None:
+def test_new_leader_reaps_specs_of_previously_removed_service() -> None:
     gone = make_service("gone")
     left = ServiceVersion(id="gone/1", service_id=gone.id, number=1, spec=gone.spec)
     assert list(ROWS["reaper"].all_keys(tables(left))) == ["gone"]

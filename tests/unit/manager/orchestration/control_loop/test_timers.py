@@ -1,4 +1,4 @@
-"""The times at which keys are decided on again."""
+"""Timers that schedule when a key is decided again."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -12,7 +12,7 @@ def at(seconds: float) -> datetime:
     return START + timedelta(seconds=seconds)
 
 
-def test_a_new_time_replaces_the_one_before() -> None:
+def test_new_timer_replaces_the_previous_one() -> None:
     timers = Timers()
     for seconds in (10, 30, 20):
         timers.set(KEY, at(seconds))
@@ -23,7 +23,7 @@ def test_a_new_time_replaces_the_one_before() -> None:
     assert timers.seconds_until_next(at(100)) is None
 
 
-def test_a_retry_has_a_time_of_its_own() -> None:
+def test_retry_timer_is_independent_of_the_wake_timer() -> None:
     timers = Timers()
     timers.set(KEY, at(60), is_retry=True)
     timers.set(KEY, at(10))
@@ -33,7 +33,7 @@ def test_a_retry_has_a_time_of_its_own() -> None:
 
 
 def test_timers_do_not_pile_up() -> None:
-    """A node's key gets another time with each of its changes, and a monthly job's the same."""
+    """A node's timer changes on every update; a monthly job's stays the same."""
     timers = Timers()
     for number in range(10_000):
         timers.set(KEY, at(10_000 + number))

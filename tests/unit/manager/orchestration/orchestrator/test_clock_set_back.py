@@ -1,4 +1,4 @@
-"""A wait that began by a clock that was a day ahead does not last a day."""
+"""Delays that started while the clock was a day ahead do not last a day."""
 
 from manager.orchestration.orchestrator import node_health, restart
 from shoal.model.states import NodeState, TaskState
@@ -8,14 +8,14 @@ from tests.unit.manager.orchestration.orchestrator.rollouts import Rollout, conf
 DAY = 86400
 
 
-def test_an_update_goes_on() -> None:
+def test_update_continues_after_clock_is_set_back() -> None:
     rollout = Rollout(config(delay=10))
     rollout.step(DAY)
     rollout.run(DAY, 1)
     assert [rollout.step(now) for now in (DAY, 0, 9, 10)] == [[], [], [], [2]]
 
 
-def test_a_task_is_restarted() -> None:
+def test_task_is_restarted_after_clock_is_set_back() -> None:
     service, held = make_service(), TaskState.READY
     task = make_task(
         "t1", service, state=held, desired_state=held, created=DAY, start_after=at(DAY + 5)
@@ -25,7 +25,7 @@ def test_a_task_is_restarted() -> None:
     assert restart.decide(view, "s1", at(0), Ids()).groups
 
 
-def test_a_lost_node_is_down() -> None:
+def test_lost_node_is_marked_down_after_clock_is_set_back() -> None:
     view = tables(make_node(session=False, lost_since=at(DAY), answered_at=at(DAY)))
     for now, state in ((0, NodeState.READY), (4, NodeState.DOWN)):
         settle(view, node_health.decide(view, "n1", at(now), Ids()))

@@ -31,13 +31,15 @@ SUMMER = datetime.fromisoformat("2026-07-01T00:00:00+00:00")
         ("TZ=Europe/Berlin 0 3 * * *", SUMMER, "2026-07-01T01:00:00+00:00"),
     ],
 )
-def test_when_a_schedule_is_due(schedule: str, after: datetime, due: str) -> None:
+def test_next_run_follows_schedule_and_time_zone(
+    schedule: str, after: datetime, due: str
+) -> None:
     found = next_run(schedule, after)
     assert found is not None
     assert found.isoformat() == due
 
 
-def test_a_zone_is_known_though_the_system_lacks_it() -> None:
+def test_time_zone_works_without_system_tzdata() -> None:
     """Debian 13 has such names in a separate package."""
     zoneinfo.reset_tzpath(to=())
     zoneinfo.ZoneInfo.clear_cache()
@@ -67,13 +69,13 @@ def spec(schedule: str | None, *, job: bool = True) -> ServiceSpec:
         ("* * */20 * 1L", "is never due"),
     ],
 )
-def test_a_schedule_that_no_job_can_follow_is_refused(schedule: str, sentence: str) -> None:
+def test_invalid_schedule_is_rejected(schedule: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence) as refused:
         check_schedule(spec(schedule), START)
     assert refused.value.field == f"Labels.{JOB_SCHEDULE}"
 
 
-def test_only_jobs_have_one() -> None:
+def test_only_jobs_can_have_a_schedule() -> None:
     check_schedule(spec(None, job=False), START)
     check_schedule(spec("@daily"), START)
     with pytest.raises(InvalidArgument, match="only jobs can have a cron schedule"):
@@ -109,7 +111,7 @@ def message(there: World) -> str:
     return status.message
 
 
-def test_it_runs_when_it_is_due_and_says_when_that_is() -> None:
+def test_job_runs_on_schedule_and_reports_its_next_run() -> None:
     there = world("*/20 * * * *")
     there.decide()
     assert not list(there.tables.tasks())
@@ -119,7 +121,7 @@ def test_it_runs_when_it_is_due_and_says_when_that_is() -> None:
     assert message(there) == "runs next at 2026-01-01 01:00:00 UTC"
 
 
-def test_a_run_that_is_not_over_is_left_alone_and_the_next_begins_at_its_time() -> None:
+def test_run_is_skipped_while_the_previous_one_is_active() -> None:
     there = world("*/20 * * * *")
     there.settle(timedelta(minutes=19))
     there.wait(60 * 20)
@@ -133,7 +135,7 @@ def test_a_run_that_is_not_over_is_left_alone_and_the_next_begins_at_its_time() 
     assert runs(there) == [20, 80]
 
 
-def test_what_was_due_while_nobody_led_is_made_up_for_once() -> None:
+def test_runs_missed_without_a_leader_are_caught_up_once() -> None:
     there = world("*/20 * * * *")
     there.decide()
     there.wait(60 * 130)
@@ -141,7 +143,7 @@ def test_what_was_due_while_nobody_led_is_made_up_for_once() -> None:
     assert runs(there) == [130]
 
 
-def test_another_schedule_counts_from_when_it_was_given() -> None:
+def test_new_schedule_starts_from_the_time_of_the_update() -> None:
     there = world("@yearly")
     there.decide()
     there.wait(60 * 130)
@@ -153,7 +155,7 @@ def test_another_schedule_counts_from_when_it_was_given() -> None:
     assert runs(there) == [180]
 
 
-def test_a_job_may_wait_for_its_first_update() -> None:
+def test_update_schedule_runs_job_only_after_an_update() -> None:
     there = world("@update")
     there.settle(timedelta(minutes=5))
     assert (runs(there), message(there)) == ([], "runs at its next update")

@@ -95,7 +95,7 @@ def test_successor_that_does_not_run_yet_is_stopped_when_the_node_returns(
 
 
 @pytest.mark.parametrize("history", [0, 1, 5])
-def test_task_outlives_a_successor_that_fails_for_good(history: int) -> None:
+def test_task_is_kept_if_its_successor_fails_permanently(history: int) -> None:
     world = Outage(make_spec(restart=RestartPolicy(condition="none")), history=history)
     world.fails = lambda task: task.id != "lost"
     world.run()
@@ -165,7 +165,7 @@ def test_update_misses_its_deadline_if_the_new_task_is_lost_and_cannot_move() ->
     assert (world.service.update_status or status).state is UpdateState.PAUSED
 
 
-def test_clients_do_not_take_the_task_for_one_that_can_be_reached() -> None:
+def test_lost_task_is_shown_to_clients_as_shutdown() -> None:
     world = Outage(make_spec(placement=PINNED))
     shown = task_json(world.tables, world.lost, {})
     assert shown["DesiredState"] == "shutdown"
