@@ -1,4 +1,4 @@
-"""What the label `shoal.plugins` asks of each host."""
+"""The orders that the `shoal.plugins` label produces for each node."""
 
 import pytest
 
@@ -28,7 +28,7 @@ def test_only_a_manager_is_a_source(role: NodeRole, read: dict[str, NodeID]) -> 
     assert plan.changed_at_source(world.tables) == read
 
 
-def test_it_outlives_its_source_but_not_its_label() -> None:
+def test_plugin_survives_loss_of_its_source_but_not_label_removal() -> None:
     world = World()
     world.put(STORED)
     world.put(make_node(W1))
@@ -37,10 +37,10 @@ def test_it_outlives_its_source_but_not_its_label() -> None:
     world.put(with_plugins(make_node(W1), (REVISION, "nas:latest 1")))
     assert list(plan.orders(world.tables)) == []
     world.put(make_node(M1, role=NodeRole.MANAGER))
-    assert [each.name for each in plan.withdrawn(world.tables)] == ["nas"]
+    assert [plugin.name for plugin in plan.withdrawn(world.tables)] == ["nas"]
 
 
-def test_only_what_the_cluster_has_brought_is_removed() -> None:
+def test_only_cluster_installed_plugins_are_removed() -> None:
     world = World()
     own = ((REVISION, "own 1"), (PROBLEM, "own it does not start"))
     world.put(with_plugins(make_node(W1), *own, (COPIED, "copy"), (PROBLEM, "failed why")))
@@ -51,7 +51,7 @@ def test_only_what_the_cluster_has_brought_is_removed() -> None:
     ("state", "revision", "source"),
     [(NodeState.READY, "1", "m1"), (NodeState.DOWN, "1", "m0"), (NodeState.DOWN, "old", "m1")],
 )
-def test_a_labelled_manager_in_step_takes_over_from_a_lost_one(
+def test_up_to_date_labelled_manager_replaces_a_lost_source(
     state: NodeState, revision: str, source: str
 ) -> None:
     world, labels = World(), {LABEL: "nas"}

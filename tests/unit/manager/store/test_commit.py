@@ -51,14 +51,14 @@ def now_of(made: ManagerStore, identity: str) -> Service:
 # -- merging -----------------------------------------------------------------------------------
 
 
-def test_groups_that_share_an_object_become_one() -> None:
+def test_groups_that_share_an_object_are_merged() -> None:
     a, b, c = make_task("a"), make_task("b"), make_task("c")
     a2 = replace(a, desired_state=S.SHUTDOWN)
     merged = merge([Group((Create(a),)), Group((Update(b),)), Group((Update(a2), Update(c)))])
     assert merged == [((0, 2), (Create(a2), Update(c))), ((1,), (Update(b),))]
 
 
-def test_a_chain_of_groups_is_merged_whole() -> None:
+def test_groups_are_merged_transitively() -> None:
     a, b, c = make_task("a"), make_task("b"), make_task("c")
     groups = [
         Group((Update(a),)),
@@ -72,7 +72,7 @@ def test_a_chain_of_groups_is_merged_whole() -> None:
     assert [change.object.id for change in changes] == ["a", "b", "c"]
 
 
-def test_what_is_made_and_unmade_at_once_never_was() -> None:
+def test_create_then_delete_cancels_out() -> None:
     task = make_task()
     assert fold((Create(task), Update(task), Delete(task))) == ()
     assert fold((Update(task), Delete(task))) == (Delete(task),)
@@ -102,7 +102,7 @@ async def test_a_stale_change_conflicts_and_nothing_of_its_group_is_written() ->
         assert after.message == "fine"
 
 
-async def test_what_a_group_needs_must_be_as_it_was() -> None:
+async def test_group_conflicts_if_a_required_object_changed() -> None:
     """The change of the service is in conflict, so what depends on it is not written either."""
     async with simulated_store() as made:
         await made.create(make_service("s1"), make_node("n1"))
@@ -127,7 +127,7 @@ async def test_what_a_group_needs_must_be_as_it_was() -> None:
         assert made.memory.task(TaskID("t2")) is None
 
 
-async def test_what_a_group_takes_a_task_not_to_have_reported_must_be_so() -> None:
+async def test_group_conflicts_if_a_required_task_status_changed() -> None:
     async with simulated_store() as made:
         await made.create(make_task("t1"), make_task("t2"))
         group = Group((Create(make_task("t3")),), unchanged_statuses=(TaskID("t1"),))
@@ -145,7 +145,7 @@ async def test_what_a_group_takes_a_task_not_to_have_reported_must_be_so() -> No
         assert (await made.write_groups([late, other])).conflicts == {0}
 
 
-async def test_only_those_in_conflict_of_many_groups_are_decided_again() -> None:
+async def test_only_conflicting_groups_are_reported() -> None:
     async with simulated_store() as made:
         await made.create(*(make_task(f"t{n}") for n in range(0, 8, 3)))
         groups = [Group((Create(make_task(f"t{n}")),)) for n in range(8)]
@@ -153,7 +153,7 @@ async def test_only_those_in_conflict_of_many_groups_are_decided_again() -> None
         assert len(list(made.memory.tasks())) == 8
 
 
-async def test_names_and_ports_belong_to_one_object() -> None:
+async def test_names_and_ports_are_unique() -> None:
     async with simulated_store() as made:
         await made.create(published("s1", "web", 80))
         outcome = await made.write_groups(
@@ -171,7 +171,7 @@ async def test_names_and_ports_belong_to_one_object() -> None:
         assert "shoal/port/tcp/80" not in await made.keys()
 
 
-async def test_a_port_passes_from_one_service_to_another_in_one_commit() -> None:
+async def test_port_moves_between_services_in_one_commit() -> None:
     """etcd accepts a key once in a transaction, so this takes two."""
     async with simulated_store() as made:
         await made.create(published("s1", "one", 80), published("s2", "two"))
@@ -187,7 +187,7 @@ async def test_a_port_passes_from_one_service_to_another_in_one_commit() -> None
         assert holder.value == b"s2"
 
 
-async def test_a_name_passes_from_one_config_to_another_in_one_transaction() -> None:
+async def test_name_moves_between_configs_in_one_transaction() -> None:
     old = Config(id=ConfigID("old"), name="page")
     new = Config(id=ConfigID("new"), name="page")
     async with simulated_store() as made:
@@ -204,7 +204,7 @@ async def test_a_name_passes_from_one_config_to_another_in_one_transaction() -> 
         assert (await made.write(again, other)).conflicts == {0}, "the old one has changed"
 
 
-async def test_what_is_referred_to_must_exist_and_stays() -> None:
+async def test_referenced_objects_must_exist_and_cannot_be_deleted() -> None:
     secret = Secret(id=SecretID("sec"), name="key")
     config = Config(id="con", name="conf")  # type: ignore[arg-type]
     network = make_network("net", name="back")
@@ -227,7 +227,7 @@ async def test_what_is_referred_to_must_exist_and_stays() -> None:
         assert not (await made.write(Delete(kept))).conflicts
 
 
-async def test_a_deleted_object_leaves_nothing_behind() -> None:
+async def test_delete_removes_all_keys_of_an_object() -> None:
     async with simulated_store() as made:
         await made.create(make_node("n1", key_digest="d1"), make_task("t1"), make_service("s1"))
         for key, part in {
@@ -240,7 +240,7 @@ async def test_a_deleted_object_leaves_nothing_behind() -> None:
         version = made.memory.versions_of_service(ServiceID("s1"))
         assert task is not None
         assert node is not None
-        assert [one.number for one in version] == [1]
+        assert [stored.number for stored in version] == [1]
         await made.write(Delete(task), Delete(node), Delete(now_of(made, "s1")))
         assert await made.keys() == ["shoal/spec/s1/1"]
         (left,) = made.memory.versions_of_service(ServiceID("s1"))
@@ -249,7 +249,7 @@ async def test_a_deleted_object_leaves_nothing_behind() -> None:
         assert await made.keys() == []
 
 
-async def test_a_leader_of_the_past_writes_nothing() -> None:
+async def test_deposed_leader_writes_nothing() -> None:
     async with simulated_store() as made:
         elected = await elect(made.kv, "me")
         commit = Commit(made.kv, made.memory, made.ids, (b"leader", elected))
@@ -294,34 +294,34 @@ async def test_groups_are_packed_up_to_the_limits_and_never_split() -> None:
     assert [len(ops) for ops in store.sent] == [2, 1]
 
 
-async def test_nothing_is_no_transaction() -> None:
+async def test_empty_write_sends_no_transaction() -> None:
     store = Recorder()
     assert (await write(store, (), [])).revision == 0
     assert store.sent == []
 
 
-async def test_a_store_that_takes_nothing_is_the_callers() -> None:
+async def test_store_error_on_first_transaction_is_raised() -> None:
     with pytest.raises(Unavailable, match="gone"):
         await write(Recorder(Unavailable("gone")), (), [prepared(0)])
 
 
-async def test_what_the_store_takes_no_more_is_decided_again() -> None:
+async def test_groups_after_a_store_error_are_reported_as_conflicts() -> None:
     """The groups before it are written, so the caller must wait until memory shows them."""
     store = Recorder(True, Unavailable("gone"))
     outcome = await write(store, (), [prepared(n, BATCH_OPS) for n in range(3)])
     assert outcome == Outcome(11, frozenset({1, 2}))
 
 
-async def test_half_of_a_conflict_that_is_not_taken_is_decided_again() -> None:
+async def test_store_error_while_bisecting_reports_the_rest_as_conflicts() -> None:
     store = Recorder(False, True, Unavailable("gone"))
     outcome = await write(store, (), [prepared(n) for n in range(4)])
     assert outcome.conflicts == {2, 3}
 
 
-# -- what became of it -------------------------------------------------------------------------
+# -- unknown outcomes --------------------------------------------------------------------------
 
 
-async def test_a_write_whose_answer_hangs_is_found_to_have_happened() -> None:
+async def test_write_with_hanging_response_is_confirmed() -> None:
     async with simulated_store() as made:
         await made.create(make_task("t0"))
         loop = asyncio.get_running_loop()
@@ -335,7 +335,7 @@ async def test_a_write_whose_answer_hangs_is_found_to_have_happened() -> None:
         assert task.version == outcome.revision
 
 
-async def test_a_write_that_is_late_never_happens_once_it_was_given_up() -> None:
+async def test_abandoned_write_never_applies_later() -> None:
     async with simulated_store() as made:
         await made.create(make_task("t0"))
         made.fault_for(0.01, late_request=1.0, late=(3.0, 3.0))
@@ -346,7 +346,7 @@ async def test_a_write_that_is_late_never_happens_once_it_was_given_up() -> None
         assert made.memory.task(TaskID("t1")) is None
 
 
-async def test_a_late_write_that_comes_before_it_is_given_up_counts() -> None:
+async def test_late_write_counts_if_it_arrives_before_being_abandoned() -> None:
     async with simulated_store() as made:
         await made.create(make_task("t0"))
         made.fault_for(0.9, request=(0.01, 0.01), late=(0.5, 0.5))
@@ -359,7 +359,7 @@ async def test_a_late_write_that_comes_before_it_is_given_up_counts() -> None:
         assert made.memory.task(TaskID("t1")) is not None
 
 
-async def test_a_write_given_up_by_a_try_whose_own_answer_was_lost_stays_given_up() -> None:
+async def test_write_stays_abandoned_if_the_abort_response_is_lost() -> None:
     async with simulated_store() as made:
         await made.create(make_task("t0"))
         made.fault_for(0.05, lost_request=1.0)
@@ -369,7 +369,7 @@ async def test_a_write_given_up_by_a_try_whose_own_answer_was_lost_stays_given_u
         assert made.memory.task(TaskID("t1")) is None
 
 
-async def test_a_user_is_told_when_it_stays_unknown_and_a_leader_waits() -> None:
+async def test_unknown_outcome_is_raised_for_users_but_leader_keeps_waiting() -> None:
     async with simulated_store() as made:
         await made.create(make_task("t0"))
         elected = await elect(made.kv, "me")
@@ -387,7 +387,7 @@ async def test_a_user_is_told_when_it_stays_unknown_and_a_leader_waits() -> None
         assert made.memory.task(TaskID("t3")) is None
 
 
-async def test_ids_outlive_their_lease_by_a_new_one() -> None:
+async def test_expired_mutation_lease_is_replaced() -> None:
     async with simulated_store() as made:
         await made.create(make_task("t0"))
         made.etcd.expire(0x694D_0000_0000_0001)
@@ -396,7 +396,7 @@ async def test_ids_outlive_their_lease_by_a_new_one() -> None:
         assert not (await made.write(Create(make_task("t2")))).conflicts
 
 
-async def test_a_store_that_grants_no_lease_was_asked_for_nothing() -> None:
+async def test_nothing_is_written_if_no_lease_is_granted() -> None:
     async with simulated_store() as made:
         made.etcd.faults = Faults(lost_request=1.0)
         with pytest.raises(Unavailable, match="did not grant a lease"):

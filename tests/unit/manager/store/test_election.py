@@ -66,7 +66,7 @@ async def within(seconds: float, condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.01)
 
 
-async def test_one_leads_and_the_other_follows(
+async def test_one_manager_leads_and_the_other_follows(
     server: SimulatedEtcd, acting: list[tuple[str, int]]
 ) -> None:
     one, two = Manager(server, "one", acting), Manager(server, "two", acting)
@@ -88,7 +88,7 @@ async def test_one_leads_and_the_other_follows(
     assert server.state.range(LEADER_KEY).count == 0
 
 
-async def test_stops_before_the_lease_can_have_ended(
+async def test_leader_stops_before_its_lease_can_expire(
     server: SimulatedEtcd, acting: list[tuple[str, int]]
 ) -> None:
     one, two = Manager(server, "one", acting), Manager(server, "two", acting)
@@ -121,7 +121,7 @@ async def handed_over(
     await within(1.5, lambda: loser.election.leader() == winner.election.leader())
 
 
-async def test_a_killed_leaders_successor_leads_at_once(
+async def test_restarted_leader_is_replaced_without_waiting_for_old_lease(
     server: SimulatedEtcd, acting: list[tuple[str, int]]
 ) -> None:
     killed = await server.client().lease_grant(3)
@@ -133,11 +133,11 @@ async def test_a_killed_leaders_successor_leads_at_once(
         await within(0.5, lambda: bool(acting))
         assert acting[0][1] > key.create_revision
         held = list(acting)
-        await asyncio.sleep(5)  # the lease of the one that was killed ends
+        await asyncio.sleep(5)  # the killed leader's lease expires
         assert acting == held
 
 
-async def test_early_takeover_moves_the_epoch(
+async def test_early_takeover_advances_the_epoch(
     server: SimulatedEtcd, acting: list[tuple[str, int]]
 ) -> None:
     one, two = Manager(server, "one", acting), Manager(server, "two", acting)
@@ -169,7 +169,9 @@ async def test_unknown_outcome_of_the_campaign_is_read_back(
         assert acting == [("one", key.create_revision)]
 
 
-async def test_lead_that_returns_lets_go_and_tries_again(server: SimulatedEtcd) -> None:
+async def test_leader_resigns_and_campaigns_again_when_lead_returns(
+    server: SimulatedEtcd,
+) -> None:
     epochs: list[int] = []
 
     async def lead(epoch: int) -> None:
@@ -181,7 +183,7 @@ async def test_lead_that_returns_lets_go_and_tries_again(server: SimulatedEtcd) 
     assert epochs == sorted(set(epochs))
 
 
-async def test_lead_that_fails_lets_go_and_passes_its_error_on(server: SimulatedEtcd) -> None:
+async def test_leader_resigns_and_raises_when_lead_fails(server: SimulatedEtcd) -> None:
     async def lead(epoch: int) -> None:
         raise errors.Internal("a loop fell")
 
@@ -204,7 +206,7 @@ async def test_followers_survive_a_loss_of_quorum(
         await within(5, lambda: bool(acting))
 
 
-async def test_leader_stays_although_two_renewals_in_a_row_get_no_answer(
+async def test_leader_survives_two_consecutive_lost_renewals(
     server: SimulatedEtcd,
 ) -> None:
     class LossyKV(SimulatedKV):

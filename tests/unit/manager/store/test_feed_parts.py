@@ -10,6 +10,6 @@ async def test_a_long_response_is_split_only_between_revisions() -> None:
         await store.kv.txn((), (Put(b"key", b""),))
         [stored] = (await store.kv.range(b"key")).kvs
     revisions = [1] * 150 + [2] * 60 + [3] * 60 + [4]
-    events = tuple(Event(replace(stored, mod_revision=one)) for one in revisions)
+    events = tuple(Event(replace(stored, mod_revision=revision)) for revision in revisions)
     parts = parts_of(WatchResponse(9, events))
-    assert [(one.revision, len(one.events)) for one in parts] == [(1, 150), (3, 120), (9, 1)]
+    assert [(part.revision, len(part.events)) for part in parts] == [(1, 150), (3, 120), (9, 1)]

@@ -45,7 +45,7 @@ def together(made: Manager) -> tuple[Counting, GroupCommit]:
     return store, GroupCommit(Commit(store, made.memory, SystemIds()))
 
 
-async def test_those_who_come_during_a_write_share_the_next() -> None:
+async def test_callers_during_a_write_share_the_next_transaction() -> None:
     async with running_manager() as made:
         store, commit = together(made)
         async with asyncio.TaskGroup() as group:
@@ -56,7 +56,7 @@ async def test_those_who_come_during_a_write_share_the_next() -> None:
         assert len(list(made.memory.services())) == 20
 
 
-async def test_only_the_one_in_conflict_is_told_so() -> None:
+async def test_only_the_conflicting_caller_gets_a_conflict() -> None:
     async with running_manager() as made:
         _, commit = together(made)
         names = {"a": "a", "b": "same", "c": "c", "d": "same", "e": "e"}
@@ -70,10 +70,16 @@ async def test_only_the_one_in_conflict_is_told_so() -> None:
         conflicts = {identity for identity, task in tasks.items() if task.result().conflicts}
         assert conflicts == {"d"}
         await made.barrier.wait()
-        assert {one.id for one in made.memory.services()} == {"first", "a", "b", "c", "e"}
+        assert {service.id for service in made.memory.services()} == {
+            "first",
+            "a",
+            "b",
+            "c",
+            "e",
+        }
 
 
-async def test_a_removal_has_a_transaction_of_its_own() -> None:
+async def test_removal_gets_its_own_transaction() -> None:
     async with running_manager() as made:
         store, commit = together(made)
         await commit.commit(creation("old"))
@@ -85,7 +91,7 @@ async def test_a_removal_has_a_transaction_of_its_own() -> None:
         assert store.sent == 3
 
 
-async def test_nobody_writes_again_what_a_cancelled_one_began() -> None:
+async def test_batch_of_a_cancelled_caller_is_not_resent() -> None:
     async with running_manager() as made:
         store, commit = together(made)
         async with asyncio.TaskGroup() as group:

@@ -72,7 +72,7 @@ async def clear(made: ManagerStore) -> None:
     await made.kv.txn((), (kv.DeleteRange(kv.Prefix(b"large/")),))
 
 
-async def test_members_are_defragmented_in_turns_and_the_leader_last() -> None:
+async def test_members_are_defragmented_one_at_a_time_with_leader_last() -> None:
     async with simulated_store() as made:
         made.etcd.files.quota = QUOTA
         await fill(made, 29 * MIB)
@@ -87,7 +87,7 @@ async def test_members_are_defragmented_in_turns_and_the_leader_last() -> None:
         assert all(made.etcd.files.size(member) < MIB for member in (1, 2, 3))
 
 
-async def test_nothing_is_defragmented_while_much_is_written() -> None:
+async def test_no_defragmentation_under_heavy_writes() -> None:
     """Copying takes longest then, and the leases of the member's manager would end."""
     async with simulated_store() as made:
         await fill(made, 100 * MIB)
@@ -102,7 +102,7 @@ async def test_nothing_is_defragmented_while_much_is_written() -> None:
             assert diary != []
 
 
-async def test_a_store_found_full_takes_writes_again() -> None:
+async def test_full_store_accepts_writes_again_after_maintenance() -> None:
     async with simulated_store() as made:
         made.etcd.files.quota = QUOTA
         with pytest.raises(kv.NoSpace):
@@ -116,7 +116,7 @@ async def test_a_store_found_full_takes_writes_again() -> None:
                 await made.etcd.client(member).txn((), (kv.Put(b"one", b"x" * 500_000),))
 
 
-async def test_one_full_of_objects_opens_once_some_are_removed() -> None:
+async def test_store_full_of_live_keys_recovers_after_deletions() -> None:
     async with simulated_store() as made:
         made.etcd.files.quota = QUOTA
         while not made.etcd.files.full:
@@ -135,14 +135,14 @@ async def test_one_full_of_objects_opens_once_some_are_removed() -> None:
             assert not made.etcd.files.full
 
 
-async def test_another_member_is_opened_again_right_after_the_boot() -> None:
+async def test_space_alarm_of_another_member_is_cleared_at_startup() -> None:
     async with simulated_store() as made, kept(made, 1, 2):
         made.etcd.files.full = {2}
         await asyncio.sleep(10)
         assert not made.etcd.files.full
 
 
-async def test_all_managers_know_how_full_each_member_is() -> None:
+async def test_member_usage_is_published_to_all_managers() -> None:
     async with simulated_store() as made:
         made.etcd.files.quota = QUOTA
         await fill(made, 27 * MIB)
@@ -185,7 +185,7 @@ async def moved(log: RaftLog, store: Grown) -> bool:
     return store.entries > 0
 
 
-async def test_the_log_moves_on_where_memory_has_grown() -> None:
+async def test_raft_log_is_advanced_when_etcd_memory_grows() -> None:
     async with simulated_store() as made:
         store = Grown(made.etcd)
         log = RaftLog(store)
@@ -202,7 +202,7 @@ async def test_the_log_moves_on_where_memory_has_grown() -> None:
         assert made.etcd.state.revision == before
 
 
-async def test_an_etcd_that_restarts_has_read_its_log_again() -> None:
+async def test_raft_log_is_advanced_again_after_etcd_restarts() -> None:
     async with simulated_store() as made:
         store = Grown(made.etcd)
         store.heap, store.log = 2 * MIN_HEAP_BYTES, 10 * MIN_HEAP_BYTES

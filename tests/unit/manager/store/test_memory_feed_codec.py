@@ -62,7 +62,7 @@ T1 = TaskID("t1")
 # -- joining -----------------------------------------------------------------------------------
 
 
-def test_a_task_is_joined_with_its_spec_and_the_greater_observation() -> None:
+def test_task_is_joined_with_its_spec_and_most_advanced_status() -> None:
     task = make_task(state=S.ASSIGNED)
     made = memory(entry(task, 5), SPEC)
     joined = made.task(T1)
@@ -84,7 +84,7 @@ def test_a_task_is_joined_with_its_spec_and_the_greater_observation() -> None:
     assert made.task(T1) is None
 
 
-def test_of_two_equal_observations_the_agents_is_taken() -> None:
+def test_agent_status_wins_when_states_are_equal() -> None:
     made = memory(
         entry(make_task(), 5), SPEC, Entry(keys.status_key("t1"), status(S.RUNNING), 5)
     )
@@ -93,7 +93,7 @@ def test_of_two_equal_observations_the_agents_is_taken() -> None:
     assert task.status.timestamp == at(9)
 
 
-def test_a_status_without_its_task_is_nothing_yet() -> None:
+def test_status_without_its_task_is_ignored() -> None:
     made = memory(Entry(keys.status_key("t1"), status(S.RUNNING), 5))
     assert list(made.tasks()) == []
     task = memory(entry(make_task(), 5)).task(T1)
@@ -101,7 +101,7 @@ def test_a_status_without_its_task_is_nothing_yet() -> None:
     assert task.service_spec.name == "", "its spec is gone; the task still is"
 
 
-def test_a_node_is_joined_of_three_parts() -> None:
+def test_node_is_joined_from_record_description_and_session() -> None:
     node = make_node()
     assert node.description is not None
     report = NodeReport(
@@ -122,7 +122,7 @@ def test_a_node_is_joined_of_three_parts() -> None:
     assert (gone.session, gone.guard) == (None, 6)
 
 
-def test_specs_services_and_the_cluster() -> None:
+def test_specs_services_and_cluster_are_added_and_removed() -> None:
     made = memory(entry(make_service("s1"), 5), SPEC, entry(make_cluster(), 5))
     (version,) = made.versions_of_service(ServiceID("s1"))
     assert (version.number, version.guard) == (1, 5)
@@ -143,7 +143,7 @@ def test_specs_services_and_the_cluster() -> None:
     assert made.apply([Entry(keys.CLUSTER, None, 7)], 7) == ()
 
 
-def test_keys_of_other_kinds_are_passed_over() -> None:
+def test_keys_of_other_kinds_are_ignored() -> None:
     made = memory(Entry(keys.name_key("service", "web"), b"s1", 5))
     assert made.part(keys.name_key("service", "web")) is None
     assert not made._parts
@@ -152,7 +152,7 @@ def test_keys_of_other_kinds_are_passed_over() -> None:
 # -- events and waiting ------------------------------------------------------------------------
 
 
-def test_listeners_hear_whole_revisions() -> None:
+def test_listeners_receive_whole_revisions() -> None:
     made = Memory()
     heard: list[Sequence[Event]] = []
     stop = made.listen(heard.append)
@@ -168,7 +168,7 @@ def test_listeners_hear_whole_revisions() -> None:
     assert made.revision == 7
 
 
-def test_a_full_list_tells_the_difference() -> None:
+def test_reset_emits_events_only_for_differences() -> None:
     made = memory(
         entry(make_node("n1"), 3), entry(make_node("n2"), 4), entry(make_node("n3"), 5)
     )
@@ -181,7 +181,7 @@ def test_a_full_list_tells_the_difference() -> None:
     assert [node.id for node in made.nodes()] == ["n1", "n2", "n4"]
 
 
-async def test_waiting_for_a_revision() -> None:
+async def test_wait_for_returns_once_revision_is_reached() -> None:
     made = memory(revision=5)
     await made.wait_for(5)
     async with asyncio.TaskGroup() as group:
@@ -200,7 +200,7 @@ async def test_waiting_for_a_revision() -> None:
     assert made.revision == 8
 
 
-def test_epochs_only_grow() -> None:
+def test_epoch_never_decreases() -> None:
     made = Memory()
     for epoch in (4, 9, 7):
         made.set_leader(Leader(Candidate("m1", "m1:2377"), epoch))
@@ -222,14 +222,14 @@ def test_epochs_only_grow() -> None:
         make_network("net", name="net"),
     ],
 )
-def test_there_and_back(obj: StoredObject) -> None:
+def test_objects_round_trip_through_the_codec(obj: StoredObject) -> None:
     made = memory(entry(obj, 5), SPEC)
     found = made.find(obj.id)
     assert found is not None
     assert replace(found, version=1, guard=1) == replace(obj, version=1, guard=1)
 
 
-def test_a_record_holds_nothing_of_other_writers() -> None:
+def test_record_omits_fields_owned_by_other_writers() -> None:
     record = encode_object(make_node())
     assert b"session" not in record
     assert b"description" not in record
@@ -237,17 +237,17 @@ def test_a_record_holds_nothing_of_other_writers() -> None:
     assert b"service_spec" not in encode_object(make_task())
 
 
-def test_a_record_that_cannot_be_read_is_our_fault() -> None:
+def test_unreadable_record_is_an_internal_error() -> None:
     with pytest.raises(Internal, match="a stored TaskRecord cannot be read"):
         decode(b"{}", TaskRecord)
 
 
-def test_a_newer_field_is_passed_over() -> None:
+def test_unknown_field_from_newer_version_is_ignored() -> None:
     record = encode_object(make_service()).replace(b"{", b'{"from_the_future":1,', 1)
     assert decode(record, Service).id == "s1"
 
 
-# -- memory is what the keys say, whatever came before -----------------------------------------
+# -- memory matches the keys, regardless of history --------------------------------------------
 
 writes = st.lists(
     st.tuples(
@@ -283,7 +283,7 @@ def record(kind: str, name: str, state: S) -> tuple[str, bytes]:
 
 
 @given(writes)
-def test_step_by_step_and_all_at_once_come_to_the_same(
+def test_incremental_updates_equal_a_full_reset(
     steps: Sequence[tuple[str, str, S, bool]],
 ) -> None:
     """This includes the totals and all indexes, which are updated with each change.
@@ -318,7 +318,7 @@ def test_step_by_step_and_all_at_once_come_to_the_same(
 
 
 @pytest.mark.looptime
-async def test_the_feed_follows_what_others_write_and_learns_epochs() -> None:
+async def test_feed_follows_writes_and_leader_epochs() -> None:
     async with simulated_store() as made:
         await elect(made.kv, "m1")
         await made.create(make_node("n1"))
@@ -334,7 +334,7 @@ async def test_the_feed_follows_what_others_write_and_learns_epochs() -> None:
 
 
 @pytest.mark.looptime
-async def test_the_feed_goes_on_after_the_watch_broke() -> None:
+async def test_feed_resumes_after_broken_watch() -> None:
     async with simulated_store() as made:
         made.fault_for(3.0, broken_watch=1.0)
         await made.kv.txn((), (Put(b"shoal/node/n1", encode_object(make_node("n1"))),))
@@ -345,7 +345,7 @@ async def test_the_feed_goes_on_after_the_watch_broke() -> None:
 
 
 @pytest.mark.looptime
-async def test_the_feed_lists_again_when_history_is_gone_and_now_and_then() -> None:
+async def test_feed_relists_after_compaction_and_periodically() -> None:
     async with simulated_store() as made:
         await made.create(make_node("n1"), make_node("n2", subnet="10.128.2.0/24"))
         made.kv.reachable = False
@@ -362,7 +362,7 @@ async def test_the_feed_lists_again_when_history_is_gone_and_now_and_then() -> N
 
 
 @pytest.mark.looptime
-async def test_the_feed_waits_for_a_store_that_does_not_answer() -> None:
+async def test_feed_waits_for_unresponsive_store() -> None:
     async with simulated_store() as made:
         made.etcd.quorum = False
         await asyncio.sleep(RELIST_SECONDS + 20)

@@ -5,7 +5,7 @@ from shoal.model.spec.secrets_and_configs import PayloadSpec
 from tests.unit.manager.api.manager_api import running_manager
 
 
-async def test_small_values_do_not_make_a_page_of_large_ones_long() -> None:
+async def test_page_size_stays_bounded_when_large_values_follow_small_ones() -> None:
     async with running_manager() as made:
         await made.kv.txn((), tuple(Put(b"a/%d" % number, b"x") for number in range(500)))
         for number in range(20):
@@ -13,7 +13,7 @@ async def test_small_values_do_not_make_a_page_of_large_ones_long() -> None:
                 PayloadSpec(name=f"c{number}", data=bytes(400_000))
             )
         read = [page.kvs async for page in pages(made.kv, Prefix(b""))]
-        assert max(sum(len(one.value) for one in page) for page in read) < 5 << 20
-        assert [one for page in read for one in page] == list(
+        assert max(sum(len(pair.value) for pair in page) for page in read) < 5 << 20
+        assert [pair for page in read for pair in page] == list(
             (await made.kv.range(Prefix(b""))).kvs
         )

@@ -54,7 +54,7 @@ async def test_callers_during_a_read_share_the_next_one(
     assert counting.reads == 2
 
 
-async def test_next_in_the_round_takes_over_a_cancelled_read(counting: CountingKV) -> None:
+async def test_next_waiter_takes_over_a_cancelled_read(counting: CountingKV) -> None:
     barrier = ReadBarrier(counting, reached)  # type: ignore[arg-type] # needs range alone
     async with asyncio.TaskGroup() as group:
         reader = group.create_task(barrier.wait())
@@ -65,7 +65,7 @@ async def test_next_in_the_round_takes_over_a_cancelled_read(counting: CountingK
     assert counting.reads == 2
 
 
-async def test_no_quorum_is_said_after_the_patience(server: SimulatedEtcd) -> None:
+async def test_missing_quorum_is_reported_after_the_timeout(server: SimulatedEtcd) -> None:
     server.quorum = False
     barrier = ReadBarrier(server.client(), reached)
     start = asyncio.get_running_loop().time()
@@ -75,7 +75,7 @@ async def test_no_quorum_is_said_after_the_patience(server: SimulatedEtcd) -> No
     assert asyncio.get_running_loop().time() - start == pytest.approx(3.0)
 
 
-async def test_a_leader_change_shorter_than_the_patience_is_waited_out(
+async def test_leader_change_within_the_timeout_succeeds(
     server: SimulatedEtcd,
 ) -> None:
     server.quorum = False
@@ -87,7 +87,7 @@ async def test_a_leader_change_shorter_than_the_patience_is_waited_out(
     assert waiting.result() == 1
 
 
-async def test_memory_that_does_not_come_is_no_answer(server: SimulatedEtcd) -> None:
+async def test_barrier_fails_if_memory_never_catches_up(server: SimulatedEtcd) -> None:
     async def never(revision: int) -> None:
         await asyncio.Event().wait()
 
@@ -95,7 +95,7 @@ async def test_memory_that_does_not_come_is_no_answer(server: SimulatedEtcd) -> 
         await ReadBarrier(server.client(), never).wait()
 
 
-async def test_a_read_that_hangs_is_asked_again(server: SimulatedEtcd) -> None:
+async def test_hanging_read_is_retried(server: SimulatedEtcd) -> None:
     server.faults.request = (10.0, 10.0)
     barrier = ReadBarrier(server.client(), reached)
     async with asyncio.TaskGroup() as group:

@@ -54,12 +54,12 @@ def nodes_of(decision: Decision) -> dict[str, str | None]:
     return {name: task.node_id for name, task in updated(decision).items()}
 
 
-def test_nothing_waits() -> None:
+def test_no_decision_without_pending_tasks() -> None:
     assert decide(make_node(), make_task()) == NOTHING
     assert decide(make_node(), make_task(state=S.NEW, node=None)) == NOTHING
 
 
-def test_tasks_spread_over_nodes_by_service_then_by_all() -> None:
+def test_tasks_spread_by_service_count_then_total_count() -> None:
     other, service = make_service("s0", make_spec(name="other")), make_service("s1")
     view = (
         make_node("n1"),
@@ -103,7 +103,7 @@ def test_failures_of_another_version_do_not_count() -> None:
     assert nodes_of(decision) == {"p001": "n1"}
 
 
-def test_a_waiting_task_says_why_once() -> None:
+def test_pending_task_reports_its_reason_once() -> None:
     spec = make_spec(
         reserve=make_resources(0, 5 * GIB),
         placement=Placement(constraints=("node.labels.disk==ssd",)),
@@ -126,7 +126,7 @@ def test_a_waiting_task_says_why_once() -> None:
     assert schedule.decide(settle(view, decision), "", at(1), Ids()) == NOTHING
 
 
-def test_what_is_placed_in_a_pass_counts_for_the_next_task() -> None:
+def test_reservations_accumulate_within_a_pass() -> None:
     service = make_service(spec=make_spec(reserve=make_resources(1, 5 * GIB)))
     decision = decide(make_node("n1"), make_node("n2"), *pending(service, 3))
     assert nodes_of(decision) == {"p001": "n1", "p002": "n2", "p003": None}
@@ -134,7 +134,7 @@ def test_what_is_placed_in_a_pass_counts_for_the_next_task() -> None:
     assert said == "no suitable node (2 of 2: not enough memory)"
 
 
-def test_two_services_share_what_a_node_has_and_its_ports() -> None:
+def test_two_services_cannot_share_a_host_port_on_one_node() -> None:
     one = make_service("s1", make_spec(name="a", ports=(HOST_PORT,)))
     two = make_service("s2", make_spec(name="b", ports=(HOST_PORT,)))
     tasks = (
@@ -146,7 +146,7 @@ def test_two_services_share_what_a_node_has_and_its_ports() -> None:
     assert "host-mode port 8080/tcp in use" in updated(decision)["b1"].status.err
 
 
-def test_a_port_of_one_address_is_taken_like_a_host_port() -> None:
+def test_port_bound_to_an_ip_conflicts_like_a_host_port() -> None:
     service = make_service(spec=make_spec(labels={"shoal.run.publish": "127.0.0.1:8080:80"}))
     running = make_task("a1", service, state=S.RUNNING, node="n1")
     waiting = make_task("a2", service, state=S.PENDING, node=None)
@@ -154,7 +154,7 @@ def test_a_port_of_one_address_is_taken_like_a_host_port() -> None:
     assert "port 8080/tcp in use" in updated(decision)["a2"].status.err
 
 
-def test_generic_resources_are_given_by_name() -> None:
+def test_named_and_discrete_generic_resources_are_assigned() -> None:
     service = make_service(
         spec=make_spec(reserve=make_resources(0, 0, generic={"gpu": 1, "ssd": 2}))
     )
@@ -172,7 +172,7 @@ def test_generic_resources_are_given_by_name() -> None:
     assert "not enough gpu" in updated(decision)["p003"].status.err
 
 
-def test_a_task_with_a_node_is_only_checked() -> None:
+def test_preassigned_task_is_only_checked_against_its_node() -> None:
     service = make_service()
     task = make_task("g1", service, state=S.PENDING, node="n2", slot=0)
     assert nodes_of(decide(make_node("n1"), make_node("n2"), task)) == {"g1": "n2"}
@@ -182,7 +182,7 @@ def test_a_task_with_a_node_is_only_checked() -> None:
     assert updated(gone)["g1"].status.err == "its node was removed"
 
 
-def test_a_global_task_does_not_crowd_itself_out() -> None:
+def test_global_task_does_not_conflict_with_its_own_reservations() -> None:
     spec = make_spec(ports=(HOST_PORT,), reserve=make_resources(3, 5 * GIB))
     task = make_task("g1", make_service(spec=spec), state=S.PENDING, node="n1", slot=0)
     assert updated(decide(make_node("n1"), task))["g1"].status.state is S.ASSIGNED
@@ -193,7 +193,7 @@ def test_a_global_task_does_not_crowd_itself_out() -> None:
 ONE_EACH = Placement(max_replicas=1)
 
 
-def test_a_new_version_starts_beside_the_old_one() -> None:
+def test_max_replicas_allows_new_version_beside_the_old() -> None:
     """Otherwise start-first could not begin if every node has its maximum of replicas."""
     old = make_service(spec=make_spec(placement=ONE_EACH))
     new = make_service(spec=make_spec(placement=ONE_EACH, image="app:2"), spec_version=2)
@@ -201,7 +201,7 @@ def test_a_new_version_starts_beside_the_old_one() -> None:
     assert nodes_of(decide(make_node("n1"), running, *pending(new, 1))) == {"p001": "n1"}
 
 
-def test_tasks_of_the_same_template_count_whatever_their_version() -> None:
+def test_max_replicas_counts_same_template_across_versions() -> None:
     spec = make_spec(placement=ONE_EACH)
     new = make_service(spec=msgspec.structs.replace(spec, labels={"a": "b"}), spec_version=2)
     running = make_task("t1", make_service(spec=spec))
@@ -209,7 +209,7 @@ def test_tasks_of_the_same_template_count_whatever_their_version() -> None:
     assert nodes_of(decision) == {"p002": None, "p003": None}
 
 
-def test_tasks_that_stay_through_a_change_of_constraints_count() -> None:
+def test_max_replicas_counts_tasks_kept_after_constraint_change() -> None:
     """They are not replaced, so their node would always have one too many."""
     old = make_service(spec=make_spec(placement=ONE_EACH))
     narrow = Placement(max_replicas=1, constraints=("node.labels.disk==ssd",))
@@ -222,7 +222,7 @@ def test_tasks_that_stay_through_a_change_of_constraints_count() -> None:
     assert said == "no suitable node (1 of 1: max replicas per node (1) reached)"
 
 
-def test_the_maximum_holds_within_a_pass() -> None:
+def test_max_replicas_holds_within_a_pass() -> None:
     service = make_service(spec=make_spec(placement=Placement(max_replicas=2)))
     decision = decide(make_node("n1"), make_node("n2"), *pending(service, 5))
     counts = Counter(nodes_of(decision).values())
@@ -245,7 +245,7 @@ def test_tasks_are_split_evenly_over_the_values_of_a_label() -> None:
     assert counts["n1"] == counts["n2"] == counts["n3"] == 1
 
 
-def test_labels_within_labels_and_a_missing_one_is_a_value() -> None:
+def test_nested_spread_treats_missing_label_as_a_value() -> None:
     placement = spread("node.labels.zone", "node.labels.rack")
     service = make_service(spec=make_spec(placement=placement))
     nodes = [
@@ -258,7 +258,7 @@ def test_labels_within_labels_and_a_missing_one_is_a_value() -> None:
     assert counts == {"n1": 2, "n2": 1, "n3": 1, "n4": 4}
 
 
-def test_engine_labels_spread_too_and_what_is_no_label_is_no_level() -> None:
+def test_spread_supports_engine_labels_and_ignores_non_labels() -> None:
     placement = spread("engine.labels.zone", "node.hostname")
     service = make_service(spec=make_spec(placement=placement))
     nodes = [
@@ -272,7 +272,7 @@ def test_engine_labels_spread_too_and_what_is_no_label_is_no_level() -> None:
     assert label_readers(Placement(preferences=(PlacementPreference(),))) == ()
 
 
-def test_tasks_on_nodes_that_take_none_count_for_their_branch() -> None:
+def test_tasks_on_drained_nodes_count_for_their_spread_group() -> None:
     service = make_service(spec=make_spec(placement=spread("node.labels.zone")))
     drained = make_node("n1", labels={"zone": "a"}, availability="drain")
     there = [make_task(f"t{n}", service, node="n1", slot=10 + n) for n in range(2)]
@@ -281,7 +281,7 @@ def test_tasks_on_nodes_that_take_none_count_for_their_branch() -> None:
     assert set(nodes_of(decision).values()) == {"n3"}
 
 
-def test_a_full_branch_leaves_the_rest_to_the_others() -> None:
+def test_full_spread_group_overflows_to_the_others() -> None:
     spec = make_spec(placement=spread("node.labels.zone"), reserve=make_resources(0, 5 * GIB))
     service = make_service(spec=spec)
     nodes = [zoned("n1", "a"), zoned("n2", "b"), zoned("n3", "b")]
@@ -294,7 +294,7 @@ def test_a_full_branch_leaves_the_rest_to_the_others() -> None:
     ]
 
 
-def test_a_tree_of_nothing_gives_nothing() -> None:
+def test_empty_spread_tree_returns_no_node() -> None:
     reader = label_readers(spread("node.labels.zone"))
     tree = SpreadTree(reader, lambda node: (0, 0, 0, node.id))
     assert tree.pop_best() is None
@@ -309,7 +309,7 @@ def many(count: int) -> Tables:
     return tables(*(make_node(f"n{number:04}") for number in range(count)))
 
 
-def test_above_enough_nodes_it_goes_on_looking_where_the_first_are_full() -> None:
+def test_large_cluster_search_continues_past_full_nodes() -> None:
     """With a host port each node takes one task; no task may wait while a node is free."""
     service = make_service(spec=make_spec(ports=(HOST_PORT,)))
     view = many(pipeline.ENOUGH_NODES + 100)
@@ -325,14 +325,14 @@ def test_above_enough_nodes_it_goes_on_looking_where_the_first_are_full() -> Non
     )
 
 
-def test_nodes_that_are_down_are_told_apart_at_any_size() -> None:
+def test_down_node_is_skipped() -> None:
     view = many(3)
     view.put(make_node("n9999", state=NodeState.DOWN))
     view.put(make_task("p1", make_service(), state=S.PENDING, node=None))
     assert nodes_of(schedule.decide(view, "", at(0), Ids())) == {"p1": "n0000"}
 
 
-def test_a_service_that_cannot_be_placed_keeps_no_other_waiting() -> None:
+def test_scheduler_error_in_one_service_does_not_block_others() -> None:
     """No validation accepts its stored spec. Its tasks show the error, others get nodes."""
     good = make_service("s1", make_spec())
     poison = Placement(constraints=None)  # type: ignore[arg-type]

@@ -44,7 +44,7 @@ class Pairs(Hosts):
         return task
 
     def owners(self, name: str = "client") -> list[Task | None]:
-        """At rest: the tasks that the service's running tasks have joined, by slot."""
+        """Settle, then return the owner tasks of the service's tasks, by slot."""
         self.places(name)
         tasks = self.wanted(name)
         assert all(task.status.state is TaskState.RUNNING for task in tasks), self.story()
@@ -237,13 +237,13 @@ def test_global_owner_is_joined_on_the_sidecars_node(mode: ServiceMode | None) -
     )
 
 
-def test_chain_moves_as_a_whole(pairs: Pairs) -> None:
+def test_sidecar_chain_moves_together(pairs: Pairs) -> None:
     pairs.sidecar("probe", of="client", placement=on("n2"))
     assert pairs.owners("probe") == [pairs.only("client")]
     assert pairs.places("vpn") == ["n2"]
 
 
-def test_two_owners_meet_on_one_node(pairs: Pairs) -> None:
+def test_two_owners_are_placed_on_one_node(pairs: Pairs) -> None:
     pairs.owner("cache")
     assert pairs.places("cache") != pairs.places("vpn")
     pairs.sidecar(labels={"shoal.run.ipc": "service:cache"})

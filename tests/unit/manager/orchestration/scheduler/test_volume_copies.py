@@ -30,12 +30,20 @@ class Cluster(Hosts):
     def claimed(self) -> dict[str, list[str]]:
         self.settle()
         found = assigned_volumes(self.tables).items()
-        return {node: [v.name for v in each.claimed] for node, each in found if each.claimed}
+        return {
+            node: [v.name for v in volumes.claimed]
+            for node, volumes in found
+            if volumes.claimed
+        }
 
     def outdated(self) -> dict[str, list[str]]:
         self.settle()
         found = assigned_volumes(self.tables).items()
-        return {node: [v.name for v in each.outdated] for node, each in found if each.outdated}
+        return {
+            node: [v.name for v in volumes.outdated]
+            for node, volumes in found
+            if volumes.outdated
+        }
 
     def transfer(self, volume: str, source: str, target: str) -> None:
         request = HoldRequest(volumes=(volume,), source=source, target=target)
@@ -158,7 +166,7 @@ def test_copy_that_another_service_uses_is_not_outdated(named: Cluster) -> None:
     assert named.outdated() == {}
 
 
-def test_advice_quotes_the_host_name(named: Cluster) -> None:
+def test_suggested_commands_quote_the_hostname(named: Cluster) -> None:
     node, name = named.tables.node(NodeID("n2")), "a'b;$(id)"
     assert node is not None
     spec = replace(node.spec, availability="drain")
@@ -201,7 +209,7 @@ def test_restore_target_suits_the_services_of_a_lost_node(named: Cluster) -> Non
     assert "constraints of service db" in target()[1]
 
 
-def test_task_of_a_returning_node_does_not_run_on_after_a_restore(named: Cluster) -> None:
+def test_task_on_returning_node_is_stopped_after_a_restore(named: Cluster) -> None:
     for node in ("n1", "n3"):
         named.set_node(node, availability="pause")
     named.set_node("n2", state=NodeState.DOWN)
