@@ -18,6 +18,7 @@ from shoal.model.api.apps import Progress
 _SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
 _OUTPUT_LINES = 5
 _MAX_WIDTH = 120
+_STATE_WIDTH = 9
 
 
 class Display(Protocol):
@@ -144,15 +145,16 @@ class TerminalDisplay:
             f"[+] {self._title} {done}/{len(rows)}", "blue" if done == len(rows) else ""
         )
         width = max(len(_subject(row.progress)) for row in rows)
+        state_width = max(_STATE_WIDTH, *(len(row.progress.state) for row in rows))
         if len(rows) >= self._console.height and not self.has_ended:
             rows.sort(key=lambda row: row.is_finished)  # the screen cuts off the last ones
         output = (
             Text(_plain(line), "dim", no_wrap=True, overflow="ellipsis")
             for line in self._output.copy()
         )
-        return Group(title, *(self._line(row, width) for row in rows), *output)
+        return Group(title, *(self._line(row, width, state_width) for row in rows), *output)
 
-    def _line(self, row: _Row, width: int) -> Text:
+    def _line(self, row: _Row, width: int, state_width: int) -> Text:
         progress, now = row.progress, monotonic()
         if progress.failed:
             mark, color = "✘", "red"
@@ -163,7 +165,7 @@ class TerminalDisplay:
         line = Text.assemble(
             (f" {mark} ", color),
             f"{_subject(progress):{width}}  ",
-            (f"{printable(progress.state):9}  ", color),
+            (f"{printable(progress.state):{state_width}}  ", color),
             printable(progress.detail),
         )
         seconds = f" {(row.changed if row.is_finished else now) - row.began:.1f}s"

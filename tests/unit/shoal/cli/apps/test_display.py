@@ -35,3 +35,14 @@ def test_on_a_terminal_each_object_has_one_row() -> None:
     assert database.startswith(" ✔ Service db   Healthy")
     assert web.startswith(" ✘ Service web  Error      [/red]\\n語")
     assert cell_len(web) == cell_len(database) < 50
+
+
+def test_details_stay_aligned_beside_a_long_state() -> None:
+    screen = io.StringIO()
+    console = Console(file=screen, width=80, height=20, color_system=None)
+    display = TerminalDisplay("Deploying shop", console)
+    for name, state in (("web", "Running"), ("api", "Rolled back")):
+        display.update(Progress(kind="service", name=name, state=state, detail="1/1"))
+    console.print(display)
+    _, web, api = screen.getvalue().splitlines()
+    assert web.index("1/1") == api.index("1/1")
