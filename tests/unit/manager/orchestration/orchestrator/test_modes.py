@@ -55,7 +55,7 @@ ALL: Sequence[Decide] = (replicated_mode.decide, global_mode.decide, job_modes.d
 
 
 @pytest.mark.parametrize("decide", ALL)
-def test_each_mode_looks_at_its_own_services_alone(decide: Decide) -> None:
+def test_each_mode_ignores_services_of_other_modes(decide: Decide) -> None:
     assert run(decide) == NOTHING
     modes: dict[Decide, ServiceMode] = {
         replicated_mode.decide: ServiceMode(global_=Global()),
@@ -90,7 +90,7 @@ def test_the_lowest_free_slots_are_filled() -> None:
     assert scale(replicated(0)) == NOTHING
 
 
-def test_a_task_keeps_the_clusters_log_driver_of_when_it_was_made() -> None:
+def test_task_records_cluster_default_log_driver_at_creation() -> None:
     default, own = LogDriver(name="none"), LogDriver(name="local")
     cluster = make_cluster(spec=ClusterSpec(task_defaults=TaskDefaults(log_driver=default)))
     service = replicated(1)
@@ -101,12 +101,12 @@ def test_a_task_keeps_the_clusters_log_driver_of_when_it_was_made() -> None:
         assert task.log_driver == kept
 
 
-def test_replicas_are_one_where_nothing_is_said() -> None:
+def test_replicas_default_to_one() -> None:
     for mode in (ServiceMode(), ServiceMode(replicated=Replicated())):
         assert slots(scale(make_service(spec=make_spec(mode=mode)))) == [1]
 
 
-def test_those_that_do_not_run_are_given_up_first_then_the_highest() -> None:
+def test_scale_down_removes_non_running_then_highest_slots() -> None:
     service = replicated(2)
     tasks = [
         make_task("t1", service, slot=1, node="n1"),
@@ -117,7 +117,7 @@ def test_those_that_do_not_run_are_given_up_first_then_the_highest() -> None:
     assert desires(scale(replicated(1), *tasks)) == {"t2": S.REMOVE, "t3": S.REMOVE}
 
 
-def test_then_from_the_nodes_that_have_most() -> None:
+def test_scale_down_removes_from_nodes_with_most_tasks() -> None:
     service = replicated(2)
     tasks = [
         make_task("t1", service, slot=1, node="n1"),
@@ -128,7 +128,7 @@ def test_then_from_the_nodes_that_have_most() -> None:
     assert desires(scale(service, *tasks)) == {"t3": S.REMOVE, "t4": S.REMOVE}
 
 
-def test_a_slot_that_is_given_up_takes_its_history_along() -> None:
+def test_scale_down_also_removes_slot_history() -> None:
     service = replicated(1)
     tasks = [
         make_task("t1", service, slot=1),
@@ -141,7 +141,7 @@ def test_a_slot_that_is_given_up_takes_its_history_along() -> None:
     assert desires(scale(service, *tasks)) == gone
 
 
-def test_a_slot_that_is_over_by_policy_counts_and_is_not_filled() -> None:
+def test_slot_finished_under_restart_policy_is_not_refilled() -> None:
     service = replicated(1, NEVER)
     over = make_task("t1", service, state=S.COMPLETE, desired_state=S.SHUTDOWN)
     assert scale(service, over) == NOTHING
@@ -149,7 +149,7 @@ def test_a_slot_that_is_over_by_policy_counts_and_is_not_filled() -> None:
     assert slots(scale(service, stopped)) == [1], "it was stopped, it did not end"
 
 
-def test_a_new_task_waits_for_the_one_that_still_stops_in_its_slot() -> None:
+def test_new_task_waits_for_stopping_task_in_its_slot() -> None:
     service = replicated(1)
     stopping = make_task("t1", service, desired_state=S.SHUTDOWN)
     (new,) = created(scale(service, stopping))
@@ -159,7 +159,7 @@ def test_a_new_task_waits_for_the_one_that_still_stops_in_its_slot() -> None:
     assert (new.replaces, new.desired_state) == (None, S.RUNNING)
 
 
-def test_what_is_kept_is_healed_and_what_is_given_up_is_not() -> None:
+def test_only_kept_slots_are_restarted_on_scale_down() -> None:
     service = replicated(1)
     dead = [make_task(f"t{n}", service, slot=n, state=S.FAILED) for n in (1, 2)]
     decision = scale(service, *dead)
@@ -180,7 +180,7 @@ def on(node: str, service: Service, **more: object) -> Task:
     return make_task(f"t-{node}", service, node=node, slot=0, **more)  # type: ignore[arg-type]
 
 
-def test_each_node_that_takes_tasks_gets_one() -> None:
+def test_global_service_gets_one_task_per_available_node() -> None:
     service = everywhere()
     decision = run(
         global_mode.decide,
@@ -197,7 +197,7 @@ def test_each_node_that_takes_tasks_gets_one() -> None:
     assert desires(decision) == {}
 
 
-def test_a_node_that_matches_no_more_gives_its_task_up() -> None:
+def test_global_task_stops_when_node_no_longer_matches() -> None:
     service = everywhere("node.labels.disk==ssd")
     fits, not_any_more = make_node("n1", labels={"disk": "ssd"}), make_node("n2")
     decision = run(
@@ -208,7 +208,7 @@ def test_a_node_that_matches_no_more_gives_its_task_up() -> None:
     assert run(global_mode.decide, everywhere("nonsense"), make_node()) == NOTHING
 
 
-def test_availability_and_loss() -> None:
+def test_global_task_stops_on_drain_or_removal_not_pause_or_down() -> None:
     service = everywhere()
     drained = run(
         global_mode.decide, service, make_node("n1", availability="drain"), on("n1", service)
@@ -222,7 +222,7 @@ def test_availability_and_loss() -> None:
     assert desires(removed) == {"t-n1": S.SHUTDOWN}
 
 
-def test_a_node_that_is_not_heard_of_gets_none_that_it_would_lose_again() -> None:
+def test_node_without_session_gets_no_global_task() -> None:
     service = everywhere()
     lost = make_node("n1", session=False, lost_since=at(0))
     waiting = on("n1", service, state=S.PENDING)
@@ -231,7 +231,7 @@ def test_a_node_that_is_not_heard_of_gets_none_that_it_would_lose_again() -> Non
     assert created(run(global_mode.decide, service, make_node("n1")))
 
 
-def test_a_global_task_that_ended_is_followed_on_its_node() -> None:
+def test_failed_global_task_is_restarted_on_same_node() -> None:
     service = everywhere()
     decision = run(
         global_mode.decide, service, make_node("n1"), on("n1", service, state=S.FAILED)
@@ -264,7 +264,7 @@ def part(name: str, service: Service, **more: object) -> Task:
     return make_task(name, service, **fields)  # type: ignore[arg-type]
 
 
-def test_a_job_fills_as_many_slots_as_it_may() -> None:
+def test_job_runs_up_to_max_concurrent_tasks() -> None:
     service = job(5, 2)
     decision = run(job_modes.decide, service, make_node())
     assert slots(decision) == [1, 2]
@@ -275,13 +275,13 @@ def test_a_job_fills_as_many_slots_as_it_may() -> None:
     assert slots(run(job_modes.decide, job(3, 0), make_node())) == [1, 2, 3]
 
 
-def test_a_job_that_is_done_rests() -> None:
+def test_completed_job_creates_no_tasks() -> None:
     service = job(2, 2)
     done = [part(f"t{n}", service, slot=n, state=S.COMPLETE) for n in (1, 2)]
     assert run(job_modes.decide, service, make_node(), *done) == NOTHING
 
 
-def test_a_failed_part_is_followed_and_any_means_on_failure() -> None:
+def test_failed_job_task_is_restarted_unless_policy_is_none() -> None:
     service = job(1)
     failed = part("t1", service, state=S.FAILED)
     decision = run(job_modes.decide, service, make_node(), failed)
@@ -293,7 +293,7 @@ def test_a_failed_part_is_followed_and_any_means_on_failure() -> None:
     assert not created(run(job_modes.decide, never, make_node(), spent))
 
 
-def test_what_still_runs_beside_a_completed_part_stops() -> None:
+def test_duplicate_of_completed_job_task_is_stopped() -> None:
     service = job(1)
     done = part("t1", service, state=S.COMPLETE)
     double = part("t2", service, created=1)
@@ -301,7 +301,7 @@ def test_what_still_runs_beside_a_completed_part_stops() -> None:
     assert desires(decision) == {"t2": S.SHUTDOWN}
 
 
-def test_a_new_iteration_removes_what_is_unfinished_of_the_one_before() -> None:
+def test_new_iteration_removes_unfinished_tasks_of_previous_one() -> None:
     before, service = job(2, 2, 0), job(2, 2, 1)
     old = [part("t1", before, slot=1, state=S.COMPLETE), part("t2", before, slot=2)]
     decision = run(job_modes.decide, service, make_node(), *old)
@@ -309,7 +309,7 @@ def test_a_new_iteration_removes_what_is_unfinished_of_the_one_before() -> None:
     assert [(task.slot, task.job_iteration) for task in created(decision)] == [(1, 1), (2, 1)]
 
 
-def test_a_job_made_smaller_removes_the_slots_above() -> None:
+def test_shrinking_a_job_removes_the_higher_slots() -> None:
     service = job(1)
     tasks = [
         part("t1", service, slot=1, state=S.COMPLETE),
@@ -320,7 +320,7 @@ def test_a_job_made_smaller_removes_the_slots_above() -> None:
     assert run(job_modes.decide, service, make_node(), tasks[0], tasks[2]) == NOTHING
 
 
-def test_a_global_job_runs_once_on_each_node_that_fits() -> None:
+def test_global_job_runs_once_on_each_matching_node() -> None:
     placement = Placement(constraints=("node.labels.disk==ssd",))
     spec = make_spec(mode=ServiceMode(global_job=GlobalJob()), placement=placement)
     service = make_service(spec=spec, job_status=JobStatus())
@@ -349,7 +349,7 @@ def test_a_global_job_runs_once_on_each_node_that_fits() -> None:
     assert run(job_modes.decide, unreadable, *nodes) == NOTHING
 
 
-def test_a_removed_node_gives_up_its_part_of_a_job_unless_it_is_done() -> None:
+def test_unfinished_global_job_task_stops_when_node_is_removed() -> None:
     spec = make_spec(mode=ServiceMode(global_job=GlobalJob()))
     service = make_service(spec=spec, job_status=JobStatus())
     tasks = [
@@ -359,7 +359,7 @@ def test_a_removed_node_gives_up_its_part_of_a_job_unless_it_is_done() -> None:
     assert desires(run(job_modes.decide, service, *tasks)) == {"t1": S.SHUTDOWN}
 
 
-def test_a_drained_node_gives_up_its_part_of_a_job() -> None:
+def test_global_job_task_stops_when_node_is_drained() -> None:
     spec = make_spec(mode=ServiceMode(global_job=GlobalJob()))
     service = make_service(spec=spec, job_status=JobStatus())
     task = part("t1", service, slot=0)
@@ -370,7 +370,7 @@ def test_a_drained_node_gives_up_its_part_of_a_job() -> None:
 # -- removal -----------------------------------------------------------------------------------
 
 
-def test_every_task_of_a_service_that_is_gone_is_to_go() -> None:
+def test_all_tasks_of_removed_service_are_marked_for_removal() -> None:
     tasks = [
         make_task("t1"),
         make_task("t2", slot=2, desired_state=S.SHUTDOWN, state=S.FAILED),

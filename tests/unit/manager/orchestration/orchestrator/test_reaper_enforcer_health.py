@@ -72,17 +72,17 @@ def ended(count: int, service: Service | None = None, **more: object) -> list[Ta
         (20, []),
     ],
 )
-def test_the_limit_counts_the_living_task_too(limit: int | None, gone: list[str]) -> None:
+def test_history_limit_includes_the_running_task(limit: int | None, gone: list[str]) -> None:
     living = make_task("t9", created=99)
     node = make_node()
     assert reap(limited(limit), make_service(), node, *ended(7), living) == gone
 
 
-def test_without_a_cluster_object_the_limit_is_dockers() -> None:
+def test_history_limit_defaults_to_dockers() -> None:
     assert reap(make_service(), make_node(), *ended(7)) == ["h0", "h1"]
 
 
-def test_the_last_end_of_a_slot_is_kept_so_that_it_is_not_filled_again() -> None:
+def test_last_task_of_slot_is_kept_to_prevent_refill() -> None:
     assert reap(limited(0), make_service(), make_node(), *ended(3)) == ["h0", "h1"]
     mode = ServiceMode(replicated_job=ReplicatedJob())
     never = RestartPolicy(condition="none")
@@ -91,7 +91,7 @@ def test_the_last_end_of_a_slot_is_kept_so_that_it_is_not_filled_again() -> None
     assert reap(limited(0), job, make_node(), *parts) == ["h0", "h1"]
 
 
-def test_what_counts_attempts_is_kept() -> None:
+def test_history_needed_for_max_attempts_is_kept() -> None:
     service = make_service(spec=make_spec(restart=RestartPolicy(max_attempts=5)))
     living = make_task("t9", created=99)
     assert reap(limited(2), service, make_node(), *ended(7), living) == ["h0", "h1"]
@@ -116,7 +116,7 @@ def test_history_is_kept_per_slot_and_per_node_of_global_services() -> None:
     assert reap(limited(1), service, *nodes, *tasks) == ["n10", "n20"]
 
 
-def test_running_tasks_and_those_that_still_stop_are_never_deleted() -> None:
+def test_running_and_stopping_tasks_are_never_deleted() -> None:
     tasks = [
         make_task("t1", desired_state=S.SHUTDOWN),
         make_task("t2", desired_state=S.REMOVE, created=1),
@@ -125,7 +125,7 @@ def test_running_tasks_and_those_that_still_stop_are_never_deleted() -> None:
     assert reap(limited(0), make_service(), make_node(), *tasks) == []
 
 
-def test_a_removed_task_goes_once_it_has_ended_or_its_node_is_gone() -> None:
+def test_removed_task_is_deleted_once_stopped_or_its_node_is_gone() -> None:
     removed = make_task("t1", desired_state=S.REMOVE)
     stopped = replace(removed, status=replace(removed.status, state=S.SHUTDOWN))
     service, node = make_service(), make_node()
@@ -136,7 +136,7 @@ def test_a_removed_task_goes_once_it_has_ended_or_its_node_is_gone() -> None:
 
 
 @pytest.mark.parametrize("held", ["now", "before", "by a task", ""])
-def test_what_was_replaced_goes_with_the_last_that_may_want_it(held: str) -> None:
+def test_replaced_secret_is_deleted_once_nothing_references_it(held: str) -> None:
     refers, plain = make_spec(secrets=(SecretReference(secret_id="old"),)), make_spec()
     before = refers if held == "before" else None
     service = make_service("s1", refers if held == "now" else plain, previous_spec=before)
@@ -164,7 +164,7 @@ def version(number: int) -> ServiceVersion:
     )
 
 
-def test_a_spec_before_the_last_ten_goes_with_its_last_task() -> None:
+def test_spec_older_than_last_ten_is_deleted_with_its_last_task() -> None:
     service = make_service(spec_version=12)
     versions = [version(n) for n in range(1, 5)]
     task = make_task("t1", service, spec_version=2)
@@ -199,7 +199,7 @@ def test_tasks_of_a_node_that_is_down_for_a_day_are_orphaned() -> None:
         assert orphans(node, make_task("t1"), now=day) == NOTHING
 
 
-# -- what does not fit any more ----------------------------------------------------------------
+# -- constraint enforcement --------------------------------------------------------------------
 
 
 def enforce(*objects: StoredObject) -> dict[str, str]:
@@ -211,7 +211,7 @@ def enforce(*objects: StoredObject) -> dict[str, str]:
 SSD = Placement(constraints=("node.labels.disk==ssd",))
 
 
-def test_a_task_whose_constraint_holds_no_more_stops() -> None:
+def test_task_stops_when_its_constraint_no_longer_matches() -> None:
     service = make_service(spec=make_spec(placement=SSD))
     task = make_task("t1", service)
     assert enforce(service, task, make_node("n1", labels={"disk": "ssd"})) == {}
@@ -229,12 +229,12 @@ def test_a_task_whose_constraint_holds_no_more_stops() -> None:
         make_node("n1", state=NodeState.DOWN),
     ],
 )
-def test_nodes_that_are_paused_drained_down_or_gone_are_left_alone(node: StoredObject) -> None:
+def test_enforcer_ignores_paused_drained_down_or_removed_nodes(node: StoredObject) -> None:
     service = make_service(spec=make_spec(placement=SSD))
     assert enforce(service, make_task("t1", service), node) == {}
 
 
-def test_what_is_not_there_or_not_to_be_is_left_alone() -> None:
+def test_enforcer_ignores_stopping_failed_and_pending_tasks() -> None:
     service = make_service(spec=make_spec(placement=SSD))
     tasks = [
         make_task("t1", service, desired_state=S.SHUTDOWN),
@@ -245,7 +245,7 @@ def test_what_is_not_there_or_not_to_be_is_left_alone() -> None:
     assert enforce(make_node("n1"), make_task("t1", service)) == {}, "its service is gone"
 
 
-def test_a_clean_task_is_judged_by_the_present_constraints_a_dirty_one_by_its_own() -> None:
+def test_enforcer_leaves_outdated_tasks_to_the_updater() -> None:
     old = make_service(spec=make_spec())
     clean = make_service(spec=make_spec(placement=SSD), spec_version=2)
     dirty = make_service(spec=make_spec(placement=SSD, image="app:2"), spec_version=2)
@@ -262,7 +262,7 @@ def reserving(generic: dict[str, int | tuple[str, ...]] | None = None) -> Servic
     return make_spec(reserve=make_resources(1, 4 * GIB, generic=generic or {}))
 
 
-def test_what_the_node_has_no_more_is_taken_from_the_youngest() -> None:
+def test_newest_task_stops_when_node_lacks_reserved_resources() -> None:
     service = make_service(spec=reserving())
     tasks = [make_task(f"t{n}", service, slot=n, created=n) for n in (1, 2, 3)]
     reason = "assigned node no longer has the reserved resources"
@@ -282,7 +282,7 @@ def test_what_the_node_has_no_more_is_taken_from_the_youngest() -> None:
         ({"ssd": 2}, ["t1", "t2"]),
     ],
 )
-def test_generic_resources_too(
+def test_task_stops_when_node_lacks_generic_resources(
     has: dict[str, int | tuple[str, ...]], left: Sequence[str]
 ) -> None:
     service = make_service(spec=reserving({"ssd": 1, "gpu": 1}))
@@ -291,7 +291,7 @@ def test_generic_resources_too(
     assert list(enforce(service, node, *tasks)) == left
 
 
-def test_a_name_that_is_reserved_is_one_tasks_alone() -> None:
+def test_named_generic_resource_is_exclusive_to_one_task() -> None:
     named = make_resources(0, 0)
     named = replace(named, generic_resources=make_generic("gpu", ("g1",)))
     service = make_service(spec=make_spec(reserve=named))
@@ -326,7 +326,7 @@ def test_a_node_with_a_session_is_ready() -> None:
     assert updated(health(back), type(back))["n1"].lost_since is None
 
 
-def test_a_node_that_is_silent_for_the_grace_is_down() -> None:
+def test_node_without_session_is_down_after_grace_period() -> None:
     silent = make_node("n1", session=False)
     first = health(silent)
     assert first.wake_at == at(103.5)
@@ -340,7 +340,7 @@ def test_a_node_that_is_silent_for_the_grace_is_down() -> None:
 
 
 @pytest.mark.parametrize("session", [True, False])
-def test_a_node_that_left_is_down_at_once_and_returns_like_any_other(session: bool) -> None:
+def test_node_that_left_is_down_immediately_and_can_return(session: bool) -> None:
     left = make_node("n1", session=session, left=True)
     down = updated(health(left), Node)["n1"]
     assert (down.state, down.message) == (NodeState.DOWN, "left the cluster")
@@ -354,8 +354,8 @@ def test_a_node_that_never_had_a_session_stays_unknown() -> None:
     assert health(make_node("n1", state=NodeState.UNKNOWN, session=False)) == NOTHING
 
 
-def test_a_doubted_session_counts_for_nothing() -> None:
-    """Its key may exist until a dead manager's lease ends; the leader does not wait."""
+def test_doubted_session_counts_as_no_session() -> None:
+    """Its key may exist until a dead manager's lease expires; the leader does not wait."""
     doubted = make_node("n1", doubted="s1")
     assert doubted.session is not None
     first = health(doubted)
@@ -370,7 +370,7 @@ def test_a_doubted_session_counts_for_nothing() -> None:
         assert health(down, 104) == NOTHING
 
 
-def test_another_session_ends_the_doubt() -> None:
+def test_new_session_clears_doubted_flag() -> None:
     other = NodeSession(manager=NodeID("m2"), session="s2")
     back = make_node("n1", doubted="s1", lost_since=at(99))
     back = replace(back, session=other)
@@ -379,7 +379,7 @@ def test_another_session_ends_the_doubt() -> None:
     assert health(node) == NOTHING
 
 
-def test_a_node_whose_host_lives_without_its_daemons_is_waited_for_but_not_for_ever() -> None:
+def test_reachable_host_without_daemons_gets_limited_extra_grace() -> None:
     lost = make_node("n1", session=False, lost_since=at(100))
     spared = replace(lost, answered_at=at(103))
     assert health(lost, 103).wake_at == at(103.5)
@@ -393,7 +393,7 @@ def test_a_node_whose_host_lives_without_its_daemons_is_waited_for_but_not_for_e
     assert (back.lost_since, back.answered_at) == (None, None)
 
 
-def test_the_grace_grows_with_the_heartbeat() -> None:
+def test_grace_period_grows_with_heartbeat_period() -> None:
     assert node_health.grace_period(1, timedelta(seconds=5)) == timedelta(seconds=11.5)
     spec = ClusterSpec(dispatcher=DispatcherConfig(heartbeat_period=5_000_000_000))
     view = tables(make_node("n1", session=False), make_cluster(spec=spec))
@@ -403,7 +403,7 @@ def test_the_grace_grows_with_the_heartbeat() -> None:
     assert node_health.decide(view, "n1", at(112), Ids()).wake_at == at(122.5)
 
 
-def test_the_grace_grows_with_the_cluster() -> None:
+def test_grace_period_grows_with_cluster_size() -> None:
     assert node_health.grace_period(500) == timedelta(seconds=3.5)
     assert node_health.grace_period(5000) == timedelta(seconds=35)
     silent = make_node("n1", session=False)
@@ -411,7 +411,7 @@ def test_the_grace_grows_with_the_cluster() -> None:
     assert silent.id == NodeID("n1")
 
 
-def test_nodes_have_time_to_find_the_manager_of_a_cluster_that_was_forced_anew() -> None:
+def test_nodes_get_extra_grace_after_force_new_cluster() -> None:
     forced = make_cluster(forced_at=at(5))
 
     def judged(lost: float, now: float) -> Decision:

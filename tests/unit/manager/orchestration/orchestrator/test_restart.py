@@ -76,15 +76,15 @@ def desires(decision: Decision) -> dict[str, S]:
     return {name: task.desired_state for name, task in updated(decision).items()}
 
 
-# -- the end of a task -------------------------------------------------------------------------
+# -- task exits --------------------------------------------------------------------------------
 
 
-def test_a_slot_that_is_well_needs_nothing() -> None:
+def test_healthy_slot_needs_no_change() -> None:
     assert heal(serviced(), [make_task()]) == NOTHING
     assert heal(serviced(), [make_task(node=None, state=S.PENDING)]) == NOTHING
 
 
-def test_a_dead_task_is_followed_after_the_delay() -> None:
+def test_failed_task_is_replaced_after_restart_delay() -> None:
     dead = make_task(state=S.FAILED, err="exit code 3")
     decision = heal(serviced(policy(delay=7)), [dead])
     assert desires(decision) == {"t1": S.SHUTDOWN}
@@ -96,13 +96,13 @@ def test_a_dead_task_is_followed_after_the_delay() -> None:
     assert len(decision.groups) == 1, "the old and the new task of a slot are one"
 
 
-def test_without_a_delay_it_is_to_run_at_once() -> None:
+def test_replacement_starts_immediately_without_delay() -> None:
     (new,) = created(heal(serviced(policy(delay=0)), [make_task(state=S.COMPLETE)]))
     assert (new.desired_state, new.start_after) == (S.RUNNING, None)
     assert new.reason == "replaces task t1, which is complete"
 
 
-def test_a_dead_task_of_a_drained_node_is_followed_at_once() -> None:
+def test_failed_task_on_drained_node_is_replaced_without_delay() -> None:
     decision = heal(
         serviced(policy(delay=7)),
         [make_task(state=S.FAILED)],
@@ -124,14 +124,16 @@ def test_a_dead_task_of_a_drained_node_is_followed_at_once() -> None:
         ("none", S.COMPLETE, False),
     ],
 )
-def test_conditions(condition: str, state: S, followed: bool) -> None:
+def test_restart_condition_decides_whether_task_is_replaced(
+    condition: str, state: S, followed: bool
+) -> None:
     decision = heal(serviced(policy(condition)), [make_task(state=state)])
     assert bool(created(decision)) is followed
     assert desires(decision) == {"t1": S.SHUTDOWN}
 
 
 def ended(count: int, service: Service, every: float = 10) -> list[Task]:
-    """Return tasks of one slot that failed one after the other; the last is still wanted."""
+    """Return one slot's successively failed tasks; the last is still wanted."""
     tasks = [
         make_task(
             f"t{n}",
@@ -147,7 +149,7 @@ def ended(count: int, service: Service, every: float = 10) -> list[Task]:
 
 
 @pytest.mark.parametrize(("ends", "followed"), [(1, True), (3, True), (4, False), (5, False)])
-def test_max_attempts_are_restarts_of_the_slot(ends: int, followed: bool) -> None:
+def test_max_attempts_counts_restarts_of_the_slot(ends: int, followed: bool) -> None:
     service = serviced(policy(attempts=3))
     assert bool(created(heal(service, ended(ends, service)))) is followed
 
@@ -159,7 +161,7 @@ def test_attempts_before_the_window_do_not_count() -> None:
     assert not created(heal(narrow, ended(6, narrow)))
 
 
-def test_attempts_are_of_one_version_and_only_ends_by_themselves() -> None:
+def test_attempts_exclude_other_versions_and_stopped_tasks() -> None:
     service = serviced(policy(attempts=1))
     tasks = ended(2, service)
     assert not created(heal(service, tasks))
@@ -169,7 +171,7 @@ def test_attempts_are_of_one_version_and_only_ends_by_themselves() -> None:
     assert created(heal(service, [stopped, tasks[1]]))
 
 
-# -- nodes that go -----------------------------------------------------------------------------
+# -- lost and drained nodes --------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -182,10 +184,10 @@ def test_attempts_are_of_one_version_and_only_ends_by_themselves() -> None:
     ],
 )
 @pytest.mark.parametrize("condition", ["any", "on-failure", "none"])
-def test_a_task_moves_at_once_whatever_the_policy(
+def test_task_moves_off_lost_node_regardless_of_restart_policy(
     nodes: list[Node], why: str, condition: str
 ) -> None:
-    """The policy is for tasks that end by themselves; this one lost its node."""
+    """The policy applies to tasks that exit; this one lost its node."""
     decision = heal(serviced(policy(condition, delay=30)), [make_task()], *nodes)
     assert desires(decision) == {"t1": S.SHUTDOWN}
     (new,) = created(decision)
@@ -194,14 +196,14 @@ def test_a_task_moves_at_once_whatever_the_policy(
     assert updated(decision)["t1"].reason == why
 
 
-def test_a_task_orphaned_with_its_node_moves_at_once_too() -> None:
+def test_orphaned_task_is_replaced_immediately() -> None:
     orphan = make_task(state=S.ORPHANED, err="its node was removed")
     (new,) = created(heal(serviced(policy("none", delay=30)), [orphan], make_node("n2")))
     assert (new.desired_state, new.start_after) == (S.RUNNING, None)
     assert new.reason == "replaces task t1: node n1 was removed"
 
 
-def test_what_runs_on_a_drained_node_is_waited_for_and_on_a_lost_one_not() -> None:
+def test_replacement_waits_for_task_on_drained_but_not_down_node() -> None:
     drained = heal(serviced(), [make_task()], make_node("n1", availability="drain"))
     assert created(drained)[0].desired_state is S.READY
     lost = heal(serviced(), [make_task()], make_node("n1", state=NodeState.DOWN))
@@ -218,7 +220,7 @@ def test_what_runs_on_a_drained_node_is_waited_for_and_on_a_lost_one_not() -> No
     assert new.desired_state is S.READY
 
 
-def test_what_a_lost_node_has_not_taken_yet_moves_before_the_node_is_down() -> None:
+def test_unaccepted_task_moves_before_lost_node_is_marked_down() -> None:
     lost = make_node("n1", session=False, lost_since=at(0))
     waits = make_task(state=S.ASSIGNED, node="n1")
     (new,) = created(heal(serviced(), [waits], lost))
@@ -229,7 +231,7 @@ def test_what_a_lost_node_has_not_taken_yet_moves_before_the_node_is_down() -> N
     assert heal(serviced(), [waits], make_node("n1")) == NOTHING
 
 
-def test_what_runs_is_waited_for_and_not_the_lost_one_that_it_replaced() -> None:
+def test_replacement_waits_for_running_task_not_lost_predecessor() -> None:
     lost = make_task("t0", desired_state=S.SHUTDOWN, node="n3")
     runs = make_task(node="n1", replaces=TaskID("t0"))
     drained = make_node("n1", availability="drain")
@@ -240,12 +242,12 @@ def test_what_runs_is_waited_for_and_not_the_lost_one_that_it_replaced() -> None
     assert new.desired_state is S.READY
 
 
-def test_a_task_without_a_node_description_is_called_by_its_id() -> None:
+def test_reason_uses_node_id_if_node_has_no_description() -> None:
     node = make_node("n1", availability="drain", description=None)
     assert updated(heal(serviced(), [make_task()], node))["t1"].reason == "node n1 is drained"
 
 
-def test_a_global_services_task_goes_without_a_successor() -> None:
+def test_global_task_on_drained_node_is_not_replaced() -> None:
     service = serviced(mode=ServiceMode(global_=Global()))
     task = make_task(service=service, slot=0)
     decision = heal(service, [task], make_node("n1", availability="drain"), slot_key=(0, "n1"))
@@ -258,7 +260,7 @@ def test_a_global_services_task_goes_without_a_successor() -> None:
 DRAINED = (make_node("n1", availability="drain"), make_node("n2"))
 
 
-def test_a_drained_task_serves_until_its_successor_runs() -> None:
+def test_drained_task_serves_until_its_replacement_runs() -> None:
     service = serviced(update=START_FIRST)
     old = make_task()
     decision = heal(service, [old], *DRAINED)
@@ -273,7 +275,7 @@ def test_a_drained_task_serves_until_its_successor_runs() -> None:
     assert desires(heal(service, [old, running], *DRAINED)) == {"t1": S.SHUTDOWN}
 
 
-def test_of_two_that_leave_the_one_that_serves_stays() -> None:
+def test_with_both_nodes_drained_the_serving_task_is_kept() -> None:
     service = serviced(update=START_FIRST)
     drained = [make_node(n, availability="drain") for n in ("n1", "n2")]
     starting = make_task("t2", node="n2", state=S.STARTING, created=1, replaces=TaskID("t1"))
@@ -289,8 +291,8 @@ def test_drained_task_that_does_not_run_is_not_kept() -> None:
     assert desires(starting) == {"t1": S.SHUTDOWN}
 
 
-def test_a_successor_that_dies_beside_a_drained_task_is_followed_by_the_policy() -> None:
-    """Otherwise it would be replaced all the time, as fast as a container can fail."""
+def test_failed_replacement_of_drained_task_follows_restart_policy() -> None:
+    """Otherwise it would be replaced as fast as a container can fail."""
     service = serviced(policy(delay=7, attempts=2), update=START_FIRST)
     old = make_task()
     dead = make_task(
@@ -311,7 +313,7 @@ def test_a_successor_that_dies_beside_a_drained_task_is_followed_by_the_policy()
     assert heal(service, [old, *earlier, rest], *DRAINED) == NOTHING
 
 
-def test_a_successor_that_cannot_be_prepared_is_not_followed_before_its_time() -> None:
+def test_rejected_replacement_is_not_retried_before_its_delay() -> None:
     """With a drained node and a missing image, tasks must not be replaced without a pause."""
     service = serviced(policy(delay=7), update=START_FIRST)
     dead = make_task("t2", service, node="n2", state=S.REJECTED, created=99)
@@ -322,7 +324,7 @@ def test_a_successor_that_cannot_be_prepared_is_not_followed_before_its_time() -
     assert created(lost), "nothing serves: somewhere it may be had"
 
 
-def test_a_successor_that_dies_beside_a_task_that_stays() -> None:
+def test_failed_start_first_replacement_is_retried_and_old_task_kept() -> None:
     service = serviced(policy(delay=7), update=START_FIRST)
     first = old(make_task())
     dead = make_task("t2", service, state=S.FAILED, created=1, replaces=TaskID("t1"))
@@ -335,17 +337,17 @@ def test_a_successor_that_dies_beside_a_task_that_stays() -> None:
     assert not created(heal(never, [first, dead]))
 
 
-def test_beside_a_task_that_is_right_nothing_is_followed() -> None:
-    """The task was to be replaced, and then the service got its old spec back."""
+def test_failed_task_beside_up_to_date_task_is_not_replaced() -> None:
+    """The task was about to be replaced, and then the service's spec was reverted."""
     service = serviced(update=START_FIRST)
     for dead in (make_task("t2", state=S.FAILED, created=1), make_task("t2", state=S.ORPHANED)):
-        for one in (dead, old(dead)):
-            decision = heal(service, [make_task(), replace(one, replaces=TaskID("t1"))])
+        for variant in (dead, old(dead)):
+            decision = heal(service, [make_task(), replace(variant, replaces=TaskID("t1"))])
             assert desires(decision) == {"t2": S.SHUTDOWN}
             assert not created(decision)
 
 
-def test_a_dead_task_beside_two_living_ones_is_not_followed() -> None:
+def test_failed_task_beside_two_live_tasks_is_not_replaced() -> None:
     service = serviced(update=START_FIRST)
     first = old(make_task())
     dead = make_task("t2", service, state=S.FAILED, created=1, replaces=TaskID("t1"))
@@ -355,21 +357,21 @@ def test_a_dead_task_beside_two_living_ones_is_not_followed() -> None:
     assert not created(decision)
 
 
-def test_of_two_that_start_the_newer_stays() -> None:
+def test_of_two_starting_tasks_the_newer_up_to_date_one_is_kept() -> None:
     older = make_task("t1", state=S.STARTING)
     newer = make_task("t2", state=S.STARTING, created=1)
     assert desires(heal(serviced(), [older, newer])) == {"t1": S.SHUTDOWN}
     assert desires(heal(serviced(), [older, old(newer)])) == {"t2": S.SHUTDOWN}
 
 
-def test_what_serves_is_never_stopped_for_what_does_not() -> None:
+def test_serving_task_is_never_stopped_for_a_starting_one() -> None:
     starting = make_task("t2", state=S.STARTING, created=1)
     assert heal(serviced(), [old(make_task()), starting]) == NOTHING
     assert desires(heal(serviced(), [make_task(), starting])) == {"t2": S.SHUTDOWN}
     assert desires(heal(serviced(), [old(make_task()), old(starting)])) == {"t2": S.SHUTDOWN}
 
 
-def test_of_two_that_serve_the_one_of_the_services_spec_stays() -> None:
+def test_of_two_serving_tasks_the_up_to_date_one_is_kept() -> None:
     first, second = make_task("t1"), make_task("t2", created=1)
     for stays, goes in ((first, old(second)), (second, old(first)), (first, second)):
         decision = heal(serviced(), [stays, goes])
@@ -377,7 +379,7 @@ def test_of_two_that_serve_the_one_of_the_services_spec_stays() -> None:
         assert updated(decision)[goes.id].reason == f"replaced by task {stays.id}"
 
 
-def test_a_version_that_was_taken_back_has_no_say_in_restarts() -> None:
+def test_rolled_back_version_does_not_affect_restarts() -> None:
     service = serviced(policy(delay=7))
     died = make_task("t1", state=S.FAILED)
     tried = old(make_task("t2", state=S.FAILED, created=1, replaces=TaskID("t1")))
@@ -406,8 +408,8 @@ def test_a_held_task_starts_once_its_delay_is_over() -> None:
     assert start(make_task()) == NOTHING
 
 
-def test_what_ends_before_its_time_to_start_is_followed_after_it() -> None:
-    """A missing image must not be requested without a pause."""
+def test_task_rejected_during_delay_is_replaced_after_the_delay() -> None:
+    """A missing image must not be pulled in a tight loop."""
     task = held(start_after=at(112), state=S.REJECTED)
     assert (
         heal(
@@ -424,7 +426,7 @@ def test_what_ends_before_its_time_to_start_is_followed_after_it() -> None:
     assert new.start_after == at(107)
 
 
-def test_a_held_task_waits_for_the_one_before_it_but_not_for_ever() -> None:
+def test_held_task_waits_for_predecessor_up_to_a_timeout() -> None:
     node = make_node("n1")
     before = make_task("t1", desired_state=S.SHUTDOWN)
     task = held(replaces=TaskID("t1"))
@@ -439,7 +441,7 @@ def test_a_held_task_waits_for_the_one_before_it_but_not_for_ever() -> None:
     assert start(node, before, replace(task, start_after=at(99))).wake_at == at(99)
 
 
-def test_a_held_task_waits_as_long_as_the_one_before_may_take_to_stop() -> None:
+def test_held_task_waits_for_predecessor_stop_grace_period() -> None:
     """Two databases on one volume are worse than a delay."""
     slow = make_service(spec=make_spec(stop_grace_period=180 * SECOND))
     before = make_task("t1", slow, desired_state=S.SHUTDOWN)
@@ -449,7 +451,7 @@ def test_a_held_task_waits_as_long_as_the_one_before_may_take_to_stop() -> None:
     assert desires(late) == {"t2": S.RUNNING}
 
 
-def test_of_several_held_tasks_the_earliest_wakes() -> None:
+def test_decider_wakes_for_earliest_held_task() -> None:
     first, second = held(start_after=at(20)), held(start_after=at(15))
     decision = start(first, replace(second, id=TaskID("t3")))
     assert decision == Decision(wake_at=at(15))
@@ -457,11 +459,11 @@ def test_of_several_held_tasks_the_earliest_wakes() -> None:
     assert (desires(mixed), mixed.wake_at) == ({"t3": S.RUNNING}, at(20))
 
 
-def test_a_jobs_task_is_to_complete() -> None:
+def test_held_job_task_gets_desired_state_complete() -> None:
     assert desires(start(held(job_iteration=0))) == {"t2": S.COMPLETE}
 
 
-def test_a_new_task_of_a_job_belongs_to_the_iteration() -> None:
+def test_new_job_task_belongs_to_current_iteration() -> None:
     spec: ServiceSpec = make_spec(mode=ServiceMode(replicated_job=ReplicatedJob()))
     service = make_service(spec=spec, job_status=JobStatus(iteration=3))
     view = tables(service)

@@ -1,4 +1,4 @@
-"""Rolling updates and rollbacks, step by step: each setting, and each way to end."""
+"""Rolling updates and rollbacks, step by step: each setting and each outcome."""
 
 from collections.abc import Callable, Sequence
 
@@ -49,7 +49,7 @@ from tests.unit.manager.orchestration.orchestrator.rollouts import (
 # -- what an update is -------------------------------------------------------------------------
 
 
-def test_nothing_to_update() -> None:
+def test_up_to_date_service_or_job_needs_no_update() -> None:
     service = make_service()
     for objects in ([], [service], [service, make_task("t1", service)]):
         assert update.decide(tables(*objects), "s1", at(0), Ids()) == NOTHING
@@ -65,13 +65,13 @@ def test_nothing_to_update() -> None:
         lambda spec: replace(spec, mode=make_spec(replicas=3).mode),
     ],
 )
-def test_what_makes_no_other_task_updates_nothing(
+def test_change_outside_task_template_replaces_no_task(
     change: Callable[[ServiceSpec], ServiceSpec],
 ) -> None:
     assert Rollout(change=change).decide(0) == NOTHING
 
 
-def test_a_change_of_ports_or_template_updates() -> None:
+def test_port_or_template_change_replaces_tasks() -> None:
     port = PortConfig(target_port=80)
     changes: Sequence[Callable[[ServiceSpec], ServiceSpec]] = (
         lambda spec: replace(spec, endpoint_spec=make_spec(ports=(port,)).endpoint_spec),
@@ -90,7 +90,7 @@ def constrained(*constraints: str) -> Callable[[ServiceSpec], ServiceSpec]:
     return change
 
 
-def test_tasks_that_fit_new_constraints_stay() -> None:
+def test_tasks_matching_new_constraints_are_not_replaced() -> None:
     assert Rollout(change=constrained("node.id!=n2")).step(0) == [2]
     assert Rollout(change=constrained("nonsense")).step(0) == [1]
     before = Placement(constraints=("node.id!=n9",))
@@ -106,7 +106,7 @@ def test_tasks_that_fit_new_constraints_stay() -> None:
 # -- pace --------------------------------------------------------------------------------------
 
 
-def test_stop_first_one_at_a_time_in_the_order_of_slots() -> None:
+def test_stop_first_replaces_one_slot_at_a_time_in_order() -> None:
     rollout = Rollout()
     assert rollout.step(0) == [1]
     assert rollout.state() is UpdateState.UPDATING
@@ -139,7 +139,7 @@ def test_stop_first_one_at_a_time_in_the_order_of_slots() -> None:
     assert rollout.decide(99) == NOTHING
 
 
-def test_start_first_keeps_the_old_one_until_the_new_one_runs() -> None:
+def test_start_first_keeps_old_task_until_new_one_runs() -> None:
     rollout = Rollout(config(order="start-first"))
     assert rollout.step(0) == [1]
     assert rollout.wanted(1) == [1, 2]
@@ -147,7 +147,7 @@ def test_start_first_keeps_the_old_one_until_the_new_one_runs() -> None:
     assert (new.replaces, new.desired_state) == ("old1", S.RUNNING)
 
 
-def test_start_first_replaces_what_does_not_run_at_once() -> None:
+def test_start_first_stops_non_running_task_immediately() -> None:
     rollout = Rollout(config(order="start-first"))
     rollout.report(1, S.STARTING, 0)
     decision = rollout.decide(0)
@@ -161,28 +161,28 @@ def test_start_first_replaces_what_does_not_run_at_once() -> None:
 @pytest.mark.parametrize(
     ("order", "state"), [("start-first", S.RUNNING), ("stop-first", S.STARTING)]
 )
-def test_other_updates_go_on_whatever_is_reported(order: str, state: S) -> None:
+def test_other_replacements_are_not_guarded_by_task_status(order: str, state: S) -> None:
     rollout = Rollout(config(order=order))
     rollout.report(1, state, 0)
     assert {group.unchanged_statuses for group in rollout.decide(0).groups} == {()}
 
 
-def test_what_does_not_run_is_updated_first() -> None:
+def test_non_running_task_is_updated_first() -> None:
     rollout = Rollout()
     rollout.report(3, S.PREPARING, 0)
     assert rollout.step(0) == [3]
 
 
 @pytest.mark.parametrize(("parallelism", "slots"), [(1, [1]), (2, [1, 2]), (0, [1, 2, 3])])
-def test_parallelism(parallelism: int, slots: list[int]) -> None:
+def test_parallelism_limits_slots_updated_at_once(parallelism: int, slots: list[int]) -> None:
     assert Rollout(config(parallelism)).step(0) == slots
 
 
-def test_without_a_config_one_at_a_time() -> None:
+def test_default_parallelism_is_one() -> None:
     assert Rollout(None).step(0) == [1]
 
 
-def test_the_delay_counts_from_when_a_slot_runs() -> None:
+def test_update_delay_starts_when_new_task_runs() -> None:
     rollout = Rollout(config(delay=10))
     rollout.step(0)
     rollout.run(3, 1)
@@ -192,7 +192,7 @@ def test_the_delay_counts_from_when_a_slot_runs() -> None:
     assert rollout.step(13) == [2]
 
 
-def test_a_replacement_that_is_late_frees_its_place_and_counts_as_failed() -> None:
+def test_replacement_past_deadline_fails_and_frees_its_slot() -> None:
     rollout = Rollout(
         config(failure_action="continue"), labels={"shoal.update.deadline": "60s"}
     )
@@ -205,7 +205,7 @@ def test_a_replacement_that_is_late_frees_its_place_and_counts_as_failed() -> No
     assert len(progress.failed) == 1
 
 
-def test_the_deadline_is_five_minutes_and_what_the_user_allows_by_default() -> None:
+def test_default_deadline_is_five_minutes_plus_monitor_and_grace() -> None:
     """The monitor period and the old task's stop grace period are added."""
     rollout = Rollout(config(monitor=7))
     rollout.step(0)
@@ -219,8 +219,8 @@ def test_the_deadline_is_five_minutes_and_what_the_user_allows_by_default() -> N
     assert slow.decide(1).wake_at == at(300 + 7 + 900)
 
 
-def test_a_task_is_not_late_while_its_image_comes() -> None:
-    """Its host reports progress every minute. After that it has as long as any other task."""
+def test_default_deadline_is_extended_while_image_is_pulled() -> None:
+    """The node reports progress every minute; the deadline counts from the last report."""
     rollout = Rollout()
     rollout.step(0)
     for now in range(60, 1201, 60):
@@ -240,8 +240,8 @@ def test_a_task_is_not_late_while_its_image_comes() -> None:
     assert said.state() is UpdateState.PAUSED, "the user's own deadline is meant"
 
 
-def test_a_task_that_gets_healthy_is_not_late() -> None:
-    """Its health check ends that, and may have a start period of any length."""
+def test_default_deadline_does_not_apply_while_waiting_for_health() -> None:
+    """The health check ends that wait, and its start period may be of any length."""
     rollout = Rollout()
     rollout.step(0)
     rollout.report(1, S.STARTING, 5)
@@ -259,7 +259,7 @@ def test_a_task_that_gets_healthy_is_not_late() -> None:
     assert said.state() is UpdateState.PAUSED, "the user's own deadline is meant"
 
 
-def test_a_slot_whose_task_is_moved_before_it_runs_stays_busy() -> None:
+def test_slot_stays_busy_if_new_task_moves_before_running() -> None:
     """The slot is down because of the update, whatever starts it again."""
     rollout = Rollout()
     rollout.step(0)
@@ -276,7 +276,7 @@ def test_a_slot_whose_task_is_moved_before_it_runs_stays_busy() -> None:
     assert rollout.step(2) == [2]
 
 
-def test_a_slot_that_is_given_up_is_no_longer_watched() -> None:
+def test_removed_slot_is_no_longer_monitored() -> None:
     rollout = Rollout()
     rollout.step(0)
     rollout.view.put(replace(rollout.new(1), desired_state=S.REMOVE))
@@ -293,7 +293,7 @@ def test_a_slot_whose_task_was_reaped_keeps_its_delay() -> None:
     assert rollout.step(11) == [2]
 
 
-def test_a_slot_whose_task_never_came_to_be_is_begun_again() -> None:
+def test_slot_is_updated_again_if_its_task_was_never_created() -> None:
     """The service's change was written, the slot's was not: the store was unavailable."""
     rollout = Rollout()
     decision = rollout.decide(0)
@@ -304,10 +304,10 @@ def test_a_slot_whose_task_never_came_to_be_is_begun_again() -> None:
     assert len(progress.slots) == 1
 
 
-# -- beginning anew ----------------------------------------------------------------------------
+# -- restarting an update ----------------------------------------------------------------------
 
 
-def test_a_new_spec_ends_the_update_before_it() -> None:
+def test_new_spec_supersedes_update_in_progress() -> None:
     rollout = Rollout()
     rollout.step(0)
     service = rollout.service
@@ -320,7 +320,7 @@ def test_a_new_spec_ends_the_update_before_it() -> None:
     assert status.started_at == at(1)
 
 
-def test_an_update_asked_for_again_counts_the_slots_that_are_down() -> None:
+def test_repeated_update_counts_slots_that_are_already_down() -> None:
     """The tasks stay the same, so slots that the earlier update took down still count."""
     rollout = Rollout()
     rollout.step(0)
@@ -335,7 +335,7 @@ def test_an_update_asked_for_again_counts_the_slots_that_are_down() -> None:
     assert rollout.step(3) == [2]
 
 
-def test_what_the_new_task_waited_for_is_waited_for_on() -> None:
+def test_superseding_task_still_waits_for_original_task() -> None:
     rollout = Rollout()
     rollout.step(0)
     service = rollout.service
@@ -345,7 +345,7 @@ def test_what_the_new_task_waited_for_is_waited_for_on() -> None:
     assert rollout.new(1).desired_state is S.READY
 
 
-def test_a_rollback_that_the_user_asked_for() -> None:
+def test_manual_rollback_uses_rollback_config() -> None:
     rollout = Rollout(config(3), config(2))
     status = UpdateStatus(state=UpdateState.ROLLBACK_STARTED, started_at=at(0), message="asked")
     rollout.view.put(replace(rollout.service, update_status=status))
@@ -357,7 +357,7 @@ def test_a_rollback_that_the_user_asked_for() -> None:
     assert idle.state() is UpdateState.ROLLBACK_COMPLETED
 
 
-def test_a_paused_update_goes_on_when_the_user_says_so() -> None:
+def test_paused_update_resumes_on_request() -> None:
     rollout = Rollout()
     rollout.step(0)
     failed_at(rollout, 1, 1)
@@ -366,7 +366,7 @@ def test_a_paused_update_goes_on_when_the_user_says_so() -> None:
     assert rollout.state() is UpdateState.UPDATING
 
 
-def test_a_slot_that_was_over_by_policy_is_updated_too() -> None:
+def test_slot_finished_under_restart_policy_is_updated_too() -> None:
     rollout = Rollout(restart=RestartPolicy(condition="none"), replicas=1)
     task = rollout.new(1)
     over = replace(task.status, state=S.COMPLETE)
@@ -378,7 +378,7 @@ def test_a_slot_that_was_over_by_policy_is_updated_too() -> None:
     assert rollout.state() is UpdateState.PAUSED
 
 
-def test_a_removed_slot_and_a_task_that_still_stops() -> None:
+def test_update_skips_removed_and_stopping_slots() -> None:
     rollout = Rollout()
     rollout.view.put(replace(rollout.new(2), desired_state=S.REMOVE))
     rollout.view.put(replace(rollout.new(1), desired_state=S.SHUTDOWN))
@@ -406,7 +406,7 @@ def everywhere(nodes: Sequence[Node], config_: UpdateConfig, *ports: PortConfig)
     return tables(new, *nodes, *tasks)
 
 
-def test_a_global_service_is_updated_on_the_nodes_that_take_tasks() -> None:
+def test_global_service_is_updated_only_on_available_nodes() -> None:
     nodes = [
         make_node("n1"),
         make_node("n2", availability="pause"),
@@ -420,7 +420,7 @@ def test_a_global_service_is_updated_on_the_nodes_that_take_tasks() -> None:
     assert updated(decision)["old-n1"].desired_state is S.SHUTDOWN
 
 
-def test_a_global_service_is_not_updated_where_it_may_have_no_task() -> None:
+def test_global_service_is_not_updated_on_non_matching_nodes() -> None:
     """Otherwise the global mode would stop each task that the update creates, forever."""
     view = everywhere([make_node("n1")], config(0))
     service = view.service(ServiceID("s1"))
@@ -433,7 +433,7 @@ def test_a_global_service_is_not_updated_where_it_may_have_no_task() -> None:
         assert created(update.decide(view, "s1", at(0), Ids())) == []
 
 
-def test_a_port_of_the_host_makes_start_first_stop_first_on_the_same_node() -> None:
+def test_fixed_host_port_forces_stop_first_on_same_node() -> None:
     host = PortConfig(target_port=80, published_port=8080, publish_mode="host")
     free = PortConfig(target_port=80, publish_mode="host")
     for port, stops in ((host, True), (free, False)):
@@ -442,7 +442,7 @@ def test_a_port_of_the_host_makes_start_first_stop_first_on_the_same_node() -> N
         assert ("old-n1" in updated(decision)) is stops
 
 
-def test_progress_is_kept_in_the_service_alone() -> None:
+def test_update_progress_is_stored_in_the_service() -> None:
     rollout = Rollout()
     rollout.step(0)
     progress = rollout.service.update

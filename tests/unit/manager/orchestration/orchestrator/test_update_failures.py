@@ -10,7 +10,7 @@ from shoal.model.states import UpdateState
 from tests.unit.manager.orchestration.orchestrator.rollouts import Rollout, config, failed_at
 
 
-def test_an_early_end_pauses() -> None:
+def test_early_task_exit_pauses_update() -> None:
     rollout = Rollout()
     rollout.step(0)
     failed_at(rollout, 1, 1)
@@ -26,7 +26,7 @@ def test_an_early_end_pauses() -> None:
 
 
 @pytest.mark.parametrize("state", [S.COMPLETE, S.FAILED, S.REJECTED])
-def test_an_end_within_the_monitor_period_is_a_failure(state: S) -> None:
+def test_exit_within_monitor_period_is_a_failure(state: S) -> None:
     rollout = Rollout(config(monitor=10))
     rollout.step(0)
     rollout.run(1, 1)
@@ -36,7 +36,7 @@ def test_an_end_within_the_monitor_period_is_a_failure(state: S) -> None:
     assert rollout.state() is UpdateState.PAUSED
 
 
-def test_an_end_after_it_is_not() -> None:
+def test_exit_after_monitor_period_is_not_a_failure() -> None:
     rollout = Rollout(config(monitor=2, delay=30))
     rollout.step(0)
     rollout.run(1, 1)
@@ -45,7 +45,7 @@ def test_an_end_after_it_is_not() -> None:
     assert rollout.state() is UpdateState.UPDATING
 
 
-def test_a_ratio_of_failures_is_allowed() -> None:
+def test_failures_within_max_failure_ratio_are_tolerated() -> None:
     rollout = Rollout(config(parallelism=0, max_failure_ratio=0.34))
     rollout.step(0)
     failed_at(rollout, 1, 1)
@@ -54,7 +54,7 @@ def test_a_ratio_of_failures_is_allowed() -> None:
     assert rollout.state() is UpdateState.PAUSED
 
 
-def test_continue_goes_on_and_completes() -> None:
+def test_failure_action_continue_completes_the_update() -> None:
     rollout = Rollout(
         config(failure_action="continue"), restart=RestartPolicy(condition="none")
     )
@@ -69,7 +69,7 @@ def test_continue_goes_on_and_completes() -> None:
     assert rollout.state() is UpdateState.COMPLETED
 
 
-def test_what_cannot_be_rolled_back_to_is_paused_and_says_why() -> None:
+def test_impossible_rollback_pauses_update_with_reason() -> None:
     """The previous spec names a network that was removed meanwhile, so it cannot be written."""
     rollout = Rollout(config(failure_action="rollback"))
     rollout.step(0)
@@ -90,7 +90,7 @@ def test_what_cannot_be_rolled_back_to_is_paused_and_says_why() -> None:
     )
 
 
-def test_rollback_takes_the_spec_before_and_its_own_settings() -> None:
+def test_rollback_uses_previous_spec_and_rollback_config() -> None:
     rollout = Rollout(config(failure_action="rollback"), config(2, order="start-first"))
     rollout.step(0)
     rollout.run(1, 1)
@@ -132,7 +132,7 @@ def test_a_rollback_is_not_rolled_back() -> None:
     assert rollout.state() is UpdateState.ROLLBACK_PAUSED
 
 
-def test_without_a_spec_before_rollback_pauses() -> None:
+def test_rollback_without_previous_spec_pauses() -> None:
     rollout = Rollout(config(failure_action="rollback"))
     rollout.view.put(replace(rollout.service, previous_spec=None))
     rollout.step(0)

@@ -49,11 +49,13 @@ def refusal(
         ({"subnet": ""}, "no free subnet in the cluster's node pool"),
     ],
 )
-def test_ready(fields: dict[str, object], sentence: str | None) -> None:
+def test_ready_filter_rejects_unavailable_nodes(
+    fields: dict[str, object], sentence: str | None
+) -> None:
     assert refusal(make_spec(), make_node(**fields)) == sentence  # type: ignore[arg-type]
 
 
-def test_resources_count_what_runs_there() -> None:
+def test_resource_filter_subtracts_running_reservations() -> None:
     spec = make_spec(reserve=make_resources(2, 5 * GIB))
     service = make_service(spec=spec)
     node = make_node()
@@ -65,13 +67,13 @@ def test_resources_count_what_runs_there() -> None:
     assert refusal(greedy, node) == "not enough CPU"
 
 
-def test_a_node_that_has_not_described_itself_has_nothing() -> None:
+def test_undescribed_node_has_no_resources() -> None:
     node = make_node(description=None)
     assert refusal(make_spec(), node) is None
     assert refusal(make_spec(reserve=make_resources(1, 0)), node) == "not enough CPU"
 
 
-def test_generic_resources_by_number_and_by_name() -> None:
+def test_generic_resources_are_counted_by_number_and_name() -> None:
     node = make_node(resources=make_resources(generic={"ssd": 2, "gpu": ("g1", "g2")}))
     spec = make_spec(reserve=make_resources(0, 0, generic={"ssd": 1, "gpu": 2}))
     assert refusal(spec, node) is None
@@ -82,13 +84,13 @@ def test_generic_resources_by_number_and_by_name() -> None:
     assert refusal(spec, make_node()) == "not enough ssd"
 
 
-def test_constraints_say_which_one() -> None:
+def test_constraint_filter_names_failing_constraint() -> None:
     spec = make_spec(placement=Placement(constraints=("node.labels.disk == ssd",)))
     assert refusal(spec, make_node(labels={"disk": "ssd"})) is None
     assert refusal(spec, make_node()) == "constraint node.labels.disk==ssd"
 
 
-def test_a_constraint_that_cannot_be_read_matches_no_node() -> None:
+def test_malformed_constraint_matches_no_node() -> None:
     spec = make_spec(placement=Placement(constraints=("nonsense",)))
     sentence = refusal(spec, make_node())
     assert sentence is not None
@@ -107,13 +109,13 @@ def test_a_constraint_that_cannot_be_read_matches_no_node() -> None:
         (Platform(architecture="amd64", os="windows"), True),
     ],
 )
-def test_platform(wanted: Platform, refused: bool) -> None:
+def test_platform_filter_matches_architecture_and_os(wanted: Platform, refused: bool) -> None:
     spec = make_spec(placement=Placement(platforms=(wanted,)))
     expected = "image is not made for linux/amd64" if refused else None
     assert refusal(spec, make_node()) == expected
 
 
-def test_one_platform_of_several_is_enough_and_an_unknown_node_has_none() -> None:
+def test_any_listed_platform_suffices_but_unknown_node_matches_none() -> None:
     two = Placement(platforms=(Platform(architecture="arm64"), Platform(architecture="amd64")))
     assert refusal(make_spec(placement=two), make_node()) is None
     said = refusal(make_spec(placement=two), make_node(description=None))
@@ -151,13 +153,13 @@ def test_a_host_port_is_taken_until_its_task_has_ended() -> None:
     assert refusal(any_port, node, tables(node, make_task(service=service))) is None
 
 
-def test_max_replicas_per_node() -> None:
+def test_max_replicas_filter_rejects_full_node() -> None:
     spec = make_spec(placement=Placement(max_replicas=2))
     assert refusal(spec, make_node(), n1=1) is None
     assert refusal(spec, make_node(), n1=2) == "max replicas per node (2) reached"
 
 
-def test_filters_that_have_nothing_to_ask_are_left_out() -> None:
+def test_irrelevant_filters_are_skipped() -> None:
     assert pipeline.relevant_filters(demand_of(make_spec(), {})) == (
         filters.ready,
         filters.subnet,
@@ -172,10 +174,10 @@ def test_filters_that_have_nothing_to_ask_are_left_out() -> None:
     assert pipeline.relevant_filters(replace(full, plugins=("nas",))) == filters.NODE_FILTERS
     empty = demand_of(make_spec(), {})
     load = Load(tables(make_node()))
-    assert all(one(empty, make_node(), load) is None for one in filters.NODE_FILTERS)
+    assert all(check(empty, make_node(), load) is None for check in filters.NODE_FILTERS)
 
 
-def test_the_sentence_counts_nodes_by_reason() -> None:
+def test_message_counts_nodes_by_reason() -> None:
     lacks = ["not enough memory"] * 2 + ["constraint node.labels.disk==ssd"] * 3
     assert pipeline.explain(lacks) == (
         "no suitable node (3 of 5: constraint node.labels.disk==ssd; 2 of 5: not enough memory)"

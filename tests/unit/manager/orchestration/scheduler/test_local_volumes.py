@@ -30,7 +30,7 @@ START_FIRST = UpdateConfig(order="start-first")
 
 
 def mounts(*names: str) -> tuple[Mount, ...]:
-    return tuple(Mount(type="volume", source=each, target=f"/{each}") for each in names)
+    return tuple(Mount(type="volume", source=name, target=f"/{name}") for name in names)
 
 
 def on(node: str) -> Placement:
@@ -43,8 +43,8 @@ class Hosts(World):
     def __init__(self) -> None:
         super().__init__()
         self.put(make_cluster())
-        for each in ("n1", "n2", "n3"):
-            self.set_node(each)
+        for name in ("n1", "n2", "n3"):
+            self.set_node(name)
 
     def set_node(self, name: str, **more: Any) -> None:
         self.put(make_node(name, labels={"is": name}, **more))
@@ -73,7 +73,7 @@ class Hosts(World):
         return sorted(placed, key=lambda task: task.slot)
 
     def places(self, name: str = "db") -> list[str]:
-        """At rest: the node of each slot, or why it waits."""
+        """Settle, then return each slot's node or the reason why it is pending."""
         self.wait(1)
         self.settle()
         return [task.node_id or task.status.err for task in self.wanted(name)]
@@ -103,7 +103,9 @@ def hosts() -> Hosts:
         ),
     ],
 )
-def test_it_waits_for_its_host(hosts: Hosts, change: dict[str, Any], why: str) -> None:
+def test_task_waits_for_the_node_with_its_volume(
+    hosts: Hosts, change: dict[str, Any], why: str
+) -> None:
     hosts.set_node("n2", **change)
     assert hosts.places()[0] == (
         f"waits for volume data on host-n2 (node is {why}; last resort, to start with an empty"
@@ -114,7 +116,7 @@ def test_it_waits_for_its_host(hosts: Hosts, change: dict[str, Any], why: str) -
     assert hosts.places() == ["n2"]
 
 
-def test_the_label_lets_it_leave_one_host_that_is_away(hosts: Hosts) -> None:
+def test_abandon_label_lets_task_leave_one_unavailable_node(hosts: Hosts) -> None:
     hosts.deploy(labels={ABANDON_VOLUMES: "other, HOST-n2"})
     assert hosts.places() == ["n2"]
     hosts.reports("n3", local=("data",))  # the operator has copied it there
@@ -125,7 +127,7 @@ def test_the_label_lets_it_leave_one_host_that_is_away(hosts: Hosts) -> None:
     assert "on host-n3 (node is drained)" in hosts.places()[0]
 
 
-def test_a_removed_host_is_waited_for_and_known_when_it_joins_again(hosts: Hosts) -> None:
+def test_task_waits_for_removed_node_and_follows_it_on_rejoin(hosts: Hosts) -> None:
     node = hosts.tables.node(NodeID("n2"))
     assert node is not None
     hosts.drop("n2")
@@ -136,21 +138,21 @@ def test_a_removed_host_is_waited_for_and_known_when_it_joins_again(hosts: Hosts
     assert hosts.places() == ["n4"]
 
 
-def test_a_new_constraint_does_not_move_it_unasked(hosts: Hosts) -> None:
+def test_new_constraint_does_not_move_task_without_abandon_label(hosts: Hosts) -> None:
     hosts.deploy(placement=on("n1"))
     assert "host-n2 (constraint node.labels.is==n1)" in hosts.places()[0]
     hosts.deploy(placement=on("n1"), labels={ABANDON_VOLUMES: "n2"})
     assert hosts.places() == ["n1"]
 
 
-def test_without_the_pin_it_moves(hosts: Hosts) -> None:
+def test_unpinned_task_moves_off_drained_node(hosts: Hosts) -> None:
     hosts.set_node("n2", availability="drain")
     hosts.settle()
     hosts.deploy(image="app:2", labels={PIN_VOLUMES: "False"})
     assert hosts.places() == ["n1"]
 
 
-def test_replicas_and_other_services_share_it_and_are_not_rebalanced(hosts: Hosts) -> None:
+def test_tasks_sharing_a_volume_stay_together_despite_rebalance(hosts: Hosts) -> None:
     hosts.deploy(replicas=3, labels={REBALANCE: "true", SHARE_VOLUMES: "true"})
     hosts.deploy("backup")
     hosts.deploy("new", "other", replicas=2, labels={SHARE_VOLUMES: "true"})
@@ -159,7 +161,7 @@ def test_replicas_and_other_services_share_it_and_are_not_rebalanced(hosts: Host
     assert hosts.places("new") + hosts.places("twin") == ["n1"] * 3
 
 
-def test_a_service_that_is_bound_to_another_host_gets_its_own(hosts: Hosts) -> None:
+def test_service_constrained_to_another_node_gets_own_volume(hosts: Hosts) -> None:
     hosts.deploy("second", placement=on("n3"))
     assert hosts.places("second") == ["n3"]
 
@@ -173,7 +175,9 @@ def test_a_service_that_is_bound_to_another_host_gets_its_own(hosts: Hosts) -> N
         ("v", Placement(max_replicas=1)),
     ],
 )
-def test_replicas_with_volumes_of_their_own(volume: str, placement: Placement | None) -> None:
+def test_replicas_with_own_volumes_stay_on_their_nodes(
+    volume: str, placement: Placement | None
+) -> None:
     hosts = Hosts()
     hosts.deploy(volumes=volume, replicas=2, placement=placement)
     assert hosts.places() == ["n1", "n2"]
@@ -186,7 +190,7 @@ def test_replicas_with_volumes_of_their_own(volume: str, placement: Placement | 
     assert others == ["n2", "n3"]
 
 
-def test_volumes_of_one_service_are_created_on_one_host() -> None:
+def test_volumes_of_one_service_are_created_on_one_node() -> None:
     hosts = Hosts()
     for name, volumes in (("one", "a"), ("two", "b"), ("both", "a b")):
         hosts.deploy(name, volumes)
@@ -198,7 +202,7 @@ def test_volumes_of_one_service_are_created_on_one_host() -> None:
     )
 
 
-def test_a_service_that_is_created_again_waits_for_its_earlier_task(hosts: Hosts) -> None:
+def test_recreated_service_waits_for_old_task_to_release_volume(hosts: Hosts) -> None:
     [old] = hosts.wanted()
     hosts.remove()
     hosts.deploy()
@@ -207,7 +211,7 @@ def test_a_service_that_is_created_again_waits_for_its_earlier_task(hosts: Hosts
     assert hosts.places() == ["n2"]
 
 
-def test_a_claim_goes_when_service_and_volume_are_gone(hosts: Hosts) -> None:
+def test_claim_is_deleted_when_service_and_volume_are_gone(hosts: Hosts) -> None:
     hosts.reports("n2", local=("data",))
     hosts.remove()
     hosts.settle()
@@ -217,13 +221,13 @@ def test_a_claim_goes_when_service_and_volume_are_gone(hosts: Hosts) -> None:
     assert not hosts.tables.all_keyed(VolumeClaim)
 
 
-def test_a_volume_that_its_host_has_on_a_file_server_holds_nobody(hosts: Hosts) -> None:
+def test_network_volume_does_not_pin_task(hosts: Hosts) -> None:
     hosts.reports("n2", other=("data",))
     hosts.set_node("n2", availability="drain")
     assert hosts.places() == ["n1"]
 
 
-def test_tasks_of_an_earlier_version_keep_the_hosts_on_which_they_ran_last() -> None:
+def test_tasks_from_older_version_keep_their_last_nodes() -> None:
     hosts = Hosts()
     service = make_service(spec=make_spec(name="db", replicas=2, mounts=mounts("data")))
     hosts.put(service)
@@ -237,7 +241,7 @@ def test_tasks_of_an_earlier_version_keep_the_hosts_on_which_they_ran_last() -> 
 
 
 @pytest.mark.parametrize("mode", [None, ServiceMode(global_=Global())])
-def test_it_updates_stop_first(mode: ServiceMode | None) -> None:
+def test_service_with_local_volume_always_updates_stop_first(mode: ServiceMode | None) -> None:
     hosts = Hosts()
     hosts.deploy(mode=mode)
     before = hosts.places()
@@ -260,7 +264,9 @@ def test_it_updates_stop_first(mode: ServiceMode | None) -> None:
         ("v-{{ .Task.ID }}", "", "", False),
     ],
 )
-def test_which_volumes_are_local(source: str, driver: str, kind: str, is_local: bool) -> None:
+def test_volume_is_local_depending_on_driver_type_and_name(
+    source: str, driver: str, kind: str, is_local: bool
+) -> None:
     options = VolumeOptions(driver_config=DriverConfig(name=driver, options={"type": kind}))
     mount = Mount(type="volume", source=source, target="/v", volume_options=options)
     assert local_volumes(make_spec(mounts=(mount,))) == ((source,) if is_local else ())
@@ -274,7 +280,7 @@ def test_which_volumes_are_local(source: str, driver: str, kind: str, is_local: 
         ("rclone/docker-volume-rclone", (), "n3"),
     ],
 )
-def test_the_scope_of_a_plugin_decides(
+def test_plugin_scope_decides_whether_volume_pins_task(
     driver: str, notes: tuple[Entry, ...], place: str
 ) -> None:
     hosts, entries = Hosts(), ((VOLUME, f"{driver}:latest"), *notes)

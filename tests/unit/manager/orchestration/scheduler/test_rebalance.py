@@ -1,4 +1,4 @@
-"""Services that use new nodes: one task moves at a time, and then it ends."""
+"""Rebalancing onto new nodes: one task moves at a time, until balanced."""
 
 from collections import Counter
 from datetime import timedelta
@@ -50,14 +50,14 @@ def test_a_new_node_gets_its_share() -> None:
     assert any("has fewer tasks" in task.reason for task in there.running("s1"))
 
 
-def test_nothing_moves_where_nobody_asked_for_it() -> None:
+def test_nothing_moves_without_rebalance_label() -> None:
     there = world(make_node("n1"), make_node("n2"), labels={})
     join(there, make_node("n3"))
     there.settle()
     assert spread(there) == {"n1": 3, "n2": 3}
 
 
-def test_a_node_is_waited_for_and_one_task_moves_at_a_time() -> None:
+def test_rebalance_waits_for_stable_node_and_moves_one_at_a_time() -> None:
     there = world(make_node("n1"), replicas=4)
     join(there, make_node("n2"))
     there.settle(STABLE_FOR - timedelta(seconds=1))
@@ -83,7 +83,7 @@ def test_start_first_keeps_every_slot_served() -> None:
     assert spread(there) == {"n1": 2, "n2": 2}
 
 
-def test_labels_that_tasks_are_spread_over_come_first() -> None:
+def test_spread_preferences_take_priority_over_node_balance() -> None:
     there = world(
         make_node("a1", labels={"zone": "a"}),
         make_node("a2", labels={"zone": "a"}),
@@ -99,14 +99,14 @@ def test_labels_that_tasks_are_spread_over_come_first() -> None:
 
 
 @pytest.mark.parametrize("availability", ["drain", "pause"])
-def test_a_node_that_takes_nothing_draws_nothing(availability: str) -> None:
+def test_drained_or_paused_node_attracts_no_tasks(availability: str) -> None:
     there = world(make_node("n1"), replicas=3)
     join(there, make_node("n2", availability=availability))
     there.settle()
     assert spread(there) == {"n1": 3}
 
 
-def test_a_full_node_and_one_where_tasks_fail_draw_nothing() -> None:
+def test_rebalance_gives_up_on_node_where_tasks_fail() -> None:
     there = world(make_node("n1"), replicas=3, placement=Placement(max_replicas=3))
     there.fails = lambda task: task.node_id == "n2"
     join(there, make_node("n2"))
