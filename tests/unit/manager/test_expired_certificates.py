@@ -1,4 +1,4 @@
-"""Hosts that were off until their certificate expired: which of them may come back."""
+"""Which nodes may rejoin after their certificate expired while they were off."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -82,7 +82,7 @@ def node(name: str, role: Role = Role.WORKER) -> Node:
     return Node(id=NodeID(name), spec=NodeSpec(role=role.value))
 
 
-async def test_a_node_that_is_away_gets_a_certificate_for_the_key_it_has() -> None:
+async def test_offline_node_renews_expired_certificate_with_its_key() -> None:
     async with scene(node("n2")) as there:
         expired = there.expired()
         csr = new_csr_pem(expired.key_pem)
@@ -92,7 +92,7 @@ async def test_a_node_that_is_away_gets_a_certificate_for_the_key_it_has() -> No
         assert certificate.not_valid_after_utc > there.clock.now() + DEFAULT_LIFETIME / 2
 
 
-async def test_others_are_refused() -> None:
+async def test_renewal_rejects_unknown_connected_or_foreign_nodes() -> None:
     async with scene(node("n2"), node("n3")) as there:
         session = encode(NodeSession(manager=NodeID("n1"), session="s"))
         await there.stored.kv.txn((), (Put(session_key("n3").encode(), session),))
@@ -108,7 +108,7 @@ async def test_others_are_refused() -> None:
                 await there.joining.renew_expired(identity.certificate_pem, new_csr_pem(key))
 
 
-async def test_a_manager_signs_for_itself_and_etcd_follows(tmp_path: Path) -> None:
+async def test_manager_renews_its_own_node_and_etcd_certificates(tmp_path: Path) -> None:
     async with scene(node("n1", Role.MANAGER)) as there:
         files = ManagerFiles(HostConfig(state=str(tmp_path), run=str(tmp_path)))
         store = IdentityStore(tmp_path / "identity")
@@ -128,6 +128,6 @@ async def test_a_manager_signs_for_itself_and_etcd_follows(tmp_path: Path) -> No
         (etcd,) = load_chain(await asyncio.to_thread(Path(files.tls.cert).read_bytes))
         assert etcd.not_valid_after_utc > there.clock.now() + timedelta(days=10 * 365)
         names = etcd.extensions.get_extension_for_class(SubjectAlternativeName).value
-        assert [str(each) for each in names.get_values_for_type(IPAddress)] == [address]
+        assert [str(name) for name in names.get_values_for_type(IPAddress)] == [address]
         await own.renew_if_needed()
         assert current.get() is renewed, "what is valid is the agent's to renew"

@@ -1,4 +1,4 @@
-"""A leader whose host is silent is replaced, and the next one knows when the silence began."""
+"""An unresponsive leader is replaced, and its successor knows for how long it was down."""
 
 import asyncio
 import random
@@ -13,7 +13,7 @@ from tests.doubles.simulated_store import SimulatedEtcd
 
 
 class Hosts:
-    """Which managers can be reached, and who began to lead after which silence."""
+    """Tracks reachable managers, and each new leader with its predecessor's downtime."""
 
     def __init__(self) -> None:
         self.etcd = SimulatedEtcd(random.Random(1))
@@ -37,7 +37,7 @@ class Hosts:
 
 
 @pytest.mark.looptime
-async def test_the_next_leader_knows_how_long_the_one_before_has_been_silent() -> None:
+async def test_new_leader_knows_how_long_the_old_one_was_unresponsive() -> None:
     hosts = Hosts()
     async with stoppable_group() as group:
         group.start(hosts.manager("m1").run(), name="m1")

@@ -1,4 +1,4 @@
-"""A host whose `/networks` can be asked: alone, as a worker, or before a real manager's API."""
+"""A host that serves `/networks`: standalone, as a worker, or with a real manager API."""
 
 import random
 from collections.abc import AsyncIterator, Sequence
@@ -101,7 +101,7 @@ class Engine:
 
 
 class SimulatedNetworking:
-    """The host's network, without a kernel; `there` is where its packets go."""
+    """The host's network, without a kernel; `there` holds its routes."""
 
     def __init__(self) -> None:
         self.networks: tuple[LocalNetwork, ...] = ()
@@ -184,7 +184,7 @@ class Host:
         return body
 
     async def names(self, query: str = "") -> list[str]:
-        return [one["Name"] for one in await self.get(f"/networks{query}")]
+        return [network["Name"] for network in await self.get(f"/networks{query}")]
 
     async def refused(self, method: str, path: str, body: Any = None) -> tuple[int, str]:
         status, answer = await self.client.ask(method, path, body)

@@ -24,7 +24,7 @@ def line(name: str, nanos: int) -> bytes:
 
 
 class Manager:
-    """Tells its past to whoever asks for it, and what is put into the queue to all others."""
+    """A fake manager: serves `past` for history queries, and `live` otherwise."""
 
     def __init__(self) -> None:
         self.past: list[bytes] = []
@@ -49,8 +49,8 @@ class Manager:
         yield self._past() if "until" in query else self._live()
 
     async def _past(self) -> AsyncIterator[bytes]:
-        for each in self.past:
-            yield each
+        for event in self.past:
+            yield event
 
     async def _live(self) -> AsyncIterator[bytes]:
         while (each := await self.live.get()) is not None:
@@ -71,10 +71,10 @@ async def told(
             client.get(f"http://docker/events?{query}") as answer,
         ):
             assert answer.status == 200, await answer.text()
-            yield (json.loads(each) async for each in answer.content)
+            yield (json.loads(raw) async for raw in answer.content)
 
 
-async def test_the_past_of_both_comes_in_order_and_nothing_twice(tmp_path: Path) -> None:
+async def test_past_events_are_merged_in_order_without_duplicates(tmp_path: Path) -> None:
     manager, bus = Manager(), EventBus(SystemClock())
     bus.publish("container", "create", "c1", {"name": "one"})
     nanos = bus.past()[0].nanos
@@ -89,7 +89,7 @@ async def test_the_past_of_both_comes_in_order_and_nothing_twice(tmp_path: Path)
         assert (await anext(events))["Action"] == "start"
 
 
-async def test_the_stream_ends_at_until_and_with_the_manager(tmp_path: Path) -> None:
+async def test_stream_ends_at_until_or_when_manager_disconnects(tmp_path: Path) -> None:
     manager, bus = Manager(), EventBus(SystemClock())
     bus.publish("volume", "create", "v1", {})
     async with asyncio.timeout(10):
@@ -101,7 +101,7 @@ async def test_the_stream_ends_at_until_and_with_the_manager(tmp_path: Path) -> 
             assert [e async for e in events] == []
 
 
-async def test_a_range_that_ends_before_it_begins_is_refused(tmp_path: Path) -> None:
+async def test_invalid_time_range_is_rejected(tmp_path: Path) -> None:
     router = Router()
     router.bind_all(EventHandlers(EventBus(SystemClock()), Manager(), SystemClock()))
     async with EngineServer(router) as server:

@@ -1,4 +1,4 @@
-"""The cluster's part of `info`: from the manager, or what this host knows by itself."""
+"""The cluster's part of `info`: from the manager, or from local state."""
 
 from pathlib import Path
 
@@ -20,7 +20,7 @@ async def failing(call: Call) -> web.StreamResponse:
     raise Unavailable(f"no leader for {call.path}")
 
 
-async def test_a_manager_adds_what_it_knows(tmp_path: Path) -> None:
+async def test_info_includes_manager_data_or_its_error(tmp_path: Path) -> None:
     socket = tmp_path / "manager.sock"
     gateway = ClusterGateway(socket, Node(manager=True), Node(manager=True))
     gateway.stop_waiting()
@@ -39,7 +39,7 @@ async def test_a_manager_adds_what_it_knows(tmp_path: Path) -> None:
         assert found.swarm["LocalNodeState"] == "active"
 
 
-async def test_a_worker_asks_nobody(tmp_path: Path) -> None:
+async def test_worker_builds_info_from_local_state(tmp_path: Path) -> None:
     worker = Node(manager=False)
     found = await ClusterGateway(tmp_path / "none.sock", worker, worker).info()
     assert (found.swarm["ControlAvailable"], found.warnings) == (False, [])

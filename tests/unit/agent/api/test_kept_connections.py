@@ -1,4 +1,4 @@
-"""Requests of the cluster half on connections that stay open, both sides of the agent."""
+"""Keep-alive connections for cluster requests: client to agent, and agent to manager."""
 
 import asyncio
 import gc
@@ -25,7 +25,7 @@ OFTEN = 50
 
 
 class Manager:
-    """Counts the connections that it is asked on, and what it has done."""
+    """A fake manager that records its connections and handled requests."""
 
     def __init__(self) -> None:
         self.connections: set[object] = set()
@@ -89,13 +89,13 @@ async def serving(directory: Path, manager: Manager) -> AsyncIterator[None]:
 
 
 class Client:
-    """One connection that asks again and again."""
+    """A client that reuses one connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
 
     async def ask(self, method: str, path: str, body: str = "") -> bytes:
-        """The whole answer, of a connection that goes on."""
+        """Return the whole response, keeping the connection open."""
         length = f"Content-Length: {len(body)}\r\n" if body else ""
         self.writer.write(f"{method} {path} HTTP/1.1\r\nHost: d\r\n{length}\r\n{body}".encode())
         answer = await self.reader.readuntil(b"\r\n\r\n")
@@ -117,7 +117,7 @@ async def client(socket: Path) -> AsyncIterator[Client]:
         made.writer.close()
 
 
-async def test_both_connections_are_used_again(tmp_path: Path) -> None:
+async def test_client_and_manager_connections_are_reused(tmp_path: Path) -> None:
     manager = Manager()
     async with serving(tmp_path, manager), agent(tmp_path) as socket, client(socket) as one:
         for _ in range(3):
@@ -128,7 +128,7 @@ async def test_both_connections_are_used_again(tmp_path: Path) -> None:
         assert manager.done == ["", "{}"] * 3
 
 
-async def test_a_client_that_wants_the_end_gets_it(tmp_path: Path) -> None:
+async def test_connection_close_and_http_1_0_close_the_connection(tmp_path: Path) -> None:
     async with serving(tmp_path, Manager()), agent(tmp_path) as socket:
         for said in (b"HTTP/1.1\r\nConnection: close\r\n", b"HTTP/1.0\r\n"):
             reader, writer = await asyncio.open_unix_connection(socket)
@@ -137,7 +137,7 @@ async def test_a_client_that_wants_the_end_gets_it(tmp_path: Path) -> None:
             writer.close()
 
 
-async def test_a_client_that_leaves_ends_its_work(tmp_path: Path) -> None:
+async def test_client_disconnect_cancels_the_handler(tmp_path: Path) -> None:
     manager = Manager()
     async with serving(tmp_path, manager), agent(tmp_path) as socket:
         async with client(socket) as one:
@@ -147,7 +147,7 @@ async def test_a_client_that_leaves_ends_its_work(tmp_path: Path) -> None:
         await manager.left.wait()
 
 
-async def test_a_slow_client_holds_nothing_but_its_own_answer(tmp_path: Path) -> None:
+async def test_slow_client_does_not_block_others_or_fill_buffers(tmp_path: Path) -> None:
     manager = Manager()
     async with (
         serving(tmp_path, manager),
@@ -165,7 +165,7 @@ async def test_a_slow_client_holds_nothing_but_its_own_answer(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
-async def test_a_restart_of_the_manager_costs_no_request(tmp_path: Path, method: str) -> None:
+async def test_manager_restart_loses_no_request(tmp_path: Path, method: str) -> None:
     manager = Manager()
     path = "/nodes" if method == "GET" else "/services/create"
     async with agent(tmp_path) as socket, client(socket) as one:
@@ -182,7 +182,7 @@ async def test_a_restart_of_the_manager_costs_no_request(tmp_path: Path, method:
 
 
 class Dying:
-    """Listens like a manager and ends each connection: at once, or when it has read."""
+    """A fake manager that aborts each connection, before or after reading it."""
 
     def __init__(self, *, reads: bool) -> None:
         self.reads = reads
@@ -199,7 +199,7 @@ class Dying:
         writer.transport.abort()
 
 
-async def test_what_may_have_happened_is_not_asked_twice(tmp_path: Path) -> None:
+async def test_request_read_by_dying_manager_is_not_retried(tmp_path: Path) -> None:
     dying = Dying(reads=True)
     async with agent(tmp_path) as socket, client(socket) as one:
         async with await asyncio.start_unix_server(dying, tmp_path / "manager.sock"):
@@ -209,7 +209,7 @@ async def test_what_may_have_happened_is_not_asked_twice(tmp_path: Path) -> None
         assert dying.count == 1
 
 
-async def test_what_was_not_read_is_asked_again(tmp_path: Path) -> None:
+async def test_request_unread_by_dying_manager_is_retried(tmp_path: Path) -> None:
     dying, manager = Dying(reads=False), Manager()
     async with (
         agent(tmp_path) as socket,
@@ -224,7 +224,7 @@ async def test_what_was_not_read_is_asked_again(tmp_path: Path) -> None:
         assert manager.done == ["{}"]
 
 
-async def test_requests_amid_restarts_happen_once(tmp_path: Path) -> None:
+async def test_requests_during_restarts_run_exactly_once(tmp_path: Path) -> None:
     manager = Manager()
     answered: list[str] = []
 
@@ -245,7 +245,7 @@ async def test_requests_amid_restarts_happen_once(tmp_path: Path) -> None:
     assert sorted(manager.done) == sorted(answered)
 
 
-async def test_events_leave_no_connection_behind(tmp_path: Path) -> None:
+async def test_event_stream_leaks_no_connection(tmp_path: Path) -> None:
     manager = Manager()
     gateway = ClusterGateway(tmp_path / "manager.sock", Node(manager=True), Node(manager=True))
     async with asyncio.timeout(PATIENCE), serving(tmp_path, manager):
@@ -255,12 +255,14 @@ async def test_events_leave_no_connection_behind(tmp_path: Path) -> None:
         with warnings.catch_warnings(record=True) as said:
             warnings.simplefilter("always")
             gc.collect()
-        assert [str(each.message) for each in said if each.category is ResourceWarning] == []
+        assert [
+            str(warning.message) for warning in said if warning.category is ResourceWarning
+        ] == []
 
 
 @pytest.mark.parametrize("is_open", [True, False], ids=["kept", "new"])
 @pytest.mark.parametrize("turns", range(10))
-async def test_a_manager_that_stops_answers_a_request_or_leaves_it_unread(
+async def test_stopping_manager_handles_request_or_leaves_it_unread(
     tmp_path: Path, turns: int, is_open: bool
 ) -> None:
     manager, pool = Manager(), UnixClient("the manager", tmp_path / "manager.sock")

@@ -1,4 +1,4 @@
-"""What old clients ask for is taken as their version meant it."""
+"""Requests from old clients are interpreted as their API version defines."""
 
 import pytest
 
@@ -31,7 +31,7 @@ def with_mount(mount: Mount) -> ContainerCreate:
     return ContainerCreate(host_config=HostConfig(mounts=(mount,)))
 
 
-def test_the_newest_version_means_what_it_says() -> None:
+def test_newest_version_request_is_unchanged() -> None:
     asked = ContainerCreate(
         healthcheck=HealthConfig(start_interval=5),
         host_config=HostConfig(annotations={"a": "b"}, console_size=(1, 2), auto_remove=True),
@@ -40,7 +40,7 @@ def test_the_newest_version_means_what_it_says() -> None:
     assert from_version(NEWEST, asked) == asked
 
 
-def test_what_came_later_was_not_said() -> None:
+def test_fields_from_later_versions_are_ignored() -> None:
     host = HostConfig(annotations={"a": "b"}, console_size=(1, 2), auto_remove=True)
     asked = ContainerCreate(healthcheck=HealthConfig(start_interval=5), host_config=host)
     meant = from_version((1, 24), asked)
@@ -50,7 +50,7 @@ def test_what_came_later_was_not_said() -> None:
     assert not place.mac_address
 
 
-def test_options_of_another_type_of_mount_were_no_fault() -> None:
+def test_options_of_other_mount_type_are_ignored_before_1_42() -> None:
     options = TmpfsOptions(size_bytes=1)
     mount = Mount(type="bind", source="/a", target="/b", tmpfs_options=options)
     assert from_version((1, 41), with_mount(mount)).host_config.mounts[0].tmpfs_options is None
@@ -59,14 +59,14 @@ def test_options_of_another_type_of_mount_were_no_fault() -> None:
     )
 
 
-def test_a_read_only_mount_was_that_only_at_its_top() -> None:
+def test_read_only_bind_is_non_recursive_before_1_44() -> None:
     asked = with_mount(Mount(type="bind", source="/a", target="/b", read_only=True))
     meant = from_version((1, 43), asked).host_config.mounts[0]
     assert meant.bind_options == BindOptions(read_only_non_recursive=True)
     assert from_version((1, 44), asked) == asked
 
 
-def test_its_own_names_were_among_the_aliases() -> None:
+def test_aliases_include_short_id_and_hostname_before_1_45() -> None:
     networks = {"bridge": {"Aliases": None}, "web": {"Aliases": ["a"]}}
     shape = {
         "Id": "ab" * 32,
@@ -94,7 +94,7 @@ def test_its_own_names_were_among_the_aliases() -> None:
         ),
     ],
 )
-def test_what_it_would_rely_on_is_refused(
+def test_features_of_later_versions_are_rejected(
     version: tuple[int, int], asked: ContainerCreate, sentence: str
 ) -> None:
     with pytest.raises(InvalidArgument, match=sentence):

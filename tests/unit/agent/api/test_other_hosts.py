@@ -1,4 +1,4 @@
-"""Requests for containers of other hosts, over a stand-in for the manager of this one."""
+"""Requests for containers on other nodes, forwarded through a fake local manager."""
 
 import asyncio
 import io
@@ -27,7 +27,7 @@ from shoal.model.spec.cluster import RemoteManager
 
 
 class Node:
-    """A manager node or a worker, as it is told to be."""
+    """A fake membership: a manager node or a worker."""
 
     def __init__(self, *, manager: bool) -> None:
         self.is_manager = manager
@@ -136,7 +136,7 @@ async def ask(
         return answer.status, await answer.json()
 
 
-async def test_what_is_here_is_answered_here(tmp_path: Path) -> None:
+async def test_local_container_is_served_and_remote_one_is_forwarded(tmp_path: Path) -> None:
     async with serving(tmp_path, manager=True) as socket:
         assert await ask(socket, "GET", "/v1.50/containers/here/json") == (
             200,
@@ -146,7 +146,7 @@ async def test_what_is_here_is_answered_here(tmp_path: Path) -> None:
         assert await ask(socket, "GET", "/v1.50/containers/far/json") == far
 
 
-async def test_a_body_may_name_a_container_of_another_host(tmp_path: Path) -> None:
+async def test_network_connect_is_forwarded_for_remote_container(tmp_path: Path) -> None:
     async with serving(tmp_path, manager=True) as socket:
         path, said = "/networks/red/connect", {"Container": "far"}
         far = (200, {"elsewhere": "red", "said": True})
@@ -157,7 +157,7 @@ async def test_a_body_may_name_a_container_of_another_host(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("manager", [True, False])
-async def test_no_request_goes_further_than_it_may(tmp_path: Path, manager: bool) -> None:
+async def test_workers_and_second_hops_do_not_forward(tmp_path: Path, manager: bool) -> None:
     hop = {"X-Shoal-Hop": "manager"} if manager else {}
     async with serving(tmp_path, manager=manager) as socket:
         status, answer = await ask(socket, "GET", "/containers/far/json", hop)
@@ -174,7 +174,7 @@ async def test_large_bodies_are_streamed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("hop", [False, True])
-async def test_taken_over_connections_keep_half_close(tmp_path: Path, hop: bool) -> None:
+async def test_hijacked_connections_keep_half_close(tmp_path: Path, hop: bool) -> None:
     async with asyncio.timeout(10), serving(tmp_path, manager=True) as agent:
         socket = tmp_path / "manager.sock" if hop else agent
         reader, writer = await asyncio.open_unix_connection(socket)
@@ -193,7 +193,7 @@ async def test_taken_over_connections_keep_half_close(tmp_path: Path, hop: bool)
         writer.close()
 
 
-async def test_refused_takeover_ends_the_connection(tmp_path: Path) -> None:
+async def test_rejected_hijack_closes_the_connection(tmp_path: Path) -> None:
     async with asyncio.timeout(10), serving(tmp_path, manager=True) as socket:
         reader, writer = await asyncio.open_unix_connection(socket)
         writer.write(

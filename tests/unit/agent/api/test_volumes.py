@@ -1,4 +1,4 @@
-"""Volumes that stand for something else, such as a directory of a server."""
+"""Volumes that mount something else, such as an NFS export."""
 
 from collections import Counter
 from pathlib import Path
@@ -37,7 +37,9 @@ def engine(tmp_path: Path) -> Engine:
     )
 
 
-async def test_they_are_neither_measured_nor_pruned(engine: Engine, tmp_path: Path) -> None:
+async def test_volumes_with_options_are_neither_measured_nor_pruned(
+    engine: Engine, tmp_path: Path
+) -> None:
     clock, router = SystemClock(), Router()
     router.bind_all(volumes.VolumeHandlers(engine, clock))
     nothing = cast("Any", None)
@@ -46,8 +48,8 @@ async def test_they_are_neither_measured_nor_pruned(engine: Engine, tmp_path: Pa
     async with EngineServer(router) as server, aiohttp.ClientSession(connector=connector) as us:
         await server.serve_unix(tmp_path / "s")
         async with us.get("http://d/system/df?type=volume") as answer:
-            assert [each["Name"] for each in (await answer.json())["Volumes"]] == ["own"]
+            assert [volume["Name"] for volume in (await answer.json())["Volumes"]] == ["own"]
         async with us.post("http://d/volumes/prune", params={"filters": '{"all":["1"]}'}) as it:
             assert (await it.json())["VolumesDeleted"] == ["own"]
         async with us.get("http://d/volumes") as answer:
-            assert [each["Name"] for each in (await answer.json())["Volumes"]] == ["far"]
+            assert [volume["Name"] for volume in (await answer.json())["Volumes"]] == ["far"]

@@ -1,4 +1,4 @@
-"""`attach/ws`: bytes in, bytes out, in messages of the kind that the client's version knows."""
+"""`attach/ws`: data is sent as text or binary messages, depending on the API version."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -41,7 +41,9 @@ async def connected(directory: Path) -> AsyncIterator[ClientSession]:
 
 
 @pytest.mark.parametrize(("path", "kind"), [("v1.27", "TEXT"), ("v1.44", "BINARY")])
-async def test_a_client_hears_what_it_says(tmp_path: Path, path: str, kind: str) -> None:
+async def test_message_type_depends_on_api_version(
+    tmp_path: Path, path: str, kind: str
+) -> None:
     async with (
         connected(tmp_path) as client,
         client.ws_connect(f"http://d/{path}/ws") as socket,
@@ -56,7 +58,7 @@ async def test_a_client_hears_what_it_says(tmp_path: Path, path: str, kind: str)
         assert (await socket.receive()).data in ("out", b"out")
 
 
-async def test_a_plain_request_is_told_what_is_there(tmp_path: Path) -> None:
+async def test_request_without_upgrade_is_rejected(tmp_path: Path) -> None:
     async with connected(tmp_path) as client, client.get("http://d/ws") as response:
         assert response.status == 400
         assert "websocket" in await response.text()
@@ -72,7 +74,9 @@ async def test_a_plain_request_is_told_what_is_there(tmp_path: Path) -> None:
         ("h=40&w=4294967296", 'invalid resize width \\"4294967296\\": value out of range'),
     ],
 )
-async def test_the_size_of_a_terminal(tmp_path: Path, query: str, said: str) -> None:
+async def test_terminal_size_is_parsed_and_validated(
+    tmp_path: Path, query: str, said: str
+) -> None:
     async with connected(tmp_path) as client, client.get(f"http://d/size?{query}") as response:
         assert said in await response.text()
         assert response.status == (200 if said.startswith("[") else 400)

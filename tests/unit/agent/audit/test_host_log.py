@@ -14,7 +14,7 @@ def entry(number: int, text: str = "") -> Entry:
 
 
 def size_of(directory: Path) -> int:
-    return sum(one.stat().st_size for one in directory.iterdir())
+    return sum(file.stat().st_size for file in directory.iterdir())
 
 
 async def test_the_log_is_bounded_and_keeps_the_newest(tmp_path: Path) -> None:
@@ -23,10 +23,10 @@ async def test_the_log_is_bounded_and_keeps_the_newest(tmp_path: Path) -> None:
         log.append(entry(number, "ä\udc80" * 1000))
     assert FILE_BYTES < size_of(tmp_path) <= 2 * FILE_BYTES
     found = await HostLog(tmp_path).read(Selection(limit=4000))
-    assert [one.time for one in found] == [at(n) for n in range(8999, 4999, -1)]
+    assert [stored.time for stored in found] == [at(n) for n in range(8999, 4999, -1)]
 
 
-async def test_entries_outlast_a_disk_that_refuses_them_and_half_a_line(tmp_path: Path) -> None:
+async def test_entries_survive_write_errors_and_a_partial_line(tmp_path: Path) -> None:
     directory = tmp_path / "not yet" / "audit"
     log = HostLog(directory)
     log.append(entry(1))
@@ -37,16 +37,18 @@ async def test_entries_outlast_a_disk_that_refuses_them_and_half_a_line(tmp_path
     assert await HostLog(directory).read(Selection()) == [entry(2), entry(1)]
 
 
-def test_a_new_route_that_writes_is_recorded() -> None:
+def test_new_write_route_is_audited_by_default() -> None:
     assert action_of(Route("POST", "/gadgets/{name}/enable", ADMIN)) == ("gadget", "enable")
     assert action_of(Route("GET", "/gadgets/{name}", ADMIN)) is None
 
 
-async def test_repeated_reads_miss_nothing_that_is_out_of_order(tmp_path: Path) -> None:
+async def test_repeated_reads_find_out_of_order_entries(tmp_path: Path) -> None:
     log, written = HostLog(tmp_path), []
     for number in (1, 5, 2, 8, 3):
         log.append(entry(number))
         written.append(number)
         for since in (4, 6, 2, 9, 4):
-            wanted = [entry(one) for one in sorted(written, reverse=True) if one >= since]
+            wanted = [
+                entry(second) for second in sorted(written, reverse=True) if second >= since
+            ]
             assert await log.read(Selection(since=at(since))) == wanted

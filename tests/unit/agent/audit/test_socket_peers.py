@@ -32,7 +32,7 @@ async def ask(connector: aiohttp.BaseConnector, url: str = "http://docker") -> s
         return str(await answer.json())
 
 
-async def test_only_the_manager_may_name_somebody_else(tmp_path: Path) -> None:
+async def test_only_the_manager_may_act_for_another_caller(tmp_path: Path) -> None:
     path, manager, authority = tmp_path / "d", tmp_path / "m", TlsAuthority(tmp_path)
     peers, router = SocketPeers("h1", manager, lambda _: ""), Router()
     router.add("GET", "/who", answer_with_caller)

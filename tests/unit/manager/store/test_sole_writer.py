@@ -1,4 +1,4 @@
-"""Only a single manager may read its memory without asking the store."""
+"""Only a sole manager may read its memory without querying the store."""
 
 import asyncio
 
@@ -39,7 +39,9 @@ def node(identity: NodeID, wanted: str, role: NodeRole, *, listed: bool) -> Node
         ("worker", NodeRole.WORKER, True, False),
     ],
 )
-def test_a_node_that_may_write(wanted: str, role: NodeRole, listed: bool, alone: bool) -> None:
+def test_manager_is_sole_writer_only_if_no_other_node_may_write(
+    wanted: str, role: NodeRole, listed: bool, alone: bool
+) -> None:
     memory = Memory()
     is_sole = SoleWriter(memory, ME)
     assert not is_sole()
@@ -52,13 +54,13 @@ def test_a_node_that_may_write(wanted: str, role: NodeRole, listed: bool, alone:
 
 
 class Unasked(SimulatedKV):
-    """A store that fails the test if it is asked."""
+    """A store that fails the test if it is queried."""
 
     def __init__(self) -> None:
         return
 
 
-async def test_memory_is_waited_for_where_it_lags_behind_a_word_given() -> None:
+async def test_sole_writer_waits_for_memory_to_reach_required_revision() -> None:
     memory = Memory()
     barrier = ReadBarrier(Unasked(), memory.wait_for, timeout=0.05, is_sole_writer=lambda: True)
     assert await barrier.wait() == 0

@@ -1,4 +1,4 @@
-"""Tables in layers: finders, indexes, totals, and drafts that do not change what is below."""
+"""Layered tables: finders, indexes, totals, and drafts that leave their base unchanged."""
 
 import msgspec
 
@@ -42,7 +42,7 @@ def generic_task(**more: object) -> Task:
     return make_task(service=FULL, generic_resources=held, **more)  # type: ignore[arg-type]
 
 
-def test_finders_find_by_kind_and_in_the_order_of_ids() -> None:
+def test_finders_return_objects_by_kind_in_id_order() -> None:
     version = ServiceVersion(id="s1/1", service_id=ServiceID("s1"), number=1, spec=make_spec())
     view = tables(
         make_task("t2"),
@@ -81,7 +81,7 @@ def test_an_empty_view_has_nothing() -> None:
     assert view.drop("t1") is None
 
 
-def test_totals_count_what_runs() -> None:
+def test_totals_count_running_tasks() -> None:
     view = tables(generic_task())
     assert view.totals(N1) == NodeTotals(
         nano_cpus=2 * CPU,
@@ -96,23 +96,23 @@ def test_totals_count_what_runs() -> None:
     assert view.totals(N1) == NO_TOTALS
 
 
-def test_totals_leave_out_a_task_that_only_waits_for_its_node() -> None:
+def test_totals_exclude_preassigned_pending_task() -> None:
     """A global task has its node before it is assigned, and must not count against itself."""
     assert tables(generic_task(state=S.PENDING)).totals(N1) == NO_TOTALS
 
 
-def test_a_task_that_is_stopping_holds_what_only_one_can_have() -> None:
+def test_stopping_task_holds_only_exclusive_resources() -> None:
     totals = tables(generic_task(desired_state=S.SHUTDOWN)).totals(N1)
     assert totals == NodeTotals(
         host_ports={("tcp", 8080): 1}, discrete={"ssd": 2}, named={("gpu", "g1"): 1}
     )
 
 
-def test_an_ended_task_holds_nothing() -> None:
+def test_ended_task_holds_no_resources() -> None:
     assert tables(generic_task(state=S.FAILED)).totals(N1) == NO_TOTALS
 
 
-def test_a_draft_lies_over_what_is_below() -> None:
+def test_draft_overlays_its_base_without_changing_it() -> None:
     below = tables(make_task("t1"), make_task("t2"), make_node())
     draft = Draft(below)
     changed = make_task("t1", state=S.FAILED)

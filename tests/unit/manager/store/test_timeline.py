@@ -10,10 +10,10 @@ from tests.builders import START, make_node, make_service, make_task
 
 
 def actions(puts: list[Put]) -> list[str]:
-    return [decode(one.value, Entry).action for one in puts]
+    return [decode(put.value, Entry).action for put in puts]
 
 
-def test_only_an_unwanted_end_is_a_death() -> None:
+def test_only_unexpected_exit_is_recorded_as_a_crash() -> None:
     task, node, ended = make_task(), make_node(), TaskStatus(state=TaskState.COMPLETE)
     assert actions(of_status(task, ended, node)) == ["exit"]
     assert not of_status(replace(task, job_iteration=0), ended, node)
@@ -21,7 +21,7 @@ def test_only_an_unwanted_end_is_a_death() -> None:
     assert not of_status(replace(task, status=ended), ended, node)
 
 
-def test_a_new_state_is_told_once() -> None:
+def test_state_change_is_recorded_once() -> None:
     down = make_node(state=NodeState.DOWN)
     paused = make_service(
         update_status=UpdateStatus(state=UpdateState.PAUSED, started_at=START)

@@ -1,4 +1,4 @@
-"""What `POST /build` is asked for in its query and headers."""
+"""Parsing of the query and headers of `POST /build`."""
 
 import base64
 import json
@@ -21,11 +21,11 @@ def asked(headers: dict[str, str] | None = None, /, **query: Any) -> BuildReques
     return parse_build_request(Call(request, (1, 50), "/build", {}, {}))
 
 
-def test_what_is_not_said() -> None:
+def test_empty_query_gives_defaults() -> None:
     assert asked(version="1") == BuildRequest()
 
 
-def test_everything() -> None:
+def test_all_query_parameters_are_parsed() -> None:
     wishes = asked(
         t=["a", "a:latest", "h:5000/b:1"],
         buildargs=json.dumps({"a": "1", "b": None}),
@@ -57,12 +57,12 @@ def test_everything() -> None:
     assert host.extra_hosts == ("x:1.2.3.4", "y:::1")
 
 
-def test_which_containers_are_removed() -> None:
+def test_forcerm_overrides_rm() -> None:
     assert asked(rm="1") == asked()
     assert asked(rm="0", forcerm="1") == BuildRequest(always_remove=True)
 
 
-def test_credentials() -> None:
+def test_registry_config_header_is_parsed_or_ignored_if_invalid() -> None:
     given = {"h:5000": {"Username": "me", "password": "pw", "email": None}, "other": {}}
     header = base64.urlsafe_b64encode(json.dumps(given).encode()).decode().rstrip("=")
     auths = asked({"X-Registry-Config": header}).auths
@@ -83,13 +83,13 @@ def test_credentials() -> None:
         ({"isolation": "hyperv"}, "isolation"),
     ],
 )
-def test_refusals(query: dict[str, str], field: str) -> None:
+def test_invalid_parameter_is_rejected_with_its_name(query: dict[str, str], field: str) -> None:
     with pytest.raises(InvalidArgument) as refused:
         asked(**query)
     assert refused.value.field == field
 
 
 @pytest.mark.parametrize("query", [{"squash": "1"}, {"outputs": "[{}]"}])
-def test_what_is_not_there(query: dict[str, str]) -> None:
+def test_squash_and_classic_outputs_are_unimplemented(query: dict[str, str]) -> None:
     with pytest.raises(Unimplemented):
         asked(**query)

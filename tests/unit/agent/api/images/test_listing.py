@@ -51,8 +51,10 @@ EVERY = (
         ({"reference": ("r.*",)}, False, ""),
     ],
 )
-def test_select(filters: dict[str, tuple[str, ...]], every: bool, shown: str) -> None:
-    by_id = {each.id: each for each in EVERY}
+def test_filters_select_matching_images(
+    filters: dict[str, tuple[str, ...]], every: bool, shown: str
+) -> None:
+    by_id = {listed.id: listed for listed in EVERY}
     found = select(
         EVERY,
         Filters(filters),
@@ -61,7 +63,7 @@ def test_select(filters: dict[str, tuple[str, ...]], every: bool, shown: str) ->
         now=NOW,
         include_steps=every,
     )
-    assert [each.id for each in found] == shown.split()
+    assert [listed.id for listed in found] == shown.split()
 
 
 def test_only_the_names_that_match_are_shown() -> None:
@@ -76,14 +78,14 @@ def test_only_the_names_that_match_are_shown() -> None:
     assert web.repo_tags == ("web:1",)
 
 
-def test_shared_sizes() -> None:
+def test_shared_size_counts_only_common_layer_chains() -> None:
     one = image("one", 1, layers=("a", "b"), layer_sizes=(1, 2))
     two = image("two", 1, layers=("a", "c"), layer_sizes=(1, 4))
-    other = image("other", 1, layers=("b",), layer_sizes=(2,))  # not over the same layer
+    other = image("other", 1, layers=("b",), layer_sizes=(2,))  # same layer, different parent
     assert shared_sizes([one, two, other]) == {"one": 1, "two": 1, "other": 0}
 
 
-def test_older_clients_reckon_with_another_field() -> None:
+def test_old_api_versions_get_virtual_size_and_none_tags() -> None:
     [old] = rows([image("one", 1, size=7)], (1, 41), shared=True)
     assert (old["Size"], old["VirtualSize"], old["SharedSize"]) == (7, 7, 0)
     assert old["RepoTags"] == ["<none>:<none>"]

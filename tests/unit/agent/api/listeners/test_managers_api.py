@@ -1,4 +1,4 @@
-"""Which requests of other nodes an agent answers."""
+"""Which requests from other nodes an agent serves."""
 
 from datetime import UTC, datetime
 from types import SimpleNamespace
@@ -15,7 +15,7 @@ from shoal.model.ids import ClusterID, NodeID
 
 
 def answers(monkeypatch: pytest.MonkeyPatch, route: str, node: str, **peer: Any) -> bool:
-    """Whether the agent of a host in cluster `c` answers a node; `m` is its only manager."""
+    """Whether an agent in cluster `c` serves a node; `m` is its only manager."""
     fields: Any = {"role": Role.WORKER, "cluster_id": ClusterID("c"), **peer}
     found = Peer(node_id=NodeID(node), not_after=datetime(2027, 1, 1, tzinfo=UTC), **fields)
     monkeypatch.setattr(managers_api, "peer_of_transport", lambda _: found)
@@ -38,9 +38,7 @@ def answers(monkeypatch: pytest.MonkeyPatch, route: str, node: str, **peer: Any)
 
 
 @pytest.mark.parametrize("route", sorted(map(str, ROUTES)))
-def test_workers_read_images_and_nothing_else(
-    monkeypatch: pytest.MonkeyPatch, route: str
-) -> None:
+def test_workers_may_only_read_images(monkeypatch: pytest.MonkeyPatch, route: str) -> None:
     reads_image = route.startswith(("GET /v2/", "HEAD /v2/"))
     assert answers(monkeypatch, route, "w") is reads_image
     assert not answers(monkeypatch, route, "w", cluster_id=ClusterID("other"))

@@ -1,4 +1,4 @@
-"""The read-only socket: what it answers, and that nothing else gets past it."""
+"""The read-only socket: which requests it serves, and that it blocks all others."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -62,7 +62,7 @@ async def broken(call: Call) -> web.StreamResponse:
 
 
 class Follower:
-    """Answers without end, and knows when nobody listens any more."""
+    """Streams forever, and records when the client disconnects."""
 
     def __init__(self) -> None:
         self.left = asyncio.Event()
@@ -114,7 +114,7 @@ async def status(ask: Ask, method: str, path: str) -> int:
         return response.status
 
 
-async def test_what_only_reads_is_answered(ask: Ask) -> None:
+async def test_read_requests_are_served_and_writes_are_forbidden(ask: Ask) -> None:
     for path in ANSWERED:
         assert await status(ask, "GET", path) == 200, path
         assert await status(ask, "HEAD", path) == 200, path
@@ -122,7 +122,7 @@ async def test_what_only_reads_is_answered(ask: Ask) -> None:
             assert await status(ask, method, path) == 403, path
 
 
-async def test_what_opens_a_door_or_goes_round_the_list_is_refused(ask: Ask) -> None:
+async def test_sensitive_routes_and_path_tricks_are_forbidden(ask: Ask) -> None:
     for path in REFUSED:
         assert await status(ask, "GET", path) == 403, path
 
@@ -133,19 +133,19 @@ async def test_secrets_are_masked_in_streams_too(ask: Ask) -> None:
         assert await response.read() == b'{"Config":{"Env":["TOKEN=xxxxx"]}}\r\n' * 3
 
 
-async def test_a_client_that_leaves_ends_its_work(ask: Ask, follower: Follower) -> None:
+async def test_client_disconnect_cancels_the_handler(ask: Ask, follower: Follower) -> None:
     async with ask("GET", "/containers/web/stats") as response:
         assert b"xxxxx" in await response.content.readline()
         assert not follower.left.is_set()
     await follower.left.wait()
 
 
-async def test_logs_are_as_programs_wrote_them(ask: Ask) -> None:
+async def test_logs_pass_through_unmodified(ask: Ask) -> None:
     async with ask("GET", "/containers/web/logs?stdout=1") as response:
         assert await response.read() == b'{"Env": half of a line'
 
 
-async def test_half_an_object_breaks_the_answer_off(ask: Ask) -> None:
+async def test_truncated_json_aborts_the_response(ask: Ask) -> None:
     async with ask("GET", "/containers/broken/json") as response:
         with pytest.raises(ClientPayloadError):
             await response.read()

@@ -1,4 +1,4 @@
-"""Connections on TCP that end as they should not."""
+"""TCP connections that close abruptly."""
 
 import asyncio
 import ssl
@@ -27,7 +27,7 @@ def follower() -> Follower:
 
 @pytest.fixture
 async def connection(tmp_path: Path, follower: Follower) -> AsyncIterator[Connection]:
-    """One with a certificate, to an API that answers without end."""
+    """A TLS connection with a client certificate, to an endless stream."""
     authority = TlsAuthority(tmp_path)
     certificate, key = map(str, authority.sign("both"))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -55,7 +55,7 @@ async def connection(tmp_path: Path, follower: Follower) -> AsyncIterator[Connec
 
 
 @pytest.mark.parametrize("end", ["abort", "close"])
-async def test_a_client_that_leaves_ends_its_work(
+async def test_client_disconnect_cancels_the_handler(
     connection: Connection, follower: Follower, end: str
 ) -> None:
     assert not follower.left.is_set()

@@ -9,7 +9,7 @@ from agent.api.listeners.unix_sockets import ListeningSockets
 
 
 class Keeper:
-    """Keeps descriptors as systemd does: none that has hung up."""
+    """Stores descriptors like systemd, which drops hung-up ones."""
 
     def __init__(self) -> None:
         self.kept: dict[str, int] = {}
@@ -23,14 +23,14 @@ class Keeper:
             self.kept[name] = os.dup(descriptor)
 
     def left(self) -> dict[str, int]:
-        """What the next agent gets."""
-        return {name: os.dup(each) for name, each in self.kept.items()}
+        """Return the descriptors that the next agent inherits."""
+        return {name: os.dup(descriptor) for name, descriptor in self.kept.items()}
 
     async def drop_descriptor(self, name: str) -> None:
         os.close(self.kept.pop(name))
 
 
-async def test_the_next_agent_goes_on_with_the_same_file(tmp_path: Path) -> None:
+async def test_next_agent_reuses_the_listening_socket(tmp_path: Path) -> None:
     path, keeper = tmp_path / "docker.sock", Keeper()
     with await ListeningSockets(keeper, {}).open(path, -1):
         before = path.stat().st_ino
@@ -41,7 +41,7 @@ async def test_the_next_agent_goes_on_with_the_same_file(tmp_path: Path) -> None
             taken_over.accept()[0].close()
 
 
-async def test_one_whose_file_is_gone_is_ended(tmp_path: Path) -> None:
+async def test_socket_with_deleted_file_is_replaced(tmp_path: Path) -> None:
     path, keeper = tmp_path / "docker.sock", Keeper()
     (await ListeningSockets(keeper, {}).open(path, -1)).close()
     path.unlink()

@@ -42,7 +42,7 @@ from tests.unit.manager.api.control_loop import until
 from tests.unit.manager.api.manager_api import Manager
 
 
-async def test_a_manager_makes_shows_and_removes_cluster_networks(tmp_path: Path) -> None:
+async def test_manager_creates_inspects_and_removes_cluster_networks(tmp_path: Path) -> None:
     async with host_in_cluster(tmp_path) as (manager, found):
         identity = await create(found, "back", Labels={"a": "b"})
         await until(manager, lambda: _subnet(manager, identity) != "")
@@ -70,13 +70,13 @@ def _subnet(manager: Manager, identity: str) -> str:
     return network.pools[0].subnet if network is not None and network.pools else ""
 
 
-async def test_swarm_scope_without_a_driver_is_the_clusters(tmp_path: Path) -> None:
+async def test_swarm_scope_defaults_to_overlay_driver(tmp_path: Path) -> None:
     async with host_in_cluster(tmp_path) as (_, found):
         await create(found, "back", Driver="", Scope="swarm")
         assert (await found.get("/networks/back"))["Driver"] == "overlay"
 
 
-async def test_names_are_one_space(tmp_path: Path) -> None:
+async def test_local_and_cluster_networks_share_one_namespace(tmp_path: Path) -> None:
     async with host_in_cluster(tmp_path) as (_, found):
         await create(found, "back")
         overlay = {"Name": "bridge", "Driver": "overlay"}
@@ -92,7 +92,7 @@ async def test_names_are_one_space(tmp_path: Path) -> None:
         assert (await found.refused("POST", "/networks/create", again))[0] == 409
 
 
-async def test_the_managers_refusals_are_the_answers(tmp_path: Path) -> None:
+async def test_manager_errors_are_returned_to_the_client(tmp_path: Path) -> None:
     async with host_in_cluster(tmp_path) as (_, found):
         wrong = {"Name": "x", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.1.1.1"}]}}
         status, sentence = await found.refused("POST", "/networks/create", wrong)
@@ -101,7 +101,7 @@ async def test_the_managers_refusals_are_the_answers(tmp_path: Path) -> None:
         assert (status, "pre-defined" in sentence) == (403, True)
 
 
-async def test_prune_takes_the_clusters_unused_networks(tmp_path: Path) -> None:
+async def test_prune_removes_unused_cluster_networks(tmp_path: Path) -> None:
     async with host_in_cluster(tmp_path) as (_, found):
         await create(found, "back")
         await create(found, "kept", Labels={"keep": "yes"})
@@ -111,7 +111,7 @@ async def test_prune_takes_the_clusters_unused_networks(tmp_path: Path) -> None:
         assert "kept" in await found.names()
 
 
-async def test_members_are_this_hosts_running_containers(tmp_path: Path) -> None:
+async def test_inspect_lists_local_running_containers(tmp_path: Path) -> None:
     async with host(tmp_path, Membership(node="n1")) as found:
         found.membership.assignments = TOLD
         found.engine.run(tmp_path, "c1" + "0" * 62, TASK)
@@ -128,7 +128,7 @@ async def test_members_are_this_hosts_running_containers(tmp_path: Path) -> None
         }
 
 
-async def test_a_worker_knows_the_networks_it_has_tasks_on(tmp_path: Path) -> None:
+async def test_worker_shows_networks_of_its_tasks_read_only(tmp_path: Path) -> None:
     async with host(tmp_path, Membership(node="n1")) as found:
         found.membership.assignments = TOLD
         assert sorted(await found.names()) == ["back", "bridge", "host", "none"]
@@ -146,8 +146,8 @@ async def test_a_worker_knows_the_networks_it_has_tasks_on(tmp_path: Path) -> No
         )
 
 
-async def test_every_node_knows_what_ports_are_published_on(tmp_path: Path) -> None:
-    """`ingress` with this host's containers behind ports, and `docker_gwbridge` itself."""
+async def test_worker_shows_ingress_and_gwbridge_networks(tmp_path: Path) -> None:
+    """`ingress` lists the containers behind published ports; the bridge, all."""
     ingress = AssignedNetwork(
         id=NetworkID("in"), name="ingress", subnets=(Subnet(subnet="10.128.0.0/9"),)
     )
@@ -193,7 +193,7 @@ async def test_every_node_knows_what_ports_are_published_on(tmp_path: Path) -> N
         assert (await found.get("/networks/back"))["Ingress"] is False
 
 
-async def test_outside_of_a_cluster_overlay_is_refused_with_the_way_in(tmp_path: Path) -> None:
+async def test_overlay_outside_a_cluster_is_rejected_with_join_hint(tmp_path: Path) -> None:
     async with host(tmp_path, Membership()) as found:
         overlay = {"Name": "x", "Driver": "overlay"}
         assert await found.refused("POST", "/networks/create", overlay) == (503, NOT_IN_SWARM)
@@ -202,7 +202,7 @@ async def test_outside_of_a_cluster_overlay_is_refused_with_the_way_in(tmp_path:
 
 
 @pytest.mark.parametrize("text", ["back", BACK[:5]])
-async def test_a_silent_manager_hides_no_network_of_this_host(
+async def test_local_networks_are_listed_while_manager_is_down(
     tmp_path: Path, text: str
 ) -> None:
     async with host(tmp_path, Membership(node="n1", is_manager=True)) as found:
@@ -215,7 +215,7 @@ async def test_a_silent_manager_hides_no_network_of_this_host(
         assert (await found.get("/networks/bridge"))["Name"] == "bridge"
 
 
-async def test_what_is_ambiguous_is_refused(tmp_path: Path) -> None:
+async def test_ambiguous_id_prefix_is_rejected(tmp_path: Path) -> None:
     async with host(tmp_path, Membership(node="n1")) as found:
         bridge = found.engine.networks["bridge"]
         twin = msgspec.structs.replace(TOLD.networks[BACK], id=NetworkID(bridge[:5] + "x" * 20))
@@ -232,7 +232,7 @@ async def make(found: Host, name: str, **more: Any) -> str:
     return identity
 
 
-async def test_a_host_makes_shows_and_removes_its_own_networks(tmp_path: Path) -> None:
+async def test_host_creates_inspects_and_removes_local_networks(tmp_path: Path) -> None:
     async with host(tmp_path, Membership()) as found:
         identity = await make(found, "red", Labels={"a": "b"}, Internal=True)
         assert await found.names(filters(label=["a=b"], driver=["bridge"])) == ["red"]
@@ -250,7 +250,7 @@ async def test_a_host_makes_shows_and_removes_its_own_networks(tmp_path: Path) -
         assert await found.refused("DELETE", "/networks/red") == (404, "network red not found")
 
 
-async def test_networks_are_there_again_after_a_restart(tmp_path: Path) -> None:
+async def test_networks_survive_a_restart(tmp_path: Path) -> None:
     async with host(tmp_path, Membership()) as found:
         identity = await make(found, "red", EnableIPv6=True)
         clock, networking = SystemClock(), SimulatedNetworking()
@@ -263,11 +263,11 @@ async def test_networks_are_there_again_after_a_restart(tmp_path: Path) -> None:
             clock,
         )
         await again.restore()
-        assert [each.id for each in networking.networks] == [identity]
+        assert [network.id for network in networking.networks] == [identity]
         assert again.find("red") == (identity, "red")
 
 
-async def test_a_network_made_of_a_configuration(tmp_path: Path) -> None:
+async def test_network_can_be_created_from_config_only_network(tmp_path: Path) -> None:
     async with host(tmp_path, Membership()) as found:
         config = {"Subnet": "10.5.0.0/24", "IPRange": "10.5.0.128/25"}
         said = {
@@ -306,13 +306,13 @@ async def test_a_network_made_of_a_configuration(tmp_path: Path) -> None:
             clock,
         )
         await again.restore()
-        assert sorted(each.name for each in again) == ["mv", "mv-config"]
-        assert [each.name for each in networking.networks] == ["mv"]
+        assert sorted(network.name for network in again) == ["mv", "mv-config"]
+        assert [network.name for network in networking.networks] == ["mv"]
         for name in ("mv", "mv-config"):
             assert (await found.client.ask("DELETE", f"/networks/{name}"))[0] == 204
 
 
-async def test_prune_takes_a_hosts_unused_networks(tmp_path: Path) -> None:
+async def test_prune_removes_unused_local_networks(tmp_path: Path) -> None:
     async with host(tmp_path, Membership()) as found:
         await make(found, "red")
         await make(found, "kept", Labels={"keep": ""})
@@ -321,7 +321,7 @@ async def test_prune_takes_a_hosts_unused_networks(tmp_path: Path) -> None:
         assert "kept" in await found.names()
 
 
-async def test_prunes_at_the_same_time_share_the_networks(tmp_path: Path) -> None:
+async def test_concurrent_prunes_delete_each_network_once(tmp_path: Path) -> None:
     async with host(tmp_path, Membership()) as found:
         made = [f"n{number}" for number in range(4)]
         for name in made:
@@ -330,16 +330,16 @@ async def test_prunes_at_the_same_time_share_the_networks(tmp_path: Path) -> Non
             prunes = [
                 group.create_task(found.client.ask("POST", "/networks/prune")) for _ in "ab"
             ]
-        answers = [each.result() for each in prunes]
+        answers = [prune.result() for prune in prunes]
         assert [status for status, _ in answers] == [200, 200]
         assert sorted(n for _, body in answers for n in body["NetworksDeleted"] or ()) == made
 
 
-async def test_a_bridge_keeps_clear_of_hosts_behind_a_router(tmp_path: Path) -> None:
+async def test_bridge_subnet_avoids_addresses_of_other_nodes(tmp_path: Path) -> None:
     peer = Peer(node_id=NodeID("w1"), address="172.18.5.5", subnet="10.64.4.0/22")
     managers = tuple(
-        ManagerAddress(node_id=NodeID("m"), address=each)
-        for each in ("172.19.5.5:2377", "[fd00::1]:2377", "manager.lan:2377")
+        ManagerAddress(node_id=NodeID("m"), address=address)
+        for address in ("172.19.5.5:2377", "[fd00::1]:2377", "manager.lan:2377")
     )
     async with host(tmp_path, Membership(node="n1")) as found:
         found.networks.assignments = lambda: Assignments(

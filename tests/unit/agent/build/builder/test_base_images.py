@@ -39,7 +39,7 @@ class _Output:
         """Show nothing."""
 
 
-async def test_stages_pull_an_image_once_and_ids_never() -> None:
+async def test_base_image_is_pulled_once_and_never_by_id() -> None:
     image = Image(
         id="sha256:1",
         manifest_digest="sha256:2",

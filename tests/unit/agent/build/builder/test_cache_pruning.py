@@ -43,9 +43,9 @@ CACHES = [cache("abc", 10, 1), cache("abd", 20, 5), cache("busy", 40, 9, in_use=
         (PruneRules(min_free_space=9000), "abd abc"),
     ],
 )
-def test_the_least_recently_used_go_first(rules: PruneRules, found: str) -> None:
+def test_least_recently_used_caches_are_removed_first(rules: PruneRules, found: str) -> None:
     removed = caches_to_remove(CACHES, rules, NOW, 1000)
-    assert [each.id for each in removed] == found.split()
+    assert [usage.id for usage in removed] == found.split()
 
 
 @pytest.mark.parametrize(
@@ -63,11 +63,11 @@ def test_the_least_recently_used_go_first(rules: PruneRules, found: str) -> None
         (r'description=="cached mount /abc with id \"x,y\""', True),
     ],
 )
-def test_filters(text: str, expected: bool) -> None:
+def test_filters_match_cache_fields(text: str, expected: bool) -> None:
     assert matches(CACHES[0], [text]) == expected
 
 
 @pytest.mark.parametrize("text", ["=x", "id=", 'id==a b"', "id~=" + "z{1000}" * 70, "x" * 1001])
-def test_filters_that_are_refused(text: str) -> None:
+def test_invalid_filters_are_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="filter"):
         matches(CACHES[0], [text])
