@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 import structlog
 
-from agent.api import app, usage
+from agent.api import app, host_usage
 from agent.api.build.routes import Builds
 from agent.api.cluster import ClusterGateway
 from agent.api.listeners.managers_api import ManagersApi
@@ -37,11 +37,10 @@ from agent.audit.recorder import Recorder
 from agent.audit.socket_peers import SocketPeers
 from agent.cluster.cluster_agent_factory import ClusterAgentFactory
 from agent.cluster.host_cluster import HostCluster
-from agent.cluster.images import NodeImages
+from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
-from agent.delays import cancel_waits
 from agent.disk.state_files import StateFiles, replace
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.engine import Engine, EngineSettings
@@ -65,6 +64,7 @@ from agent.runtime.oci import cgroups
 from agent.runtime.oci.apparmor import set_up_apparmor
 from agent.runtime.oci.capabilities import from_mask
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
+from agent.task_delays import cancel_waits
 from agent.volumes.local_driver import Volumes
 from shoal.common import log as logging
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
@@ -233,7 +233,7 @@ async def _api_server(
 ) -> tuple[EngineServer, RecentActivity]:
     peers = SocketPeers(config.host.hostname, config.manager_socket, engine.registry.name_of)
     audit = HostLog(config.state / "audit")
-    activity = usage.add_usage_route(
+    activity = host_usage.add_usage_route(
         router, engine, images, audit, network.peer_probe, str(config.state)
     )
     recorder = Recorder(

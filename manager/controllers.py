@@ -25,8 +25,8 @@ from manager.membership.autolock import follow_autolock
 from manager.membership.demotion import Demotions
 from manager.membership.own_certificates import OwnCertificates
 from manager.membership.restart_grace import RestartGrace
-from manager.membership.upgrade.format_follower import follow_format
-from manager.membership.upgrade.snapshot_follower import SnapshotInterval
+from manager.membership.upgrade.snapshot_interval import SnapshotInterval
+from manager.membership.upgrade.store_format import follow_format
 from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.notifier import LeaderAlerts, LeaderlessAlerts, StartupAlerts
 from manager.monitoring.startup_problems import startup_problems

@@ -36,7 +36,7 @@ from manager.membership.leader_failover import reset_grace
 from manager.membership.members_service import ManagerList
 from manager.membership.port_probe import Probe
 from manager.membership.secret_files import ManagerFiles
-from manager.membership.upgrade.format_follower import require_known_format
+from manager.membership.upgrade.store_format import require_known_format
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.outbox import Deliver
 from manager.monitoring.problem_watch import ProblemWatch

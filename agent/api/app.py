@@ -4,14 +4,15 @@ from functools import partial
 from typing import Protocol
 
 from agent.api import cluster
-from agent.api.archive import ArchiveHandlers
 from agent.api.attach_exec_logs import StreamHandlers
 from agent.api.build.cache import BuildCacheHandlers
 from agent.api.build.routes import Builds
 from agent.api.cluster import Cluster, ManagerClient
+from agent.api.container_files import ArchiveHandlers
 from agent.api.containers import ContainerHandlers
 from agent.api.events import EventHandlers
 from agent.api.host_paths import HostPathHandlers
+from agent.api.host_usage import HealthTrialHandlers
 from agent.api.images import name_checks
 from agent.api.images.commit_and_import import NewImageHandlers
 from agent.api.images.handlers import ImageHandlers
@@ -22,12 +23,11 @@ from agent.api.networks.connect import NetworkConnectHandlers
 from agent.api.networks.handlers import NetworkHandlers
 from agent.api.networks.local_networks import LocalNetworks
 from agent.api.not_implemented import NotImplementedHandlers
-from agent.api.other_hosts import ContainerRouter
 from agent.api.plugin_handlers import PluginHandlers
 from agent.api.release import ReleaseHandlers
+from agent.api.remote_containers import ContainerRouter
 from agent.api.start_check import StartCheckHandlers
 from agent.api.system import HostInfo, SystemHandlers
-from agent.api.usage import HealthTrialHandlers
 from agent.api.volume_archives import VolumeArchiveHandlers
 from agent.api.volumes import VolumeHandlers
 from agent.build.builder.cache_usage import BuildCacheUsage

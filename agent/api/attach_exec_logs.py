@@ -10,7 +10,7 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
-from agent.api.streaming import (
+from agent.api.stdio import (
     AttachOptions,
     Client,
     copy_streams,

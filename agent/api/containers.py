@@ -6,8 +6,8 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from agent.api.older_clients import from_version, to_version
-from agent.api.streaming import terminal_size
+from agent.api.older_api_versions import from_version, to_version
+from agent.api.stdio import terminal_size
 from agent.engine import container_list
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.engine import Engine

@@ -14,7 +14,7 @@ from typing import Any, Literal
 import msgspec
 import structlog
 
-from agent.cluster.images import NodeImages
+from agent.cluster.image_fetching import NodeImages
 from agent.cluster.journal import without_secrets
 from agent.cluster.manager_choice import KnownManagers
 from agent.cluster.session import MessageStream, Session

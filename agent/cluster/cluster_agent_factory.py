@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from agent.cluster.cluster_agent import ClusterAgent
-from agent.cluster.images import NodeImages
+from agent.cluster.image_fetching import NodeImages
 from agent.cluster.journal import Journal
 from agent.cluster.network import HostClusterNetwork
 from agent.cluster.node_description import NodeDescriber

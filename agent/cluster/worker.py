@@ -17,7 +17,7 @@ from agent.cluster.assignments import NOTHING
 from agent.cluster.journal import Entry, Journal, without_secrets
 from agent.cluster.status_report import Reports
 from agent.runtime.task_controller import Controller
-from agent.task import machine
+from agent.task import state_machine
 from agent.task.manager import TaskManager
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
@@ -268,7 +268,7 @@ class Worker:
         _log.error("unexpected error in a task", task=task, exc_info=error)
         now = self._clock.now()
         sentence = f"will be tried again: internal error: {error!r}"
-        status = self._statuses.get(task) or machine.accepted(now)
+        status = self._statuses.get(task) or state_machine.accepted(now)
         if status.message != sentence:
             self._on_status(
                 task, replace(status, timestamp=now, message=sentence, err=sentence)
@@ -289,7 +289,7 @@ class Worker:
 
     def _start_task(self, task: AssignedTask) -> None:
         last_status = self._statuses.get(task.id)
-        status = last_status or machine.accepted(self._clock.now())
+        status = last_status or state_machine.accepted(self._clock.now())
         manager = TaskManager(
             task,
             status,

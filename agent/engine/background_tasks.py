@@ -17,7 +17,7 @@ from agent.engine.health.prober import EarlyProbes, Prober, ProbeRunner, Trial
 from agent.engine.log_forwarding import LogForwarding
 from agent.engine.log_settings import rotation
 from agent.logs.rotation import Rotator
-from agent.network.listeners import listens_only_locally
+from agent.network.listening_sockets import listens_only_locally
 from agent.runtime.oci import conmon
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Runtime

@@ -11,6 +11,7 @@ from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine import image_defaults, monitor_files, records, shared_namespaces
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container, Directories
+from agent.engine.container_index import Registry
 from agent.engine.interfaces import Images
 from agent.engine.limits import Machine, without_unsupported
 from agent.engine.log_settings import with_log_defaults
@@ -26,7 +27,6 @@ from agent.engine.networks.endpoint_settings import (
 )
 from agent.engine.networks.published_ports import single_ports
 from agent.engine.records import JoinedNetwork, MountPoint, NetworkKind, Record, TmpfsMount
-from agent.engine.registry import Registry
 from agent.engine.request_validation import check
 from agent.engine.usable_defaults import usable_defaults
 from agent.images.image import Image, platform_of

@@ -7,20 +7,16 @@ from typing import Any
 import msgspec
 
 from agent.disk.tree_sizes import TreeSizes
-from agent.engine import (
-    container_answers,
-    container_list,
-    hosts_and_resolv_conf,
-)
+from agent.engine import container_list, container_responses, hosts_and_resolv_conf
 from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container
+from agent.engine.container_index import Registry
 from agent.engine.container_inspect import ContainerView
 from agent.engine.execs import Execs
 from agent.engine.interfaces import Images, Networking
 from agent.engine.local_networks import HostNetworks
 from agent.engine.networks.links import Links
 from agent.engine.networks.network_settings import INGRESS, KnownNetworks
-from agent.engine.registry import Registry
 from agent.runtime.oci import rootfs
 from shoal.common.clock import Clock
 from shoal.common.engine_http.query import Filters
@@ -70,7 +66,7 @@ class ContainerQueries(msgspec.Struct, frozen=True, kw_only=True):
 
     async def inspect(self, text: str, *, size: bool = False) -> dict[str, Any]:
         container = self.registry.find(text)
-        shape = await container_answers.inspect(self._view(container))
+        shape = await container_responses.inspect(self._view(container))
         if size:
             shape["SizeRw"], shape["SizeRootFs"] = await self.sizes_of(container)
         return shape
@@ -101,7 +97,7 @@ class ContainerQueries(msgspec.Struct, frozen=True, kw_only=True):
             ancestors=self._image_ancestors,
         )
         now, image_id = self.clock.now(), functools.cache(self._image_id)
-        rows = await container_answers.list_entries(selected, now, image_id)
+        rows = await container_responses.list_entries(selected, now, image_id)
         if not size:
             return rows
         measured = [(entry, self.registry.find(entry["Id"])) for entry in rows]

@@ -10,10 +10,10 @@ from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine import monitor_files
 from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container
+from agent.engine.container_index import Registry
 from agent.engine.interfaces import Images
 from agent.engine.log_settings import is_readable
 from agent.engine.mounts import images_and_subpaths
-from agent.engine.registry import Registry
 from agent.logs.archive import LogArchive
 from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs

@@ -8,19 +8,19 @@ controller for each task of the worker.
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from agent.delays import report_delay
 from agent.disk.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
 from agent.engine import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.engine.from_task import attachments_of, container_of, with_own_sockets
 from agent.engine.port_wait import PortWait
 from agent.engine.records import MountPoint
 from agent.engine.slow_starts import SlowStarts
 from agent.engine.task_images import ImagePuller, TaskImages
 from agent.engine.task_seeds import TaskSeeds
+from agent.engine.task_to_container import attachments_of, container_of, with_own_sockets
 from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, OwnerEnded, RuntimeFailure
+from agent.task_delays import report_delay
 from shoal.model.assignment import AssignedTask, Assignments, RoutedPorts
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth

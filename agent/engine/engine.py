@@ -34,6 +34,7 @@ from agent.engine.background_tasks import BackgroundTasks
 from agent.engine.bundle_preparation import BundlePreparer, HostFeatures
 from agent.engine.container import Container, Directories
 from agent.engine.container_create import ContainerCreator
+from agent.engine.container_index import Registry
 from agent.engine.container_queries import ContainerQueries
 from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
@@ -55,7 +56,6 @@ from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks.links import Links
 from agent.engine.records import MountPoint
-from agent.engine.registry import Registry
 from agent.engine.restart_counts import RestartCounts
 from agent.engine.shared_namespaces import SharedNamespaces
 from agent.images.image import platform_of

@@ -10,7 +10,6 @@ from weakref import WeakValueDictionary
 
 import structlog
 
-from agent.delays import reporting_delays
 from agent.engine.container import Container
 from agent.engine.log_settings import log_source
 from agent.engine.plugin_logging import PluginLogging
@@ -19,6 +18,7 @@ from agent.logs.forwarding.formats import ForwardingSource, format_for
 from agent.logs.forwarding.forwarder import Forwarder
 from agent.logs.reader import LogReader
 from agent.plugins.host import HostPlugins
+from agent.task_delays import reporting_delays
 from shoal.common.aio.background import TaskOwner
 from shoal.model.logs.forwarding import FORWARDING_DRIVERS
 from shoal.model.logs.options import is_log_plugin

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from agent.engine.container import Container
-from agent.network.listeners import Listener, tcp_listeners
+from agent.network.listening_sockets import Listener, tcp_listeners
 from shoal.common.clock import monotonic
 from shoal.model.assignment import RoutedPorts
 from shoal.model.ingress.port_readiness import (

@@ -12,13 +12,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from agent.delays import delayed_by
 from agent.engine.connection_draining import wait_for_connections
 from agent.engine.container import Container
+from agent.engine.container_index import Registry
 from agent.engine.engine import Engine
 from agent.engine.grace_periods import grace_period
-from agent.engine.registry import Registry
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
+from agent.task_delays import delayed_by
 from shoal.common.clock import monotonic
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.container import ContainerCreate, HostConfig

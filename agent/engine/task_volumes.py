@@ -4,10 +4,10 @@ import asyncio
 from collections.abc import Iterator
 from shlex import quote
 
-from agent.delays import delayed_by
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.runtime.task_controller import RuntimeFailure
+from agent.task_delays import delayed_by
 from shoal.model.apps.versions import app_of
 from shoal.model.assignment import AssignedTask, AssignedVolumes
 from shoal.model.ids import TaskID

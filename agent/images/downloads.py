@@ -19,9 +19,9 @@ import aiohttp
 from agent.images.image import Progress
 from agent.images.manifest import Descriptor
 from agent.images.progress import wait_for_retry
-from agent.images.pulls_under_way import GrowingFile, PullsUnderWay
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository
+from agent.images.shared_pulls import GrowingFile, PullsUnderWay
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.error_responses import disk_full_error

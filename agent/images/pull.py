@@ -27,7 +27,6 @@ from agent.images.image import Image, Origin, Progress, RemoteDescriptor, platfo
 from agent.images.manifest import Descriptor
 from agent.images.platforms import Platform, fits
 from agent.images.progress import EXTRACTING, run_concurrently, wait_reporter
-from agent.images.pulls_under_way import PartialImage
 from agent.images.registry import errors
 from agent.images.registry.endpoints import (
     NO_PEERS,
@@ -38,6 +37,7 @@ from agent.images.registry.endpoints import (
 )
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository, open_repository
+from agent.images.shared_pulls import PartialImage
 from agent.images.trust.attachments import is_attachment
 from agent.images.trust.image_trust import ImageTrust
 from agent.images.trust.pull_check import OpenRepository, PullCheck

@@ -17,9 +17,9 @@ from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.connection_draining import wait_for_connections
 from agent.engine.controller import EngineController, EngineControllers
 from agent.images.new_image import Draft, ImageMaker
-from agent.ingress.configuration import DIRECTORY, flags_with
 from agent.ingress.program import find_program
 from agent.ingress.proxy import MOUNTED, STUCK_SECONDS, USER, Proxy
+from agent.ingress.traefik_config import DIRECTORY, flags_with
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerConfig, Mount

@@ -15,11 +15,11 @@ import structlog
 
 from agent.disk.secrets_and_configs import write_file
 from agent.engine.container import Container
-from agent.ingress.configuration import LONG_UPLOAD_FLAGS, configuration_of, with_servers_of
 from agent.ingress.default_certificate import self_signed
-from agent.ingress.holding import HeldConnections
 from agent.ingress.loopback import TraefikClient, open_loopback
+from agent.ingress.request_holding import HeldConnections
 from agent.ingress.stalled_clients import drop_stalled_clients
+from agent.ingress.traefik_config import LONG_UPLOAD_FLAGS, configuration_of, with_servers_of
 from agent.network.desired_state import GWBRIDGE
 from agent.network.host_network import HostNetwork
 from agent.network.proxy_access import Backends, route_through_gateway

@@ -15,7 +15,7 @@ from typing import TypeVar
 import aiohttp
 import msgspec
 
-from agent.delays import cancelled_at_stop
+from agent.task_delays import cancelled_at_stop
 from shoal.common.clock import monotonic
 from shoal.common.engine_http import body
 from shoal.common.outbound.http_client import (

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import structlog
 
-from agent.delays import delayed_by
 from agent.logs.forwarding.forwarder import RETRIES, SavedPosition
 from agent.logs.lines import LogLine
 from agent.logs.reader import LogReader
 from agent.plugins.log_stream import LogStream, encode
+from agent.task_delays import delayed_by
 from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)

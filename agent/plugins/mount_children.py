@@ -14,10 +14,10 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from agent.delays import cancelled_at_stop, mount_deadline
 from agent.plugins import mount_program
 from agent.plugins.client import LONG_SECONDS, InvalidAnswer, one_line
 from agent.plugins.mount_program import Bind, DetachDead, Fill, Request, Subpath
+from agent.task_delays import cancelled_at_stop, mount_deadline
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.child_processes import child_process
 from shoal.common.linux.mountinfo import is_mounted

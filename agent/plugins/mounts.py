@@ -13,13 +13,13 @@ from typing import Any
 import structlog
 from msgspec.structs import replace
 
-from agent.delays import cancelled_at_stop, delayed_by
 from agent.plugins.client import InvalidAnswer, Refused, with_retries
 from agent.plugins.mount_children import MountChildren
 from agent.plugins.mount_program import Bind
 from agent.plugins.volume_driver import VolumeDriver
 from agent.plugins.volume_records import Reference, VolumeRecords
 from agent.plugins.volumes import PluginVolumes
+from agent.task_delays import cancelled_at_stop, delayed_by
 from agent.volumes.local_driver import UsersOf
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.backoff import Backoff

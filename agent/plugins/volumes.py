@@ -14,7 +14,6 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
-from agent.delays import delayed_by
 from agent.images.image import parse_rfc3339
 from agent.plugins.client import InvalidAnswer, Refused, Unanswered, Unreachable, with_retries
 from agent.plugins.kinds import VOLUME_DRIVER
@@ -23,6 +22,7 @@ from agent.plugins.registry import PluginRegistry
 from agent.plugins.survey import MAX_WAIT_SECONDS, VolumeSurvey
 from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
 from agent.plugins.volume_records import PluginVolume, Reference, VolumeRecords
+from agent.task_delays import delayed_by
 from agent.volumes.local_driver import ANONYMOUS, UsersOf, Volumes
 from shoal.common.clock import Clock
 from shoal.common.linux.mountinfo import is_mounted

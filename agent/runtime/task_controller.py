@@ -1,7 +1,7 @@
 """The interface between the task manager and a task's runtime, and its errors.
 
 A controller is created for one task and exists as long as its task manager. Controllers know
-nothing of desired states; the task state machine (`agent.task.machine`) knows nothing of
+nothing of desired states; the task state machine (`agent.task.state_machine`) knows nothing of
 containers. Implemented by `agent.engine.controller` (containers of this host) and
 `tests.doubles.fake_controller` (simulation). The contract follows swarmkit's
 `agent/exec/controller.go`.

@@ -1,1 +1,1 @@
-"""Runs a task on its host: `machine` decides the next step, `manager` executes it."""
+"""Runs a task: `state_machine` decides the next step, and `manager` carries it out."""

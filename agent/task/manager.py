@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator
 
 import structlog
 
-from agent.delays import reporting_delays
 from agent.runtime.task_controller import Controller, OwnerEnded, RuntimeFailure
-from agent.task import machine
-from agent.task.machine import Outcome, Step
+from agent.task import state_machine
+from agent.task.state_machine import Outcome, Step
+from agent.task_delays import reporting_delays
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
 from shoal.common.engine_http.error_responses import disk_full_error
@@ -83,11 +83,13 @@ class TaskManager:
             if step is Step.NOTHING:
                 await self._wait_for_other_step(step)
                 continue
-            self._set_status(machine.begin(self._status, step, self._clock.now()))
+            self._set_status(state_machine.begin(self._status, step, self._clock.now()))
             outcome = await self._attempt(step)
             if outcome is None:
                 continue
-            self._set_status(machine.finish(self._status, step, outcome, self._clock.now()))
+            self._set_status(
+                state_machine.finish(self._status, step, outcome, self._clock.now())
+            )
             if step is Step.REMOVE and not outcome.error:
                 return
             if self._step() is not step or outcome.restarted:
@@ -97,7 +99,7 @@ class TaskManager:
             await self._pause(step, next(delays))
 
     def _step(self) -> Step:
-        return machine.step(self._task.desired_state, self._status.state)
+        return state_machine.step(self._task.desired_state, self._status.state)
 
     def _set_status(self, status: TaskStatus) -> None:
         if status == self._status:
@@ -149,11 +151,11 @@ class TaskManager:
             if (progress := self._controller.progress()) not in ("", last_progress):
                 last_progress = progress
                 self._set_status(
-                    machine.with_progress(self._status, progress, self._clock.now())
+                    state_machine.with_progress(self._status, progress, self._clock.now())
                 )
 
     def _report_delay(self, reason: str) -> None:
-        self._set_status(machine.with_delay(self._status, reason, self._clock.now()))
+        self._set_status(state_machine.with_delay(self._status, reason, self._clock.now()))
 
     async def _run_step(self, step: Step) -> Outcome:
         error, retryable, restarted = "", False, False

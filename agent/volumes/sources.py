@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 from typing_extensions import override
 
-from agent.delays import MOUNT_SECONDS
+from agent.task_delays import MOUNT_SECONDS
 from shoal.common.linux import libc
 from shoal.common.linux.programs import run_program
 from shoal.common.outbound.masked_urls import mask_passwords

@@ -7,6 +7,7 @@ error responses, on a socket that only processes of this host can open.
 from functools import partial
 
 from manager.api.access import AccessHandlers
+from manager.api.alerts import AlertHandlers
 from manager.api.apps import AppHandlers
 from manager.api.audit import AuditHandlers
 from manager.api.backend import Backend
@@ -15,7 +16,6 @@ from manager.api.certificates import CertificateHandlers
 from manager.api.containers import ContainerHandlers
 from manager.api.events import EventHandlers
 from manager.api.ingress import IngressHandlers
-from manager.api.live.alerts import AlertHandlers
 from manager.api.live.hosts import HostHandlers
 from manager.api.live.state import StateHandlers
 from manager.api.logs import LogHandlers
@@ -70,12 +70,12 @@ def cluster_api(backend: Backend) -> Router:
 async def load_editor(backend: Backend) -> tuple[object, ...]:
     """Import the handlers that edit services and apps."""
     await import_in_thread(
-        "manager.api.live.service_changes",
-        "manager.api.live.sources",
-        "manager.api.live.verdicts",
+        "manager.api.editor.service_changes",
+        "manager.api.editor.compose_files",
+        "manager.api.editor.verdicts",
     )
-    from manager.api.live.service_changes import ChangeHandlers
-    from manager.api.live.sources import SourceHandlers
-    from manager.api.live.verdicts import VerdictHandlers
+    from manager.api.editor.compose_files import SourceHandlers
+    from manager.api.editor.service_changes import ChangeHandlers
+    from manager.api.editor.verdicts import VerdictHandlers
 
     return ChangeHandlers(backend), SourceHandlers(backend), VerdictHandlers(backend)

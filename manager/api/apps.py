@@ -8,9 +8,9 @@ from aiohttp import web
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
-from manager.apps.kept_files import KeptFiles
 from manager.apps.removal import AppRemover
 from manager.apps.status import app_status
+from manager.apps.stored_compose_files import KeptFiles
 from manager.apps.versions import history, missing_app
 from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread

@@ -15,7 +15,7 @@ from yarl import URL
 
 from manager.api.backend import Backend
 from manager.control.lookup import find_service
-from manager.ingress.proxy_service import active_settings
+from manager.ingress.traefik_service import active_settings
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call

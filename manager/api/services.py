@@ -10,8 +10,8 @@ from manager.api.backend import Backend
 from manager.api.json_cache import JSONCache
 from manager.api.wire.envelope import Json
 from manager.api.wire.services import service_json
-from manager.apps.recorder import VersionRecorder
 from manager.apps.service_risks import service_risks
+from manager.apps.version_recorder import VersionRecorder
 from manager.apps.volume_options import changed_volumes
 from manager.control.list_filters import SERVICE_FILTERS, TaskCounts, count_tasks, list_services
 from manager.control.lookup import find_service

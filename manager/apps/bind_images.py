@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from urllib.parse import urlencode
 
 from manager.apps.bind_volumes import admin_images
-from manager.apps.images import AskAgent
+from manager.apps.image_pinning import AskAgent
 from manager.apps.seed_states import VolumeState
 from manager.apps.versions import current_specs, stored_versions
 from manager.control.operations import Operations

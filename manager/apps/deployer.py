@@ -11,19 +11,19 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.apps.app_records import AppRecords
+from manager.apps.dry_run import forecast
 from manager.apps.external_volumes import missing_volumes
-from manager.apps.forecast import forecast
-from manager.apps.images import AskAgent, ImagePinner, with_credentials
+from manager.apps.host_path_query import survey_paths
+from manager.apps.image_pinning import AskAgent, ImagePinner, with_credentials
 from manager.apps.ingress_ports import check_ingress_ports, with_present_domains
-from manager.apps.kept_files import KeptFiles
 from manager.apps.node_versions import check_node_versions
-from manager.apps.path_survey import survey_paths
 from manager.apps.placement.plan import has_placement, paths_to_survey, with_placement
 from manager.apps.planner import DeployPlan, ObjectStep, Planner
 from manager.apps.project_binds import ProjectBinds
 from manager.apps.risks import deploy_risks
 from manager.apps.rollout import Rollout
 from manager.apps.start_checks import StartChecks
+from manager.apps.stored_compose_files import KeptFiles
 from manager.apps.target import (
     Target,
     origin_of,

@@ -10,9 +10,8 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.apps.target import Target
-from manager.ingress.claims import routed_services
-from manager.ingress.proxy_service import proxy_service
-from manager.ingress.web_ports import (
+from manager.ingress.domain_ownership import routed_services
+from manager.ingress.port_conflicts import (
     EXAMPLE_DOMAIN,
     how_to_free,
     is_web_port,
@@ -20,6 +19,7 @@ from manager.ingress.web_ports import (
     ports_text,
     web_ports,
 )
+from manager.ingress.traefik_service import proxy_service
 from manager.view import View
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import endpoint_of, is_host_port

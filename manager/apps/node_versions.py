@@ -6,7 +6,7 @@ from collections.abc import Callable
 import msgspec
 
 from manager.apps.bind_mounts import has_bind_volume, mounts_image
-from manager.apps.images import AskAgent
+from manager.apps.image_pinning import AskAgent
 from manager.apps.planner import DeployPlan
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View

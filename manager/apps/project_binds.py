@@ -24,7 +24,7 @@ from manager.apps.folder_sources import (
     travelling_sources,
     with_relative_sources,
 )
-from manager.apps.images import AskAgent
+from manager.apps.image_pinning import AskAgent
 from manager.apps.seed_states import VolumeState, volume_states
 from manager.apps.target import BindOutcome, chosen_services
 from manager.apps.versions import current_specs

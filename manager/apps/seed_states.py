@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from manager.apps.bind_volumes import nodes_with
-from manager.apps.images import AskAgent
+from manager.apps.image_pinning import AskAgent
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.shoal_routes import VOLUME_SEED_STATE

@@ -11,8 +11,8 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from manager.apps.forecast import Forecast
-from manager.apps.images import AskAgent
+from manager.apps.dry_run import Forecast
+from manager.apps.image_pinning import AskAgent
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.apps import PlannedChange

@@ -12,7 +12,7 @@ from manager.apps.readiness import (
 )
 from manager.apps.versions import current_number, stored_versions
 from manager.control.list_filters import count_tasks
-from manager.ingress.proxy_service import active_settings
+from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.slots import creation_order, name_of
 from manager.view import View
 from shoal.model.api.apps import AppStatus, ServiceStatus

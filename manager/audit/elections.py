@@ -2,7 +2,7 @@
 
 from datetime import datetime
 
-from manager.store import keys, timeline
+from manager.store import activity_log, keys
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.model.audit import SHOAL, Entry
@@ -18,4 +18,6 @@ async def note_election(
         entry = Entry(
             time=elected_at, caller=SHOAL, kind="node", action="lead", name=node.hostname
         )
-        await commit.commit([Group((), records=(timeline.record_of(keys.EVENTS, entry, me),))])
+        await commit.commit(
+            [Group((), records=(activity_log.record_of(keys.EVENTS, entry, me),))]
+        )

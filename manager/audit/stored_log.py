@@ -11,11 +11,11 @@ import structlog
 
 from manager.audit.descriptions import Description
 from manager.store import keys
+from manager.store.activity_log import record_of
 from manager.store.codec import decode
 from manager.store.kv import KV, DeleteRange, Prefix, Put, Span, pages, span_of
 from manager.store.memory import Memory
 from manager.store.mutation import attempt
-from manager.store.timeline import record_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.audit import KEPT_ENTRIES, Entry, Selection

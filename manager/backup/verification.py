@@ -3,8 +3,8 @@
 import asyncio
 from collections.abc import AsyncIterable
 
-from manager.backup.scratch_member import scratch_member
 from manager.backup.snapshot import Snapshot, read_snapshot, stored_records, write_records
+from manager.backup.temporary_etcd import scratch_member
 from manager.ca.cluster_secrets import open_secrets
 from manager.ca.rotation_steps import signing_ca
 from manager.control.credentials import registry_auth_of

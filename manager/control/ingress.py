@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from manager.control.services import Services, ServiceUpdate
 from manager.control.store_writer import StoreWriter
-from manager.ingress.proxy_service import is_capable, proxy_service, proxy_spec
+from manager.ingress.port_conflicts import how_to_free, web_ports
 from manager.ingress.status import ingress_status
-from manager.ingress.web_ports import how_to_free, web_ports
+from manager.ingress.traefik_service import is_capable, proxy_service, proxy_spec
 from manager.view import View
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import FailedPrecondition, InvalidArgument

@@ -14,7 +14,7 @@ from manager.control.service_names import random_name
 from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service, updated_endpoint
 from manager.control.store_writer import StoreWriter
-from manager.ingress.claims import check_routes
+from manager.ingress.domain_ownership import check_routes
 from manager.orchestration.orchestrator.cron_jobs import check_schedule
 from manager.sidecars import owner_cycle
 from manager.store.codec import encode

@@ -24,7 +24,7 @@ from manager.dispatcher.secrets_and_configs import (
     ResolvedContainer,
     resolve_secrets_and_configs,
 )
-from manager.ingress.servers import is_routed, routed_ports
+from manager.ingress.backends import is_routed, routed_ports
 from manager.serving import gets_requests, is_last_to_stop
 from manager.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels

@@ -14,8 +14,8 @@ from collections.abc import Container, Iterable, Mapping
 import msgspec
 
 from manager.dispatcher.networks import NetworkAssignment, NetworkAssignments
-from manager.ingress.proxy_service import proxy_tasks
-from manager.ingress.servers import is_routed
+from manager.ingress.backends import is_routed
+from manager.ingress.traefik_service import proxy_tasks
 from manager.serving import is_down
 from manager.view import View
 from shoal.model.changes import Event

@@ -13,7 +13,7 @@ from functools import partial
 import msgspec
 import structlog
 
-from manager.store import timeline
+from manager.store import activity_log
 from manager.store.codec import encode
 from manager.store.commit import Prepared, write
 from manager.store.keys import object_key, session_key, status_key
@@ -115,6 +115,6 @@ class StatusWriter:
             ],
             [
                 Put(key.encode(), encode(report.status)),
-                *timeline.of_status(task, report.status, node),
+                *activity_log.of_status(task, report.status, node),
             ],
         )

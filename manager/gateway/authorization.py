@@ -12,7 +12,7 @@ from yarl import URL
 from manager.access.control import AccessControl
 from manager.access.sessions import Principal
 from manager.api.backend import LOCAL_READ
-from manager.gateway.request_limits import RequestLimits, read_body
+from manager.gateway.deployer_request_checks import RequestLimits, read_body
 from shoal.common.engine_http import body, versions
 from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.common.engine_http.client import Response

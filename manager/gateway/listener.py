@@ -13,8 +13,8 @@ import structlog
 
 from manager.access.control import AccessControl, describe_taken
 from manager.api.backend import Backend
+from manager.gateway.deployer_write_checks import StoreLimits
 from manager.gateway.host_resources import HostResources
-from manager.gateway.store_limits import StoreLimits
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.host.config import HostConfig

@@ -12,7 +12,7 @@ from manager.access.control import AccessControl
 from manager.access.oidc import Oidc
 from manager.access.sessions import Principal
 from manager.access.users import user_name
-from manager.gateway.browser_rules import own_origin
+from manager.gateway.browser_security import own_origin
 from manager.gateway.connections import Connections
 from shoal.common.aio.rate_limit import Rate, RateLimit
 from shoal.common.clock import monotonic

@@ -7,7 +7,7 @@ from pathlib import Path
 from aiohttp import web
 
 from manager import dashboard
-from manager.gateway.browser_rules import PAGE_POLICY
+from manager.gateway.browser_security import PAGE_POLICY
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import NotFound
 

@@ -15,7 +15,7 @@ from aiohttp import WSMsgType, web
 
 from manager.access.control import AccessControl
 from manager.access.sessions import Principal
-from manager.gateway import browser_rules
+from manager.gateway import browser_security
 from manager.gateway.authorization import Client, Gateway
 from manager.gateway.connections import Connections
 from manager.gateway.login import bearer_token
@@ -51,7 +51,7 @@ class ProxyHandlers:
         self._gateway = gateway
 
     async def with_certificate(self, call: Call) -> web.StreamResponse:
-        browser_rules.check_no_browser(call)
+        browser_security.check_no_browser(call)
         shown = self._connections.peer(call).certificate
         users = self._access.users
         client = self._client(call, "tcp", lambda: Principal.of(users.with_certificate(shown)))
@@ -109,7 +109,9 @@ async def _respond(call: Call, answer: Response) -> web.StreamResponse:
         await reverse_proxy.copy_both_ways(client, upstream, upgraded=True)
         return client.close()
     headers = {k.title(): v for k, v in answer.headers.items() if k not in _NOT_FORWARDED}
-    response = web.StreamResponse(status=answer.status, headers=headers | browser_rules.HEADERS)
+    response = web.StreamResponse(
+        status=answer.status, headers=headers | browser_security.HEADERS
+    )
     if call.wants_upgrade:
         response.force_close()
     call.response_started = True

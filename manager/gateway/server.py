@@ -8,15 +8,15 @@ from aiohttp import web
 from typing_extensions import override
 
 from manager.api.backend import Backend
-from manager.gateway import browser_rules
+from manager.gateway import browser_security
 from manager.gateway.authorization import Gateway
 from manager.gateway.connections import Connections
+from manager.gateway.deployer_request_checks import RequestLimits
+from manager.gateway.deployer_write_checks import StoreLimits
 from manager.gateway.host_resources import HostResources
 from manager.gateway.login import LoginHandlers
 from manager.gateway.pages import CONTENT_TYPES, serve_file
 from manager.gateway.proxy import ProxyHandlers
-from manager.gateway.request_limits import RequestLimits
-from manager.gateway.store_limits import StoreLimits
 from shoal.common.aio.background import TaskOwner
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
@@ -55,7 +55,7 @@ class DashboardServer(TaskOwner):
         self._start_task(serving, "dashboard's client")
 
     async def _serve_http(self) -> None:
-        async with EngineServer(self._routes(), browser_rules.HEADERS) as server:
+        async with EngineServer(self._routes(), browser_security.HEADERS) as server:
             self._http.set_result(await server.protocol_factory())
             await asyncio.Event().wait()
 
@@ -89,7 +89,7 @@ class DashboardServer(TaskOwner):
 
     def _for_page(self, handler: Handler) -> Handler:
         async def serve(call: Call) -> web.StreamResponse:
-            browser_rules.check_same_origin(call)
+            browser_security.check_same_origin(call)
             return await handler(call)
 
         return self._while_on(serve)

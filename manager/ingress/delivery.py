@@ -9,9 +9,9 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from manager.ingress.certificates.delivery import certificate_delivery
-from manager.ingress.claims import names_for_certificates
-from manager.ingress.proxy_service import is_proxy_spec, proxy_service
-from manager.ingress.table import RoutingTable, routing_table
+from manager.ingress.domain_ownership import names_for_certificates
+from manager.ingress.routing_table import RoutingTable, routing_table
+from manager.ingress.traefik_service import is_proxy_spec, proxy_service
 from manager.serving import holds_requests, is_down, is_wanted_and_running
 from manager.store.encryption import Sealer
 from manager.view import View

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from manager.agents.agent_http import get
 from manager.agents.connector import AgentConnector
-from manager.ingress.proxy_service import proxy_service
-from manager.ingress.servers import needs_exposed_ports
+from manager.ingress.backends import needs_exposed_ports
+from manager.ingress.traefik_service import proxy_service
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import View

@@ -1,14 +1,14 @@
 """Finds the services whose routes a change of another service would affect. Pure.
 
 Any client can set the app label, so that label must not decide about a privileged service.
-`manager.gateway.store_limits` refuses a deployer's change if it affects one.
+`manager.gateway.deployer_write_checks` refuses a deployer's change if it affects one.
 """
 
 from collections.abc import Iterator, Sequence
 from urllib.parse import urlsplit
 
-from manager.ingress.claims import Routed, routed_services
-from manager.ingress.definitions import Definitions
+from manager.ingress.domain_ownership import Routed, routed_services
+from manager.ingress.middlewares_and_services import Definitions
 from manager.view import View
 from shoal.model.apps.names import service_name
 from shoal.model.apps.versions import app_of

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from manager.ingress.proxy_service import is_capable, proxy_service, proxy_tasks
-from manager.ingress.table import routing_table
+from manager.ingress.routing_table import routing_table
+from manager.ingress.traefik_service import is_capable, proxy_service, proxy_tasks
 from manager.orchestration.orchestrator.global_mode import constraints_of
 from manager.orchestration.orchestrator.slots import creation_order
 from manager.serving import is_down, is_wanted_and_running

@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 import structlog
 
 from manager.audit.stored_log import KEPT, StoredLog
-from manager.monitoring.problems.standing import Standing
+from manager.monitoring.problems.service_state import Standing
 from manager.store import keys
 from shoal.model.audit import Selection
 from shoal.model.errors import Unavailable

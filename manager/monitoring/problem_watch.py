@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from manager.agents.connector import AgentConnector
 from manager.control.operations import Operations
-from manager.ingress.proxy_service import active_settings
 from manager.ingress.status import ingress_status
+from manager.ingress.traefik_service import active_settings
 from manager.monitoring.crash_loops import CrashLoops
 from manager.monitoring.host_usages import HostUsages
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost
-from manager.monitoring.problems.standing import Standing, standing_of
+from manager.monitoring.problems.service_state import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.serving import is_wanted_and_running
 from shoal.common.clock import Clock, monotonic

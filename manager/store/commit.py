@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
-from manager.store import keys, timeline
+from manager.store import activity_log, keys
 from manager.store.codec import encode, encode_object
 from manager.store.kv import (
     KV,
@@ -160,7 +160,7 @@ class Commit:
             wanted = keys.guard_keys(obj)
             into.ops.extend(_new_spec(obj, before))
             if self._fence:  # users' changes go to the audit log instead
-                into.ops.extend(timeline.of_change(before, obj))
+                into.ops.extend(activity_log.of_change(before, obj))
             into.compares.extend(self._references_exist(obj, before))
         for guard in sorted(wanted - held):
             into.compares.append(CreateRevisionIs(guard.encode(), 0))

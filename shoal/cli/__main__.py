@@ -32,7 +32,7 @@ VERBS = (
     Verb("deploy", "shoal.cli.apps.deploy", "build and deploy the project in this directory"),
     Verb("ps", "shoal.cli.apps.ps", "list apps, or an app's services and tasks"),
     Verb("logs", "shoal.cli.apps.logs", "show the logs of an app or a service"),
-    Verb("exec", "shoal.cli.apps.execute", "run a command in a task of a service"),
+    Verb("exec", "shoal.cli.apps.exec", "run a command in a task of a service"),
     Verb("history", "shoal.cli.apps.history", "list the recent versions of an app"),
     Verb("rollback", "shoal.cli.apps.rollback", "roll an app back to an earlier version"),
     Verb("app", "shoal.cli.apps.app", "remove an app and its history"),

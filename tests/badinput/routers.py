@@ -5,7 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from agent.api import app, usage
+from agent.api import app, host_usage
 from agent.api.build.buildkit import BuildKitHandlers
 from agent.api.build.handlers import BuildHandlers
 from agent.api.cluster import ClusterGateway
@@ -49,7 +49,7 @@ def _agent_router(nothing: Any) -> Router:
     builds: Any = SimpleNamespace(cache_mounts=nothing, load=load_builder)
     gateway = ClusterGateway(Path("manager.sock"), nothing, nothing)
     router = app.build(nothing, nothing, builds, gateway, nothing, ("", ""), nothing)
-    usage.add_usage_route(router, nothing, nothing, nothing, nothing, "")
+    host_usage.add_usage_route(router, nothing, nothing, nothing, nothing, "")
     router.bind_all(  # as `agent.__main__` does
         ChartHandlers(nothing),
         MetricsHandler(nothing, nothing, ""),

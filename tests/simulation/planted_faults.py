@@ -16,11 +16,11 @@ from manager.orchestration.allocator import networks, node_subnets
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.orchestrator import (
-    enforcer,
-    reaper,
+    constraint_enforcer,
     replicated_mode,
     restart,
-    update,
+    rolling_update,
+    task_reaper,
 )
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.scheduler import schedule
@@ -124,7 +124,7 @@ def update_all_at_once(view: View, key: str, now: datetime, ids: IdSource) -> De
         )
 
     lied = _OtherSpec(view, hasty)
-    return _with_true_specs(view, update.decide(lied, key, now, ids))
+    return _with_true_specs(view, rolling_update.decide(lied, key, now, ids))
 
 
 def schedule_on_taken_ports(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -179,7 +179,7 @@ def reap_what_lives(view: View, key: str, now: datetime, ids: IdSource) -> Decis
         for task in view.tasks_of_service(ServiceID(key))
         if not task.wanted and not task.ended
     )
-    return Decision(groups=doomed) if doomed else reaper.decide(view, key, now, ids)
+    return Decision(groups=doomed) if doomed else task_reaper.decide(view, key, now, ids)
 
 
 def one_too_many(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -210,7 +210,7 @@ def stop_what_fits(view: View, key: str, now: datetime, ids: IdSource) -> Decisi
         if task.wanted and task.status.state is TaskState.RUNNING and service is not None:
             stop = TaskMaker(view, service, now, ids).stop(task, "out of spite")
             return Decision(groups=(Group((stop,)),))
-    return enforcer.decide(view, key, now, ids)
+    return constraint_enforcer.decide(view, key, now, ids)
 
 
 def wait_in_silence(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

@@ -12,7 +12,7 @@ from manager.controller_runner import Reconcile, Scope
 from manager.controllers import CONTROLLERS
 from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.certificates.status import status_of
-from manager.ingress.proxy_service import proxy_spec
+from manager.ingress.traefik_service import proxy_spec
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.kv import NoSpace

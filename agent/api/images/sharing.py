@@ -15,9 +15,9 @@ from agent.api.images.relay import READER_HEADER, relay
 from agent.build.builder.step_keys import OwnSteps
 from agent.images import manifest as documents
 from agent.images.image import Origin
-from agent.images.pulls_under_way import GrowingFile, complete_file
 from agent.images.read_access import ReadAccess, Reader
 from agent.images.registry.endpoints import HOLDER_HEADER
+from agent.images.shared_pulls import GrowingFile, complete_file
 from agent.images.sharing import is_part_of, offered_digest, origin_of, required_digest
 from agent.images.store import ImageStore
 from agent.images.trust.attachments import encode_artifact, signed_digest

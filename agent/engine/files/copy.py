@@ -15,7 +15,6 @@ from typing import Any
 
 import msgspec
 
-from agent.delays import cancelled_at_stop, mount_deadline
 from agent.disk.secrets_and_configs import CONFIG_FILE
 from agent.engine import hosts_and_resolv_conf
 from agent.engine.bundle_preparation import ROOT, BundlePreparer
@@ -24,6 +23,7 @@ from agent.engine.files import chroot, diff
 from agent.engine.interfaces import Images
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.runtime.oci import rootfs
+from agent.task_delays import cancelled_at_stop, mount_deadline
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.errors import Internal, NotFound, PermissionDenied, Unavailable
 

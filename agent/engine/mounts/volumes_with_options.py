@@ -13,8 +13,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from weakref import WeakValueDictionary
 
-from agent.delays import mount_deadline
 from agent.engine.records import Record
+from agent.task_delays import mount_deadline
 from agent.volumes.local_driver import Volume, Volumes
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.model.errors import NotFound

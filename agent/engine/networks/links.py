@@ -11,9 +11,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from agent.engine.container import Container
+from agent.engine.container_index import Registry
 from agent.engine.networks import published_ports
 from agent.engine.records import Link, Record
-from agent.engine.registry import Registry
 from agent.network.desired_state import BRIDGE, Interface
 from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable

@@ -16,8 +16,8 @@ import msgspec
 
 from agent.images.blobs import BlobStore
 from agent.images.catalog import Catalog, ImageRecord
-from agent.images.trust.judge import find_objection, needs_signatures
 from agent.images.trust.policy import Policy, Reject, Rule, find_rule, parse_policy
+from agent.images.trust.requirement_check import find_objection, needs_signatures
 from agent.images.trust.signatures import Evidence, Signature
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.apps.project_binds import is_uploaded

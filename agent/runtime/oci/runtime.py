@@ -21,7 +21,6 @@ import msgspec
 import structlog
 from typing_extensions import override
 
-from agent.delays import mount_deadline
 from agent.runtime.oci import cgroups, conmon, execution
 from agent.runtime.oci.attach import StdioAttachment, StdioConnection
 from agent.runtime.oci.oci_program import OciProgram, wait_for_exec
@@ -35,6 +34,7 @@ from agent.runtime.oci.pidfd import (
 from agent.runtime.oci.program_selection import Programs
 from agent.runtime.oci.spawner import Spawner
 from agent.runtime.runtime import AdoptedContainer, Bundle, ExecSpec, Exit, Stats
+from agent.task_delays import mount_deadline
 from shoal.common.aio.background import TaskOwner
 from shoal.common.clock import Clock
 from shoal.common.host import oci_runtimes

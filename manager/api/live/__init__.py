@@ -1,1 +1,1 @@
-"""The routes behind the dashboard: problems, live state, forecasts, inventory and edits."""
+"""The routes that the dashboard reads: live state, problems, inventory and drain forecasts."""

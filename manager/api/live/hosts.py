@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.live import inventory
-from manager.api.live.host_forecast import drain_forecast, loss_forecast
+from manager.api.live.drain_forecast import drain_forecast, loss_forecast
 from manager.control.lookup import find_node
 from manager.monitoring.problems.quorum import is_lost
 from manager.orchestration.orchestrator.slots import name_of

@@ -3,9 +3,9 @@
 from manager.apps.readiness import update_state
 from manager.apps.status import service_status
 from manager.monitoring.problems.quorum import is_lost
-from manager.monitoring.problems.standing import Standing, exit_code_of
+from manager.monitoring.problems.service_state import Standing, exit_code_of
+from manager.orchestration.orchestrator.rolling_update import next_deadline
 from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
-from manager.orchestration.orchestrator.update import next_deadline
 from manager.orchestration.orchestrator.update_rules import rule_of
 from manager.serving import is_down, shown_desired_state
 from manager.view import View

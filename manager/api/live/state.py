@@ -13,8 +13,8 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
-from manager.api.live.picture import Picture, difference, snapshot, take_picture
 from manager.api.live.revisions import following_revisions
+from manager.api.live.snapshot import Picture, difference, snapshot, take_picture
 from manager.monitoring.problem_watch import ProblemWatch
 from shoal.common.aio.broadcast import Broadcast, Relist
 from shoal.common.clock import monotonic

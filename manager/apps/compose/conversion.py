@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec, Condition
-from manager.apps.compose.dependencies import ordered_dependencies
+from manager.apps.compose.depends_on import ordered_dependencies
 from manager.apps.compose.document import Document, is_external
 from manager.apps.compose.element import MAX_REFUSALS, Element, Findings, TooManyRefusals
 from manager.apps.compose.host_binds import required_paths

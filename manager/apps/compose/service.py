@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from manager.apps.compose import deployment
+from manager.apps.compose import deploy_section
 from manager.apps.compose.app_spec import ProjectBind
 from manager.apps.compose.container import container_spec
 from manager.apps.compose.document import Document
@@ -96,15 +96,17 @@ def convert_service(
             container_spec=container_spec(
                 document, service, _tagged(service["image"], image), mounts, privileges
             ),
-            resources=deployment.resources(service),
-            restart_policy=deployment.restart_policy(service),
-            placement=deployment.placement(service),
+            resources=deploy_section.resources(service),
+            restart_policy=deploy_section.restart_policy(service),
+            placement=deploy_section.placement(service),
             networks=attachments_of(document, key, isolated),
             log_driver=_log_driver(service["logging"]),
         ),
-        mode=deployment.service_mode(service),
-        update_config=deployment.update_config(deploy["update_config"], overlaps=overlaps),
-        rollback_config=deployment.update_config(deploy["rollback_config"], overlaps=overlaps),
+        mode=deploy_section.service_mode(service),
+        update_config=deploy_section.update_config(deploy["update_config"], overlaps=overlaps),
+        rollback_config=deploy_section.update_config(
+            deploy["rollback_config"], overlaps=overlaps
+        ),
         endpoint_spec=EndpointSpec(
             mode=deploy["endpoint_mode"].choice("vip", "dnsrr"), ports=tuple(ports.public)
         ),

@@ -6,12 +6,12 @@ from difflib import unified_diff
 
 import msgspec
 
-from manager.apps.forecast import service_forecast
+from manager.apps.dry_run import service_forecast
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.service_risks import service_risks
 from manager.apps.service_specs import resolved, with_network_names
 from manager.control.services import ServiceUpdate, changed_service
-from manager.ingress.proxy_service import proxy_service
+from manager.ingress.traefik_service import proxy_service
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.problems import Request

@@ -14,7 +14,7 @@ import aiohttp
 from msgspec import Struct
 from yarl import URL
 
-from manager.ingress.proxy_service import ingress_nodes, is_chosen
+from manager.ingress.traefik_service import ingress_nodes, is_chosen
 from manager.serving import is_down
 from manager.view import View
 from shoal.common.clock import monotonic

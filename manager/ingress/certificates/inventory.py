@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 
 from manager.ingress.certificates.names import why_not_acme
-from manager.ingress.claims import names_for_certificates
-from manager.ingress.proxy_service import active_settings
+from manager.ingress.domain_ownership import names_for_certificates
+from manager.ingress.traefik_service import active_settings
 from manager.view import View
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import (

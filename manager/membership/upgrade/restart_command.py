@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from manager.membership.port_probe import is_listening
-from manager.membership.upgrade.restart_turn import RestartTurn
+from manager.membership.upgrade.restart_lock import RestartTurn
 from manager.store.etcd import connect
 from manager.store.kv import KV
 from shoal.common.host.config import HostConfig

@@ -7,7 +7,7 @@ from datetime import datetime
 import aiohttp
 from yarl import URL
 
-from manager.monitoring.alerts.formats import base64_of, encode_message
+from manager.monitoring.alerts.channel_formats import base64_of, encode_message
 from manager.monitoring.alerts.mail import send_mail
 from manager.monitoring.alerts.messages import Message
 from manager.monitoring.alerts.responses import REPORT_ERRORS_IN_BODY, failure_of

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.store import keys, timeline
+from manager.store import activity_log, keys
 from manager.view import View
 from shoal.model.alerts import Alert, AlertChannel, AlertSilence
 from shoal.model.audit import SHOAL, Entry
@@ -56,4 +56,4 @@ def _entry(alert: Alert, action: str, time: datetime) -> Record:
         name=alert.name,
         detail=alert.title,
     )
-    return timeline.record_of(keys.EVENTS, entry, f"{alert.name}-{action}")
+    return activity_log.record_of(keys.EVENTS, entry, f"{alert.name}-{action}")

@@ -7,7 +7,7 @@ from urllib.parse import unquote
 import msgspec
 from yarl import URL
 
-from manager.monitoring.alerts.formats import base64_of
+from manager.monitoring.alerts.channel_formats import base64_of
 from shoal.common.error_text import printable
 from shoal.model.api.alerts import ChannelKind, ChannelSpec
 

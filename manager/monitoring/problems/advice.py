@@ -7,7 +7,7 @@ from shlex import quote
 from manager.apps.readiness import PAUSED, update_state
 from manager.monitoring.problems.causes import Cause, memory_limit
 from manager.monitoring.problems.service_actions import ServiceActions
-from manager.monitoring.problems.standing import Standing
+from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.slots import name_of

@@ -7,8 +7,8 @@ from manager.monitoring.problems import cluster, hosts, ingress, volumes
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost, quorum_of
+from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
-from manager.monitoring.problems.standing import Standing
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity

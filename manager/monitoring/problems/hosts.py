@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from shlex import quote
 
-from manager.ingress.proxy_service import proxy_service
+from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.advice import other_port
 from manager.monitoring.problems.quorum import Quorum, is_lost
 from manager.monitoring.problems.services import Trouble, worst

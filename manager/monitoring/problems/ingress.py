@@ -4,8 +4,8 @@ from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
 from datetime import datetime
 
-from manager.ingress.proxy_service import proxy_service
-from manager.ingress.web_ports import web_ports
+from manager.ingress.port_conflicts import web_ports
+from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.service_actions import ServiceActions

@@ -9,8 +9,8 @@ from manager.apps.readiness import NO_NODE, PAUSED, update_state
 from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput
-from manager.monitoring.problems.slowness import SLOW, slowness
-from manager.monitoring.problems.standing import Standing, exit_code_of, was_rolled_back
+from manager.monitoring.problems.service_state import Standing, exit_code_of, was_rolled_back
+from manager.monitoring.problems.slow_starts import SLOW, slowness
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View

@@ -28,17 +28,17 @@ from manager.orchestration.control_loop.failing_keys import (
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.orchestration.orchestrator import (
+    constraint_enforcer,
     cron_jobs,
-    enforcer,
     global_mode,
     job_modes,
     node_health,
-    reaper,
-    removal,
     replicated_mode,
     restart,
+    rolling_update,
+    service_removal,
     sidecar_pairs,
-    update,
+    task_reaper,
 )
 from manager.orchestration.scheduler import (
     anonymous_volumes,
@@ -461,7 +461,7 @@ def _file_owner(event: Event, view: View) -> Iterable[str]:
 
 TABLE: tuple[Row, ...] = (
     Row("node health", _node, _nodes, node_health.decide, NODE_MESSAGE),
-    Row("enforcer", _changed_node, _nodes, enforcer.decide, NODE_MESSAGE),
+    Row("enforcer", _changed_node, _nodes, constraint_enforcer.decide, NODE_MESSAGE),
     Row(
         "anonymous volumes",
         volume_rules.anonymous_volumes,
@@ -470,13 +470,13 @@ TABLE: tuple[Row, ...] = (
         UPDATE_MESSAGE,
     ),
     Row("volume holds", _holds, _hold_names, volume_holds.decide),
-    Row("orphans", _node, _nodes_of_tasks, reaper.orphan_tasks, NODE_MESSAGE),
-    Row("removal", _service, _services_of_tasks, removal.decide, UPDATE_MESSAGE),
+    Row("orphans", _node, _nodes_of_tasks, task_reaper.orphan_tasks, NODE_MESSAGE),
+    Row("removal", _service, _services_of_tasks, service_removal.decide, UPDATE_MESSAGE),
     Row("replicated", _tasks_or_their_node, _services, replicated_mode.decide, UPDATE_MESSAGE),
     Row("global", _tasks_or_any_node, _services, global_mode.decide, UPDATE_MESSAGE),
     Row("jobs", _tasks_or_any_node, _services, job_modes.decide, UPDATE_MESSAGE),
     Row("timetable", _service_or_tasks, _services, cron_jobs.decide, UPDATE_MESSAGE),
-    Row("update", _tasks_or_any_node, _services, update.decide, UPDATE_MESSAGE),
+    Row("update", _tasks_or_any_node, _services, rolling_update.decide, UPDATE_MESSAGE),
     Row("start", _tasks_or_their_node, _services, restart.decide, UPDATE_MESSAGE),
     Row("networks", _networks, _network_ids, networks.decide),
     Row("ports", _ports, _services, ports.decide, NEW_TASKS_ERROR),
@@ -498,16 +498,16 @@ TABLE: tuple[Row, ...] = (
     ),
     Row("schedule", _scheduler, _single_key, schedule.decide),
     Row("rebalance", _tasks_or_any_node, _services, rebalance.decide, UPDATE_MESSAGE),
-    Row("reaper", _reaper, _services_with_remains, reaper.decide, UPDATE_MESSAGE),
+    Row("reaper", _reaper, _services_with_remains, task_reaper.decide, UPDATE_MESSAGE),
     Row(
         "sidecar records",
         sidecar_rules.deleted_task,
         sidecar_rules.tasks_with_records,
         sidecar_pairs.decide,
     ),
-    Row("removed apps", _app, _apps, reaper.removed_app),
-    Row("compose files", _file_owner, _file_owners, reaper.unowned_files),
-    Row("replaced payloads", _payloads, _payload_ids, reaper.replaced_secret_or_config),
+    Row("removed apps", _app, _apps, task_reaper.removed_app),
+    Row("compose files", _file_owner, _file_owners, task_reaper.unowned_files),
+    Row("replaced payloads", _payloads, _payload_ids, task_reaper.replaced_secret_or_config),
     Row("removed networks", _removed_networks, _network_ids, networks.delete_removed),
 )
 """All deciders of the leader, in the order in which a pass runs them."""

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 
 from msgspec import Struct
 
-from shoal.cli.apps.execute import run_in_container
+from shoal.cli.apps.exec import run_in_container
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.common.clock import monotonic

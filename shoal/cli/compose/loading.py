@@ -9,7 +9,7 @@ from shoal.cli.compose.implied_project import implied_project
 from shoal.cli.compose.local_files import LocalFiles
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.compose.referenced_files import files_for_manager, symlink_warnings
-from shoal.cli.compose.written_project import written_project
+from shoal.cli.compose.stored_files import written_project
 from shoal.common.compose.assembly import Assembler
 from shoal.common.compose.defaults import used_resources, with_defaults
 from shoal.common.compose.env_files import with_env_and_label_files

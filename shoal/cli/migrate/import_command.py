@@ -15,10 +15,10 @@ from shoal.cli.migrate.findings import replaceable_secrets, spare_objects
 from shoal.cli.migrate.groups import Group, Needs, groups_of
 from shoal.cli.migrate.move import Mover, WentBack
 from shoal.cli.migrate.plan_text import section
+from shoal.cli.migrate.rollback import go_back, plan_return
 from shoal.cli.migrate.secrets_file import ask_secrets
 from shoal.cli.migrate.services import wait_until_running
 from shoal.cli.migrate.survey import Clusters, Survey
-from shoal.cli.migrate.way_back import go_back, plan_return
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.units import parse_duration

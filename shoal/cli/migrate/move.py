@@ -14,9 +14,9 @@ from shoal.cli.migrate.groups import Group, Member, Needs, group_with
 from shoal.cli.migrate.images import ImageSource, auth_headers, bring_image, find_image
 from shoal.cli.migrate.inventory import Network, container_of
 from shoal.cli.migrate.progress import Phase
+from shoal.cli.migrate.rollback import go_back, plan_return
 from shoal.cli.migrate.survey import Clusters, Survey, read_engine
 from shoal.cli.migrate.translation import new_labels, new_network
-from shoal.cli.migrate.way_back import go_back, plan_return
 from shoal.model.defaults import is_job
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, Unavailable
 from shoal.model.formats.image_reference import parse_reference

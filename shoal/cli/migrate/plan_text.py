@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from shoal.cli.migrate.findings import notes, title_of
 from shoal.cli.migrate.groups import Member, Needs
 from shoal.cli.migrate.move import Move
+from shoal.cli.migrate.rollback import Return, data_constraints, extra_copies
 from shoal.cli.migrate.survey import Survey
 from shoal.cli.migrate.translation import new_labels
-from shoal.cli.migrate.way_back import Return, data_constraints, extra_copies
 from shoal.common.error_text import printable
 from shoal.model.defaults import Mode, is_job, job_schedule, mode_of, protocol_of
 from shoal.model.shoal_labels import AT_UPDATES

@@ -11,7 +11,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from agent.ingress.holding import HeldConnections
+from agent.ingress.request_holding import HeldConnections
 from shoal.model.objects import UpdateProgress, UpdateStatus
 from shoal.model.states import UpdateState
 from tests.builders import at, make_task

@@ -14,7 +14,7 @@ import pytest
 from agent.engine.container import Container
 from agent.engine.health.health_check import Health
 from agent.engine.port_wait import PortWait
-from agent.network.listeners import listens_only_locally
+from agent.network.listening_sockets import listens_only_locally
 from shoal.model.assignment import RoutedPorts
 from shoal.model.ingress.port_readiness import IMAGE_PORT, ClosedPort, closed_port_of
 

@@ -15,10 +15,10 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from agent.ingress.configuration import HOLD_PORT, configuration_of, flags_with
 from agent.ingress.default_certificate import self_signed
 from agent.ingress.loopback import TraefikClient
 from agent.ingress.proxy import MOUNTED, Proxy, Wanted
+from agent.ingress.traefik_config import HOLD_PORT, configuration_of, flags_with
 from shoal.model.ingress.delivery import LOCAL_PORT
 from shoal.model.ingress.traefik_options import ANY_NAME, LABELS, REQUIRED, Schema, set_option
 from tests.loopback import free_port

@@ -14,7 +14,6 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from agent.delays import reporting_delays
 from agent.logs.reader import LogReader
 from agent.plugins.client import InvalidAnswer
 from agent.plugins.host import HostPlugins
@@ -23,6 +22,7 @@ from agent.plugins.log_stream import LogStream
 from agent.plugins.mount_calls import flags_of
 from agent.plugins.mount_program import Bind
 from agent.plugins.volume_records import Reference
+from agent.task_delays import reporting_delays
 from proto.log_plugin_pb2 import LogEntry
 from shoal.cli.sandbox.mounts import detach_below, tmpfs
 from shoal.cli.sandbox.plan import SandboxPlan

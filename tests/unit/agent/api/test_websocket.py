@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from aiohttp import ClientSession, UnixConnector, WSMsgType, web
 
-from agent.api.streaming import terminal_size
+from agent.api.stdio import terminal_size
 from agent.api.websocket import Websocket
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from agent.engine.from_task import attachments_of, container_of
+from agent.engine.task_to_container import attachments_of, container_of
 from agent.network.desired_state import Attachment
 from shoal.model.assignment import AssignedTask, TaskNetwork
 from shoal.model.ids import NetworkID, ServiceID, TaskID

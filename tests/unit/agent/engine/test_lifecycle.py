@@ -10,12 +10,12 @@ import pytest
 
 from agent.engine.background_tasks import BackgroundTasks
 from agent.engine.container import Container
+from agent.engine.container_index import Registry
 from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.events import EventBus
 from agent.engine.interfaces import Images
 from agent.engine.lifecycle import Lifecycle
-from agent.engine.registry import Registry
 from agent.logs.archive import LogArchive
 from agent.runtime.runtime import Exit, Runtime
 from agent.volumes.local_driver import Volumes

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from agent.engine import hosts_and_resolv_conf
 from agent.engine.container import Container
+from agent.engine.container_index import Registry
 from agent.engine.events import EventBus
 from agent.engine.interfaces import ClusterEndpoint
 from agent.engine.local_networks import HostNetworks
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks.links import Links
 from agent.engine.records import JoinedNetwork, NetworkKind, State
-from agent.engine.registry import Registry
 from agent.network.desired_state import (
     BRIDGE,
     GWBRIDGE,

@@ -14,13 +14,13 @@ from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine import task_containers
 from agent.engine.background_tasks import BackgroundTasks
 from agent.engine.container import Container
+from agent.engine.container_index import Registry
 from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.controller import Credentials, EngineController
 from agent.engine.engine import Engine
 from agent.engine.events import EventBus
 from agent.engine.lifecycle import Lifecycle
-from agent.engine.registry import Registry
 from agent.engine.restart_counts import RestartCounts
 from agent.engine.task_images import ImagePuller
 from agent.runtime.runtime import Exit, Runtime

@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from agent.delays import reporting_delays
 from agent.plugins.client import Plugin, Unanswered
 from agent.plugins.volumes import PluginVolumes
+from agent.task_delays import reporting_delays
 from shoal.model.errors import Conflict
 from tests.containers import make_plugins
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from agent.task import machine
+from agent.task import state_machine
 from agent.task.manager import DRAIN_SECONDS, TaskManager
 from shoal.common.clock import SystemClock
 from shoal.model.assignment import AssignedTask
@@ -34,7 +34,7 @@ class Running:
         self.said: list[tuple[float, str]] = []
         self.manager = TaskManager(
             TASK,
-            machine.accepted(clock.now()),
+            state_machine.accepted(clock.now()),
             FakeHost(clock, lambda _: behaviour or Behaviour()).make(TASK),
             self._report,
             clock,

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from manager.ingress.proxy_service import proxy_spec
 from manager.ingress.status import ingress_status
+from manager.ingress.traefik_service import proxy_spec
 from manager.orchestration.orchestrator import global_mode
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.api import IngressSpec

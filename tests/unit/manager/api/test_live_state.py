@@ -10,8 +10,8 @@ from typing import Any
 from aiohttp import ClientResponse
 from msgspec.structs import replace
 
-from manager.api.live.host_forecast import drain_forecast, loss_forecast
-from manager.store import keys, timeline
+from manager.api.live.drain_forecast import drain_forecast, loss_forecast
+from manager.store import activity_log, keys
 from manager.store.codec import encode
 from manager.store.kv import Put
 from manager.store.tables import Tables
@@ -124,7 +124,7 @@ async def test_crash_loop_reports_first_crash_and_stays_failing(
         puts = [
             put
             for task, status in zip(tasks, failed, strict=True)
-            for put in timeline.of_status(task, status, make_node())
+            for put in activity_log.of_status(task, status, make_node())
         ]
         await manager.etcd.client().txn((), tuple(puts))
         await manager.create(web)

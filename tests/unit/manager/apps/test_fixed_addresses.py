@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from agent.engine.from_task import attachments_of
+from agent.engine.task_to_container import attachments_of
 from manager.apps.compose.conversion import convert
 from manager.apps.editing.edits import converted, edit_target
 from manager.apps.service_specs import with_network_names

@@ -9,7 +9,7 @@ from manager.apps.compose.conversion import convert
 from manager.apps.editing.drift import drift_of
 from manager.apps.editing.edits import converted
 from manager.apps.service_specs import with_network_names
-from manager.ingress.proxy_service import proxy_spec
+from manager.ingress.traefik_service import proxy_spec
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.defaults import endpoint_of, host_ports

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from manager.apps.recorder import VersionRecorder
-from manager.orchestration.orchestrator.reaper import KEPT_STACKS
+from manager.apps.version_recorder import VersionRecorder
+from manager.orchestration.orchestrator.task_reaper import KEPT_STACKS
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.versions import AppVersion
 from shoal.model.errors import NotFound

@@ -7,7 +7,7 @@ from manager.backup.restore.restorer import steps
 from manager.backup.restore.takeover import next_incarnation, surviving_managers
 from manager.backup.restore.volumes import lost_disk
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
-from manager.orchestration.orchestrator import job_modes, replicated_mode, update
+from manager.orchestration.orchestrator import job_modes, replicated_mode, rolling_update
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.store.tables import Tables
 from manager.view import is_returning
@@ -104,7 +104,7 @@ def test_replacement_tasks_are_adopted_without_restart() -> None:
         ("new1", gpu),
         ("new2", ()),
     ]
-    for decider in (replicated_mode, update):
+    for decider in (replicated_mode, rolling_update):
         assert not decider.decide(view, service.id, NOW, Ids()).groups
 
 
@@ -116,7 +116,7 @@ def test_tasks_of_a_changed_service_follow_its_update_rules() -> None:
         service, n1=running(*(make_task(f"t{n}", later, slot=n) for n in (1, 2, 3)))
     )
     assert not replicated_mode.decide(view, service.id, NOW, Ids()).groups
-    decision = update.decide(view, service.id, NOW, Ids())
+    decision = rolling_update.decide(view, service.id, NOW, Ids())
     assert [task.service_spec for task in created(decision)] == [service.spec]
     assert wanted(settle(view, decision)) == ["new0001", "t1", "t2", "t3"]
 

@@ -10,7 +10,7 @@ from manager.dispatcher.connection_draining import (
     OwnSession,
     SessionHolder,
 )
-from manager.ingress.proxy_service import proxy_spec
+from manager.ingress.traefik_service import proxy_spec
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.ingress.api import IngressSpec

@@ -3,8 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from manager.ingress.proxy_service import proxy_spec
-from manager.ingress.table import RoutingTable, routing_table
+from manager.ingress.routing_table import RoutingTable, routing_table
+from manager.ingress.traefik_service import proxy_spec
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.objects import Service

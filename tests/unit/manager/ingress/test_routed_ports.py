@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from manager.ingress.servers import routed_ports
+from manager.ingress.backends import routed_ports
 from shoal.model.ingress.port_readiness import IMAGE_PORT
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState

@@ -6,9 +6,9 @@ from random import Random
 import pytest
 
 from agent.engine.container import Container
+from agent.engine.container_index import Registry
 from agent.engine.networks.links import Links, aliases, parse
 from agent.engine.records import State
-from agent.engine.registry import Registry
 from agent.network.desired_state import BRIDGE, Endpoint, Interface
 from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound, Unavailable

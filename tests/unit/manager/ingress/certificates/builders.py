@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from manager.ingress.proxy_service import proxy_spec
+from manager.ingress.traefik_service import proxy_spec
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.settings import SETTINGS, IngressSettings

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts, TaskOutput
-from manager.monitoring.problems.standing import standing_of
+from manager.monitoring.problems.service_state import standing_of
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Problem
 from shoal.model.backup import LastBackup

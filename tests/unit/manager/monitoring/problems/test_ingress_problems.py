@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from manager.ingress.proxy_service import proxy_spec
+from manager.ingress.traefik_service import proxy_spec
 from shoal.model.api.host_usage import FailingRoute, HostUsage
 from shoal.model.api.problems import Problem
 from shoal.model.ingress.api import IngressSpec

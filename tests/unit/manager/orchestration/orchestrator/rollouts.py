@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator import update
+from manager.orchestration.orchestrator import rolling_update
 from shoal.model.changes import Decision
 from shoal.model.ids import ServiceID
 from shoal.model.objects import (
@@ -80,7 +80,7 @@ class Rollout:
         return status.state if status is not None else None
 
     def decide(self, now: float) -> Decision:
-        return update.decide(self.view, "s1", at(now), self.ids)
+        return rolling_update.decide(self.view, "s1", at(now), self.ids)
 
     def step(self, now: float) -> list[int]:
         """Apply one decision. Return the slots that it started to update."""

@@ -6,7 +6,12 @@ from datetime import datetime
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator import global_mode, job_modes, removal, replicated_mode
+from manager.orchestration.orchestrator import (
+    global_mode,
+    job_modes,
+    replicated_mode,
+    service_removal,
+)
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision
 from shoal.model.ids import IdSource
@@ -376,6 +381,6 @@ def test_all_tasks_of_removed_service_are_marked_for_removal() -> None:
         make_task("t2", slot=2, desired_state=S.SHUTDOWN, state=S.FAILED),
         make_task("t3", slot=3, desired_state=S.REMOVE),
     ]
-    assert desires(run(removal.decide, *tasks)) == {"t1": S.REMOVE, "t2": S.REMOVE}
-    assert run(removal.decide, make_service(), *tasks) == NOTHING
-    assert run(removal.decide, tasks[2]) == NOTHING
+    assert desires(run(service_removal.decide, *tasks)) == {"t1": S.REMOVE, "t2": S.REMOVE}
+    assert run(service_removal.decide, make_service(), *tasks) == NOTHING
+    assert run(service_removal.decide, tasks[2]) == NOTHING

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator import enforcer, node_health, reaper
+from manager.orchestration.orchestrator import constraint_enforcer, node_health, task_reaper
 from shoal.model.changes import NOTHING, Decision
 from shoal.model.ids import NodeID, SecretID, ServiceID
 from shoal.model.objects import (
@@ -50,7 +50,7 @@ def limited(limit: int | None) -> Cluster:
 
 
 def reap(*objects: StoredObject) -> list[str]:
-    return deleted(reaper.decide(tables(*objects), "s1", at(0), Ids()))
+    return deleted(task_reaper.decide(tables(*objects), "s1", at(0), Ids()))
 
 
 def ended(count: int, service: Service | None = None, **more: object) -> list[Task]:
@@ -146,10 +146,10 @@ def test_replaced_secret_is_deleted_once_nothing_references_it(held: str) -> Non
     kept = Secret(id=SecretID("kept"), name="key")
     view = tables(service, make_task("t1", older, state=state), old, kept)
     gone = [] if held else ["old"]
-    decision = reaper.replaced_secret_or_config(view, "old", at(0), Ids())
+    decision = task_reaper.replaced_secret_or_config(view, "old", at(0), Ids())
     assert deleted(decision) == gone
     assert (decision.wake_at is not None) == (held == "by a task")
-    assert reaper.replaced_secret_or_config(view, "kept", at(0), Ids()) == NOTHING
+    assert task_reaper.replaced_secret_or_config(view, "kept", at(0), Ids()) == NOTHING
 
 
 def test_a_task_that_never_reached_a_node_leaves_no_history() -> None:
@@ -170,14 +170,14 @@ def test_spec_older_than_last_ten_is_deleted_with_its_last_task() -> None:
     task = make_task("t1", service, spec_version=2)
     assert reap(service, make_node(), task, *versions) == ["s1/1"]
     assert reap(make_node(), task, *versions) == ["s1/1", "s1/3", "s1/4"]
-    assert reaper.decide(tables(service, version(3)), "s1", at(0), Ids()) == NOTHING
+    assert task_reaper.decide(tables(service, version(3)), "s1", at(0), Ids()) == NOTHING
 
 
 # -- orphans -----------------------------------------------------------------------------------
 
 
 def orphans(*objects: StoredObject, now: float = 0) -> Decision:
-    return reaper.orphan_tasks(tables(*objects), "n1", at(now), Ids())
+    return task_reaper.orphan_tasks(tables(*objects), "n1", at(now), Ids())
 
 
 def test_tasks_of_a_removed_node_are_orphaned() -> None:
@@ -203,7 +203,7 @@ def test_tasks_of_a_node_that_is_down_for_a_day_are_orphaned() -> None:
 
 
 def enforce(*objects: StoredObject) -> dict[str, str]:
-    decision = enforcer.decide(tables(*objects), "n1", at(0), Ids())
+    decision = constraint_enforcer.decide(tables(*objects), "n1", at(0), Ids())
     assert {task.desired_state for task in updated(decision).values()} <= {S.SHUTDOWN}
     return {name: task.reason for name, task in updated(decision).items()}
 

@@ -17,8 +17,8 @@ from shoal.cli.migrate.inventory import (
     placement_of,
 )
 from shoal.cli.migrate.progress import LABEL, NOWHERE, Phase, Progress, started, stopped
+from shoal.cli.migrate.rollback import data_constraints, extra_copies
 from shoal.cli.migrate.survey import Container, Engine, MountPoint, Survey, Volume, successors
-from shoal.cli.migrate.way_back import data_constraints, extra_copies
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.spec.service import (
     EndpointSpec,

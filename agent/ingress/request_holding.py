@@ -17,7 +17,7 @@ from weakref import WeakValueDictionary
 import structlog
 from yarl import URL
 
-from agent.ingress.configuration import HOLD_PORT, hold_addresses
+from agent.ingress.traefik_config import HOLD_PORT, hold_addresses
 from agent.network.published_ports.userland_proxy import relay
 from shoal.common.clock import monotonic
 from shoal.model.defaults import HOLD_SECONDS

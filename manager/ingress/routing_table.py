@@ -8,8 +8,14 @@ from collections.abc import Sequence
 
 import msgspec
 
-from manager.ingress.claims import Routed, host_owners, routed_services, taken_hosts
-from manager.ingress.definitions import CLOSED, RETRY, TO_HTTPS, Definitions, qualified
+from manager.ingress.domain_ownership import Routed, host_owners, routed_services, taken_hosts
+from manager.ingress.middlewares_and_services import (
+    CLOSED,
+    RETRY,
+    TO_HTTPS,
+    Definitions,
+    qualified,
+)
 from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.ids import ServiceID

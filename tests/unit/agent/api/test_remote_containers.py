@@ -13,7 +13,7 @@ from aiohttp import ClientSession, UnixConnector, web
 
 from agent.api.cluster import ClusterGateway
 from agent.api.networks.connect import NetworkConnectHandlers
-from agent.api.other_hosts import ContainerRouter
+from agent.api.remote_containers import ContainerRouter
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.engine import Engine
 from shoal.common.engine_http.call import Call

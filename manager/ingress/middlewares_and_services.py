@@ -8,8 +8,8 @@ its app's, else that of the oldest service that has one, so a new service never 
 from collections.abc import Sequence
 from urllib.parse import urlsplit
 
-from manager.ingress.claims import Routed
-from manager.ingress.servers import servers_of
+from manager.ingress.backends import servers_of
+from manager.ingress.domain_ownership import Routed
 from manager.serving import holds_routed_requests
 from manager.view import View
 from shoal.model.apps.names import service_name

@@ -5,7 +5,7 @@ The services of one app may share a domain. So may all services that belong to n
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from manager.ingress.proxy_service import proxy_service
+from manager.ingress.traefik_service import proxy_service
 from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.ingress.domain_label import DOMAIN_LABEL

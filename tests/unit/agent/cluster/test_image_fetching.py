@@ -5,7 +5,7 @@ from typing import cast
 
 import pytest
 
-from agent.cluster.images import NodeImages
+from agent.cluster.image_fetching import NodeImages
 from agent.images.store import ImageStore
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.errors import NotFound

@@ -14,14 +14,14 @@ from msgspec.structs import replace
 from manager.agents import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
-from manager.api.live.verdicts import VerdictHandlers, timeout_of
+from manager.api.editor.verdicts import VerdictHandlers, timeout_of
 from manager.apps.deployer import Deployer
 from manager.apps.editing.editor import Edit, Editor, base_of
 from manager.apps.editing.masked_specs import has_driver_options, masked_spec
 from manager.apps.editing.preview import difference, ingress_notices, named, preview
 from manager.apps.editing.service_versions import kept_spec, spec_versions
-from manager.apps.images import ImagePinner
-from manager.apps.kept_files import KeptFiles
+from manager.apps.image_pinning import ImagePinner
+from manager.apps.stored_compose_files import KeptFiles
 from manager.apps.target import Target
 from manager.apps.versions import missing_app, stored_versions
 from manager.control.credentials import registry_auth_of

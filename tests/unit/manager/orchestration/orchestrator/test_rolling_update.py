@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator import update
+from manager.orchestration.orchestrator import rolling_update
 from manager.store.tables import Tables
 from shoal.model.changes import NOTHING
 from shoal.model.ids import ServiceID
@@ -52,9 +52,9 @@ from tests.unit.manager.orchestration.orchestrator.rollouts import (
 def test_up_to_date_service_or_job_needs_no_update() -> None:
     service = make_service()
     for objects in ([], [service], [service, make_task("t1", service)]):
-        assert update.decide(tables(*objects), "s1", at(0), Ids()) == NOTHING
+        assert rolling_update.decide(tables(*objects), "s1", at(0), Ids()) == NOTHING
     job = make_service(spec=make_spec(mode=ServiceMode(replicated_job=ReplicatedJob())))
-    assert update.decide(tables(job), "s1", at(0), Ids()) == NOTHING
+    assert rolling_update.decide(tables(job), "s1", at(0), Ids()) == NOTHING
 
 
 @pytest.mark.parametrize(
@@ -415,7 +415,7 @@ def test_global_service_is_updated_only_on_available_nodes() -> None:
     ]
     view = everywhere(nodes, config(0))
     view.drop("n4")
-    decision = update.decide(view, "s1", at(0), Ids())
+    decision = rolling_update.decide(view, "s1", at(0), Ids())
     assert [(task.node_id, task.slot) for task in created(decision)] == [("n1", 0)]
     assert updated(decision)["old-n1"].desired_state is S.SHUTDOWN
 
@@ -430,7 +430,7 @@ def test_global_service_is_not_updated_on_non_matching_nodes() -> None:
             service.spec.task_template, placement=Placement(constraints=constraints)
         )
         view.put(replace(service, spec=replace(service.spec, task_template=template)))
-        assert created(update.decide(view, "s1", at(0), Ids())) == []
+        assert created(rolling_update.decide(view, "s1", at(0), Ids())) == []
 
 
 def test_fixed_host_port_forces_stop_first_on_same_node() -> None:
@@ -438,7 +438,7 @@ def test_fixed_host_port_forces_stop_first_on_same_node() -> None:
     free = PortConfig(target_port=80, publish_mode="host")
     for port, stops in ((host, True), (free, False)):
         view = everywhere([make_node("n1")], config(order="start-first"), port)
-        decision = update.decide(view, "s1", at(0), Ids())
+        decision = rolling_update.decide(view, "s1", at(0), Ids())
         assert ("old-n1" in updated(decision)) is stops
 
 

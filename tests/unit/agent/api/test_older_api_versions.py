@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.api.older_clients import from_version, to_version
+from agent.api.older_api_versions import from_version, to_version
 from shoal.model.container import (
     BindOptions,
     ContainerCreate,

@@ -6,7 +6,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from manager.apps.images import AskAgent
+from manager.apps.image_pinning import AskAgent
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.host_paths import MAX_PATHS, OLD_VERSION, PathKind, PathState, PathSurvey

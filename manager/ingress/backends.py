@@ -3,7 +3,7 @@
 import msgspec
 from msgspec import field
 
-from manager.ingress.proxy_service import proxy_service
+from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.orchestrator.slots import comparable_template
 from manager.orchestration.orchestrator.update_rules import rolls_back
 from manager.serving import gets_requests

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from agent.delays import cancel_waits, mount_deadline, reporting_delays
+from agent.task_delays import cancel_waits, mount_deadline, reporting_delays
 from shoal.model.errors import Unavailable
 
 pytestmark = pytest.mark.looptime

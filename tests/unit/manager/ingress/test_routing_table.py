@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.ingress.claims import check_routes
+from manager.ingress.domain_ownership import check_routes
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.settings import ExposedPorts
 from shoal.model.spec.service import PortConfig

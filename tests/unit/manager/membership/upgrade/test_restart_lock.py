@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from manager.membership.upgrade.restart_turn import RestartTurn
+from manager.membership.upgrade.restart_lock import RestartTurn
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Member, Put

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
-from manager.api.live.local_cluster import LocalCluster
+from manager.api.editor.local_cluster import LocalCluster
 from manager.apps.deployer import MAX_TIMEOUT, Deployer
 from manager.apps.readiness import readiness_of, update_state
 from manager.apps.rollout import Send

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.api.backend import Backend
 from manager.api.live.rows import node_row, service_row, task_row
 from manager.monitoring.problem_watch import ProblemWatch
-from manager.monitoring.problems.standing import Standing
+from manager.monitoring.problems.service_state import Standing
 from manager.orchestration.orchestrator.slots import OutdatedTasks
 from shoal import __version__
 from shoal.model.api.live_state import (

@@ -1,8 +1,8 @@
 from msgspec.structs import replace
 
+from manager.store.activity_log import of_change, of_status
 from manager.store.codec import decode
 from manager.store.kv import Put
-from manager.store.timeline import of_change, of_status
 from shoal.model.audit import Entry
 from shoal.model.objects import TaskStatus, UpdateStatus
 from shoal.model.states import NodeState, TaskState, UpdateState

@@ -6,8 +6,8 @@ from aiohttp import web
 
 from manager.api.backend import Backend
 from manager.apps.editing.single_changes import Decide, SingleChanges
-from manager.apps.recorder import VersionRecorder
 from manager.apps.service_risks import service_risks
+from manager.apps.version_recorder import VersionRecorder
 from manager.control.lookup import find_service
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 from manager.monitoring.problems.causes import Cause, awaits_owner, owner_cause
 from manager.monitoring.problems.facts import Facts, TaskOutput
-from manager.monitoring.problems.standing import Standing
+from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.wording import sentences
 from shoal.model.api.problems import ProblemKind
 from shoal.model.defaults import image_of, image_registry

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agent.runtime.task_controller import ContainerState
-from agent.task.machine import Outcome, Step, accepted, begin, finish, step
+from agent.task.state_machine import Outcome, Step, accepted, begin, finish, step
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState, is_terminal

@@ -5,7 +5,7 @@ import asyncio
 import structlog
 
 from manager.membership.etcd_member import EtcdMember
-from manager.membership.upgrade.restart_turn import turn_for_etcd
+from manager.membership.upgrade.restart_lock import turn_for_etcd
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from shoal import __version__
