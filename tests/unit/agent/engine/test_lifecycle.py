@@ -1,4 +1,4 @@
-"""Removal: begun once, it is finished, whatever becomes of the one who asked."""
+"""A container removal, once started, finishes even if its caller is cancelled."""
 
 import asyncio
 import random
@@ -25,7 +25,7 @@ from tests.containers import make_container, make_plugins, make_record
 
 
 class SlowStarter:
-    """Takes down when it is let, or fails."""
+    """A starter whose cleanup blocks until released, and can fail."""
 
     def __init__(self) -> None:
         self.asked, self.let = asyncio.Event(), asyncio.Event()
@@ -44,7 +44,7 @@ class NoImages:
 
 
 class Bench:
-    """One ended container and who removes it."""
+    """An exited container and the lifecycle that removes it."""
 
     def __init__(self, path: Path) -> None:
         clock = SystemClock()
@@ -69,7 +69,7 @@ class Bench:
         self.registry.add(self.container)
 
 
-async def test_a_removal_goes_on_when_its_caller_is_cancelled(tmp_path: Path) -> None:
+async def test_removal_continues_when_caller_is_cancelled(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     async with bench.lifecycle:
         async with asyncio.TaskGroup() as group:
@@ -86,7 +86,7 @@ async def test_a_removal_goes_on_when_its_caller_is_cancelled(tmp_path: Path) ->
     assert not bench.container.directory.exists()
 
 
-async def test_a_removal_that_failed_can_be_tried_again(tmp_path: Path) -> None:
+async def test_failed_removal_can_be_retried(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     bench.starter.let.set()
     async with bench.lifecycle:
@@ -101,8 +101,8 @@ async def test_a_removal_that_failed_can_be_tried_again(tmp_path: Path) -> None:
     assert len(bench.registry) == 0
 
 
-async def test_no_run_ends_before_it_began(tmp_path: Path) -> None:
-    """Its end is a file's time, which a busy kernel stamps with that of an earlier tick."""
+async def test_finished_at_is_never_before_started_at(tmp_path: Path) -> None:
+    """The exit time is a file's mtime, which a busy kernel may set from an earlier tick."""
     bench = Bench(tmp_path)
     bench.starter.let.set()
     began = datetime(2026, 11, 25, 12, tzinfo=UTC)

@@ -50,7 +50,7 @@ class FakeExecs:
 
 
 def task_with(flag: str, *commands: str) -> AssignedTask:
-    hooks = msgspec.json.encode([{"command": [one]} for one in commands]).decode()
+    hooks = msgspec.json.encode([{"command": [command]} for command in commands]).decode()
     return AssignedTask(
         id=TaskID("t"),
         service_id=ServiceID("s"),
@@ -69,7 +69,7 @@ def container(tmp_path: Path) -> Container:
 
 
 @pytest.mark.parametrize(("adopted", "runs"), [({"slow"}, 1), (set(), 2)])
-async def test_a_restarted_agent_goes_on(
+async def test_post_start_hooks_resume_after_agent_restart(
     container: Container, adopted: set[str], runs: int
 ) -> None:
     execs, task = FakeExecs(), task_with("post-start", "first", "slow", "last")
@@ -84,7 +84,7 @@ async def test_a_restarted_agent_goes_on(
     assert execs.started == ["first", *["slow"] * runs, "last"]
 
 
-async def test_a_failure_ends_the_hooks_and_tells_the_output(container: Container) -> None:
+async def test_failed_hook_skips_later_hooks_and_reports_output(container: Container) -> None:
     execs, task = FakeExecs(), task_with("post-start", "first", "fail", "last")
     with pytest.raises(
         RuntimeFailure, match=r"post_start hook 2 \(fail\) exited with 3: no luck$"
@@ -95,7 +95,9 @@ async def test_a_failure_ends_the_hooks_and_tells_the_output(container: Containe
 
 @pytest.mark.looptime
 @pytest.mark.parametrize("command", ["fail", "slow"])
-async def test_no_hook_prevents_the_stop(container: Container, command: str) -> None:
+async def test_failing_or_slow_pre_stop_hook_does_not_block_stop(
+    container: Container, command: str
+) -> None:
     execs = FakeExecs()
     await pre_stop(cast("Execs", execs), task_with("pre-stop", command, "last"), container)
     assert execs.started == [command]

@@ -1,10 +1,10 @@
-"""What a kernel cannot limit is said and left out; see `test_checking` for refusals."""
+"""Limits that the kernel does not support are dropped with a warning."""
 
 from agent.engine.limits import Machine, without_unsupported
 from shoal.model.container import HostConfig, WeightDevice
 
 
-def test_what_the_kernel_does_not_know_is_left_out_with_a_word() -> None:
+def test_unsupported_limits_are_dropped_with_warnings() -> None:
     host = HostConfig(
         memory=8 << 20,
         memory_swap=16 << 20,
@@ -19,7 +19,7 @@ def test_what_the_kernel_does_not_know_is_left_out_with_a_word() -> None:
     assert without_unsupported(host, Machine()) == (host, [])
 
 
-def test_what_nobody_asked_for_is_not_missed() -> None:
+def test_unset_unsupported_limits_cause_no_warning() -> None:
     host = HostConfig(memory_swappiness=-1, oom_kill_disable=False)
     unsupported_limits = frozenset({"memory_swappiness", "oom_kill_disable", "memory_swap"})
     assert without_unsupported(host, Machine(unsupported_limits=unsupported_limits)) == (

@@ -26,11 +26,11 @@ def host(driver: str, **options: str) -> HostConfig:
         ),
     ],
 )
-def test_rotation(settings: HostConfig, wanted: Rotation | None) -> None:
+def test_log_options_determine_rotation(settings: HostConfig, wanted: Rotation | None) -> None:
     assert rotation(settings) == wanted
 
 
-def test_only_what_is_sent_has_a_cache() -> None:
+def test_cache_disabled_affects_only_forwarding_drivers() -> None:
     assert not is_readable(host("syslog", cache_disabled="true"))
     assert is_readable(host("syslog", cache_disabled="false"))
     assert is_readable(host("json-file", cache_disabled="true"))

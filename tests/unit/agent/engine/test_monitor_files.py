@@ -8,7 +8,7 @@ from agent.runtime.oci.rootfs import UPPER
 
 
 def layer(root: Path, container: str) -> Path:
-    """Where dockerd's own layout says that it is."""
+    """Return a container's layer directory according to dockerd's layout."""
     mount = root / "image/overlay2/layerdb/mounts" / container / "mount-id"
     return root / "overlay2" / mount.read_text() / "diff"
 
@@ -21,7 +21,7 @@ def made(root: Path, container: str) -> Path:
     return directory
 
 
-def test_a_monitor_finds_the_writable_layer_until_the_container_goes(tmp_path: Path) -> None:
+def test_monitor_finds_writable_layer_until_container_is_removed(tmp_path: Path) -> None:
     directory = made(tmp_path, "one")
     monitor_files.write(directory)
     monitor_files.write(directory)
@@ -31,9 +31,9 @@ def test_a_monitor_finds_the_writable_layer_until_the_container_goes(tmp_path: P
     assert (directory / ROOT / UPPER / "written").exists()
 
 
-def test_containers_that_an_earlier_version_made_or_removed(tmp_path: Path) -> None:
+def test_restore_syncs_links_with_containers_changed_by_old_version(tmp_path: Path) -> None:
     monitor_files.write(made(tmp_path, "removed"))
     made(tmp_path, "unknown")
     monitor_files.restore(tmp_path / "containers", {"unknown"})
     assert (layer(tmp_path, "unknown") / "written").exists()
-    assert [one.name for one in (tmp_path / "overlay2").iterdir()] == ["unknown"]
+    assert [entry.name for entry in (tmp_path / "overlay2").iterdir()] == ["unknown"]

@@ -1,4 +1,4 @@
-"""Places on networks: what is asked of managers and of the host's network, and given back."""
+"""Acquiring and releasing network endpoints, from managers and the host's network."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -45,7 +45,7 @@ PLAIN = EndpointSettings()
 
 
 class Host:
-    """The host's network in memory: a container's endpoint, with an interface a network."""
+    """An in-memory host network: one endpoint per container, one interface per network."""
 
     def __init__(self) -> None:
         self.endpoints: dict[str, Endpoint] = {}
@@ -61,7 +61,7 @@ class Host:
         ports: Sequence[PortBinding] = (),
         name_servers: Sequence[str] = (),
     ) -> Endpoint:
-        interfaces = tuple(self._interface(each) for each in attachments)
+        interfaces = tuple(self._interface(attachment) for attachment in attachments)
         made = Endpoint(container=container, interfaces=interfaces, ports=tuple(ports))
         self.endpoints[container] = made
         return made
@@ -79,7 +79,7 @@ class Host:
 
     async def disconnect(self, container: str, netns: str, network: str) -> Endpoint:
         now = self.endpoints[container]
-        left = tuple(each for each in now.interfaces if each.network != network)
+        left = tuple(interface for interface in now.interfaces if interface.network != network)
         self.endpoints[container] = replace(now, interfaces=left)
         return self.endpoints[container]
 
@@ -105,7 +105,7 @@ class Host:
 
 
 class Managers:
-    """The attachable network `wide`, and who has a place on it."""
+    """Fake managers with the attachable network `wide` and its endpoints."""
 
     def __init__(self) -> None:
         self.given: dict[str, tuple[str, tuple[str, ...]]] = {}
@@ -165,8 +165,8 @@ class Cell:
     async def made(
         self, *networks: str, kind: NetworkKind = "joined", owner: str = ""
     ) -> Container:
-        """A container that asks for these networks; it does not run."""
-        joined = [await self.endpoints.resolve(each, PLAIN, "c1", "web") for each in networks]
+        """Create a stopped container configured for these networks."""
+        joined = [await self.endpoints.resolve(name, PLAIN, "c1", "web") for name in networks]
         record = make_record(
             "c1",
             config=ContainerConfig(hostname="web"),
@@ -199,26 +199,28 @@ def cell(tmp_path: Path) -> Cell:
 
 
 def networks(endpoint: Endpoint | None) -> list[str]:
-    return [each.network for each in endpoint.interfaces] if endpoint is not None else []
+    return (
+        [interface.network for interface in endpoint.interfaces] if endpoint is not None else []
+    )
 
 
-async def test_a_place_in_the_cluster_lasts_from_creation_to_the_end_of_a_run(
+async def test_cluster_endpoint_is_held_from_create_until_exit(
     cell: Cell,
 ) -> None:
     container = await cell.made("wide")
     assert cell.managers.given == {"task-c1": ("web", ("c1",))}
     endpoint = await cell.start(container)
-    assert networks(endpoint) == ["w1", GWBRIDGE]  # nothing else leads out
+    assert networks(endpoint) == ["w1", GWBRIDGE]  # no other default route
     assert endpoint.interfaces[0].addresses == ("10.0.1.5/24",)
     assert cell.endpoints.tasks() == {"task-c1"}
     await cell.end(container)
     assert cell.managers.given == {}
     assert cell.endpoints.tasks() == set()
-    await cell.start(container)  # asked for again
+    await cell.start(container)  # requested again
     assert cell.endpoints.tasks() == {"task-c1"} == cell.managers.given.keys()
 
 
-async def test_without_managers_nothing_starts_and_an_end_is_left_to_the_sweep(
+async def test_without_managers_start_fails_and_release_is_deferred(
     cell: Cell,
 ) -> None:
     container = await cell.made("wide")
@@ -231,7 +233,7 @@ async def test_without_managers_nothing_starts_and_an_end_is_left_to_the_sweep(
         await cell.start(container)
 
 
-async def test_a_network_that_comes_after_the_container_is_found_at_the_start(
+async def test_network_created_after_container_is_resolved_at_start(
     cell: Cell,
 ) -> None:
     container = await cell.made()
@@ -244,7 +246,7 @@ async def test_a_network_that_comes_after_the_container_is_found_at_the_start(
     assert container.record.joined == (replace(unknown, network=made.id),)
 
 
-async def test_others_know_a_container_on_a_cluster_network_by_its_host_name(
+async def test_hostname_is_an_alias_on_cluster_network(
     cell: Cell,
 ) -> None:
     container = await cell.made("wide")
@@ -253,7 +255,7 @@ async def test_others_know_a_container_on_a_cluster_network_by_its_host_name(
     assert cell.managers.given == {"task-c1": ("web", ("db1", "c1"))}
 
 
-async def test_the_gateway_network_is_there_while_nothing_else_leads_out(cell: Cell) -> None:
+async def test_gateway_network_is_attached_only_without_default_route(cell: Cell) -> None:
     container = await cell.made("wide")
     await cell.start(container)
     await cell.endpoints.connect(container, BRIDGE, PLAIN)
@@ -265,7 +267,7 @@ async def test_the_gateway_network_is_there_while_nothing_else_leads_out(cell: C
     assert cell.managers.given == {}
 
 
-async def test_a_running_container_has_its_names_on_the_networks_it_joins(cell: Cell) -> None:
+async def test_connect_and_disconnect_update_dns_of_running_container(cell: Cell) -> None:
     red = await cell.networks.create(NetworkSpec(name="red"))
     container = await cell.made(kind="bridge")
     await cell.start(container)
@@ -279,7 +281,7 @@ async def test_a_running_container_has_its_names_on_the_networks_it_joins(cell: 
     await cell.endpoints.disconnect(container, red.id[:8])
     assert not cell.names.views[red.id].zone.names
     assert "127.0.0.11" not in resolver.read_text()
-    events = [(each.action, each.attributes["name"]) for each in cell.events.past()]
+    events = [(event.action, event.attributes["name"]) for event in cell.events.past()]
     assert events == [
         ("create", "red"),
         ("connect", BRIDGE),
@@ -288,14 +290,14 @@ async def test_a_running_container_has_its_names_on_the_networks_it_joins(cell: 
     ]
 
 
-async def test_a_container_that_does_not_run_changes_networks_on_record_only(
+async def test_connect_on_stopped_container_changes_only_its_record(
     cell: Cell,
 ) -> None:
     await cell.networks.create(NetworkSpec(name="red"))
     container = await cell.made(kind="bridge")
     await cell.endpoints.connect(container, "red", PLAIN)
     await cell.endpoints.connect(container, "wide", PLAIN)
-    assert [each.name for each in container.record.networks] == [BRIDGE, "red", "wide"]
+    assert [joined.name for joined in container.record.networks] == [BRIDGE, "red", "wide"]
     assert cell.host.endpoints == {}
     await cell.endpoints.disconnect(container, "wide")
     assert cell.managers.given == {}
@@ -304,7 +306,7 @@ async def test_a_container_that_does_not_run_changes_networks_on_record_only(
         await cell.endpoints.disconnect(container, "red")
 
 
-async def test_connected_again_before_it_runs_it_has_what_was_asked_for_last(
+async def test_second_connect_before_start_replaces_settings(
     cell: Cell,
 ) -> None:
     await cell.networks.create(NetworkSpec(name="red"))
@@ -313,19 +315,22 @@ async def test_connected_again_before_it_runs_it_has_what_was_asked_for_last(
     for network in ("red", "wide"):
         await cell.endpoints.connect(container, network, PLAIN)
         await cell.endpoints.connect(container, network, asked)
-    shown = [(each.name, each.settings.aliases) for each in container.record.networks]
+    shown = [(joined.name, joined.settings.aliases) for joined in container.record.networks]
     assert shown == [(BRIDGE, ()), ("red", ("shop",)), ("wide", ("shop",))]
     await cell.start(container)
     with pytest.raises(PermissionDenied, match="is already attached to network wide"):
         await cell.endpoints.connect(container, "wide", PLAIN)
 
 
-async def test_whoever_leaves_the_cluster_leaves_its_networks(cell: Cell) -> None:
+async def test_leaving_cluster_disconnects_cluster_networks(cell: Cell) -> None:
     container = await cell.made(kind="bridge")
     await cell.endpoints.connect(container, "wide", PLAIN)
     await cell.endpoints.leave_cluster()
     assert cell.managers.given == {}
-    assert [(each.name, each.network) for each in container.record.networks][1] == ("wide", "")
+    assert [(joined.name, joined.network) for joined in container.record.networks][1] == (
+        "wide",
+        "",
+    )
     await cell.start(container)
     assert networks(container.record.endpoint) == [BRIDGE, "w1"]
     await cell.endpoints.leave_cluster()
@@ -334,7 +339,7 @@ async def test_whoever_leaves_the_cluster_leaves_its_networks(cell: Cell) -> Non
 
 
 @pytest.mark.parametrize("kind", ["none", "host", "container"])
-async def test_whose_networks_are_not_a_persons_to_change(
+async def test_connect_is_rejected_for_none_host_and_container_modes(
     cell: Cell, kind: NetworkKind
 ) -> None:
     await cell.networks.create(NetworkSpec(name="red"))
@@ -348,7 +353,7 @@ async def test_whose_networks_are_not_a_persons_to_change(
             await change
 
 
-async def test_a_tasks_container_joins_more_networks_and_leaves_those_alone(cell: Cell) -> None:
+async def test_task_container_may_join_networks_but_not_leave_its_own(cell: Cell) -> None:
     red = await cell.networks.create(NetworkSpec(name="red"))
     container = await cell.made(kind="mesh", owner="t")
     own = (Attachment(network="n1"), Attachment(network=GWBRIDGE))
@@ -364,9 +369,9 @@ async def test_a_tasks_container_joins_more_networks_and_leaves_those_alone(cell
         await cell.endpoints.connect(container, network, PLAIN)
     assert networks(container.record.endpoint) == ["n1", GWBRIDGE, red.id, "w1"]
     assert "web" in cell.names.views[red.id].zone.names
-    # `docker restart` gives it the same again
+    # `docker restart` attaches the same networks again
     again = await cell.endpoints.attachments(container)
-    assert [each.network for each in again] == [red.id, "w1"]
+    assert [attachment.network for attachment in again] == [red.id, "w1"]
     with pytest.raises(PermissionDenied, match="already attached to network back"):
         await cell.endpoints.connect(container, "back", PLAIN)
     for text in ("back", "n1", "n"):
@@ -378,7 +383,7 @@ async def test_a_tasks_container_joins_more_networks_and_leaves_those_alone(cell
     assert cell.managers.given == {}
 
 
-async def test_a_renamed_container_is_known_by_its_new_name(cell: Cell) -> None:
+async def test_rename_updates_dns_names(cell: Cell) -> None:
     red = await cell.networks.create(NetworkSpec(name="red"))
     container = await cell.made("red", "wide")
     await cell.start(container)
@@ -393,10 +398,10 @@ async def test_a_renamed_container_is_known_by_its_new_name(cell: Cell) -> None:
 
 
 @pytest.mark.parametrize("left", [{}, {"t": TaskState.SHUTDOWN}, {"t": TaskState.REMOVE}])
-async def test_a_task_that_ends_leaves_its_networks_anyway(
+async def test_disconnect_succeeds_for_stopping_task(
     cell: Cell, left: dict[str, TaskState]
 ) -> None:
-    """Tools that take a network down take its containers off it first."""
+    """Tools that remove a network disconnect its containers first."""
     container = await cell.made(kind="mesh", owner="t")
     container.change_state(status="running")
     tasks = {TaskID(key): replace(TASK, desired_state=state) for key, state in left.items()}
@@ -406,17 +411,17 @@ async def test_a_task_that_ends_leaves_its_networks_anyway(
         await cell.endpoints.connect(container, "wide", PLAIN)
 
 
-async def test_a_connection_that_fails_gives_its_place_back(cell: Cell) -> None:
+async def test_failed_connect_releases_cluster_endpoint(cell: Cell) -> None:
     container = await cell.made(kind="bridge")
     await cell.start(container)
     cell.host.endpoints.clear()
     with pytest.raises(KeyError):
         await cell.endpoints.connect(container, "wide", PLAIN)
     assert cell.managers.given == {}
-    assert [each.name for each in container.record.networks] == [BRIDGE]
+    assert [joined.name for joined in container.record.networks] == [BRIDGE]
 
 
-async def test_a_place_has_what_its_network_and_its_container_ask_for(cell: Cell) -> None:
+async def test_attachment_honors_network_and_endpoint_options(cell: Cell) -> None:
     options = {
         "com.docker.network.container_iface_prefix": "lan",
         "com.docker.network.bridge.host_binding_ipv4": "127.0.0.1",
@@ -432,7 +437,7 @@ async def test_a_place_has_what_its_network_and_its_container_ask_for(cell: Cell
     assert (place.interface, place.prefix, place.priority) == ("up0", "lan", 5)
 
 
-async def test_ports_that_nothing_led_to_are_opened_by_a_connect(cell: Cell) -> None:
+async def test_connect_publishes_ports_of_internal_only_container(cell: Cell) -> None:
     await cell.networks.create(NetworkSpec(name="inner", internal=True))
     container = await cell.made("inner")
     container.change(host_config=HostConfig(port_bindings={"80/tcp": (Asked(host_port="80"),)}))
@@ -440,10 +445,10 @@ async def test_ports_that_nothing_led_to_are_opened_by_a_connect(cell: Cell) -> 
     await cell.endpoints.connect(container, "bridge", PLAIN)
     endpoint = container.record.endpoint
     assert endpoint is not None
-    assert [each.host_port for each in endpoint.ports] == [80]
+    assert [port.host_port for port in endpoint.ports] == [80]
 
 
-async def test_who_cannot_join_or_leave_is_told_in_dockers_words(cell: Cell) -> None:
+async def test_invalid_connect_and_disconnect_use_dockers_messages(cell: Cell) -> None:
     container = await cell.made(kind="host")
     aliased = EndpointSettings(aliases=("a",))
     for network in ("bridge", "host", "none"):

@@ -1,4 +1,4 @@
-"""Records on disk: the last whole one counts, of whatever version of the agent."""
+"""Container records on disk: the last complete one wins, from any agent version."""
 
 import json
 import resource
@@ -30,7 +30,7 @@ def load(directory: Path) -> Record | None:
     return record
 
 
-def test_the_newest_counts_and_the_file_stays_small(directory: Path) -> None:
+def test_newest_record_wins_and_file_stays_small(directory: Path) -> None:
     for count in range(500):
         records.save(directory, replace(RECORD, restart_count=count))
     assert load(directory) == replace(RECORD, restart_count=499)
@@ -39,7 +39,7 @@ def test_the_newest_counts_and_the_file_stays_small(directory: Path) -> None:
     assert file.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_torn_line_leaves_the_one_before(directory: Path) -> None:
+def test_torn_write_falls_back_to_previous_record(directory: Path) -> None:
     records.save(directory, RECORD)
     whole = (directory / records.FILE_NAME).read_bytes()
     records.save(directory, replace(RECORD, name="other"))
@@ -51,14 +51,14 @@ def test_a_torn_line_leaves_the_one_before(directory: Path) -> None:
         assert load(directory) == replace(RECORD, name="third")
 
 
-def test_nothing_whole_is_no_record(directory: Path) -> None:
+def test_file_without_complete_record_loads_as_none(directory: Path) -> None:
     (directory / records.FILE_NAME).write_bytes(b'{"id":')
     assert load(directory) is None
     (directory / records.FILE_NAME).unlink()
     assert load(directory) is None
 
 
-def test_a_full_disk_leaves_the_one_before(directory: Path) -> None:
+def test_full_disk_keeps_previous_record(directory: Path) -> None:
     records.save(directory, RECORD)
     size = (directory / records.FILE_NAME).stat().st_size
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -95,7 +95,7 @@ OLD = {
 }
 
 
-def test_an_endpoint_that_was_one_interface_becomes_one_with_it() -> None:
+def test_old_single_interface_endpoint_is_migrated() -> None:
     endpoint = read(json.dumps(OLD).encode()).endpoint
     assert endpoint == Endpoint(
         container="c1",
@@ -111,14 +111,14 @@ def test_an_endpoint_that_was_one_interface_becomes_one_with_it() -> None:
     )
 
 
-def test_a_container_without_network_stays_without() -> None:
+def test_old_record_without_network_stays_without() -> None:
     none = {"container": "c1", "network": "none"}
     old = read(json.dumps({**OLD, "endpoint": none}).encode())
     assert old.endpoint == Endpoint(container="c1")
     assert read(json.dumps({**OLD, "endpoint": None}).encode()).endpoint is None
 
 
-def test_what_is_written_now_is_read_as_it_is() -> None:
+def test_current_record_round_trips() -> None:
     record = msgspec.structs.replace(
         read(json.dumps(OLD).encode()),
         attachments=(Attachment(network="n1", addresses=("10.9.0.2/24",)),),

@@ -1,4 +1,4 @@
-"""Requests for containers that cannot be: refused before anything is made."""
+"""Invalid container requests are rejected before anything is created."""
 
 from typing import Any
 
@@ -15,7 +15,7 @@ TWO = Machine(cpus=2)
 
 
 def run(machine: Machine = TWO, **said: Any) -> None:
-    """As a request says it, on a host of two CPUs, without an init program."""
+    """Validate a request on a host with two CPUs and no init program."""
     host = {"LogConfig": {"Type": "json-file"}, "Runtime": "runc", **said.pop("Host", {})}
     host.setdefault("RestartPolicy", {"Name": "no"})
     asked = convert({"Image": "a", "HostConfig": host, **said}, ContainerCreate)
@@ -29,7 +29,7 @@ def test_a_plain_request_passes() -> None:
     run(Host={"LogConfig": {"Type": "none"}}, Hostname="-a@b_-")
 
 
-def test_loose_forms_that_docker_takes() -> None:
+def test_lenient_forms_that_docker_accepts_pass() -> None:
     run(Host={"ExtraHosts": ["a b.example.:192.0.2.1"], "CapDrop": "ALL"}, StopSignal="RTMAX-1")
     run(Host={"DnsSearch": ["", "a.example b.example"], "DnsOptions": ["ndots:1 rotate"]})
 
@@ -90,7 +90,7 @@ def test_loose_forms_that_docker_takes() -> None:
         ),
     ],
 )
-def test_what_is_wrong_is_named(said: dict[str, Any], message: str) -> None:
+def test_invalid_field_gets_a_specific_error(said: dict[str, Any], message: str) -> None:
     with pytest.raises(InvalidArgument, match="^.*" + message.replace("(", r"\(")):
         run(**said)
 
@@ -106,12 +106,12 @@ def test_what_is_wrong_is_named(said: dict[str, Any], message: str) -> None:
         {"KernelMemoryTCP": 1 << 20},
     ],
 )
-def test_what_is_not_there_is_said(host: dict[str, Any]) -> None:
+def test_unsupported_option_raises_unimplemented(host: dict[str, Any]) -> None:
     with pytest.raises(Unimplemented):
         run(Host=host)
 
 
-def test_what_the_kernel_could_confine_by_is_not_left_out() -> None:
+def test_selinux_label_is_rejected_only_if_selinux_is_enabled() -> None:
     asked = {"SecurityOpt": ["label=type:x", "apparmor=y"]}
     run(Host=asked)
     run(Machine(cpus=2, apparmor=AppArmor()), Host=asked)
@@ -119,7 +119,7 @@ def test_what_the_kernel_could_confine_by_is_not_left_out() -> None:
         run(Machine(cpus=2, selinux=True), Host=asked)
 
 
-def test_an_update_is_held_to_the_same_limits() -> None:
+def test_update_validates_the_same_limits() -> None:
     check_limits(HostConfig(memory=8 << 20, memory_swap=-1), TWO)
     with pytest.raises(InvalidArgument):
         check_limits(HostConfig(memory=-1), TWO)

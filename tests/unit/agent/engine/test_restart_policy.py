@@ -1,4 +1,4 @@
-"""How long a container waits before its next start, and for what."""
+"""Restart delays, and what a container waits for before it restarts."""
 
 from datetime import timedelta
 from pathlib import Path
@@ -23,11 +23,11 @@ def delays(count: int) -> list[float]:
     return found
 
 
-def test_what_is_not_to_be_had_now_is_tried_again_within_seconds() -> None:
+def test_retry_delay_doubles_up_to_five_seconds() -> None:
     assert delays(8) == [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5.0, 5.0]
 
 
-def test_failures_in_a_row_wait_longer_and_a_steady_run_forgets_them() -> None:
+def test_restart_delay_grows_and_resets_after_stable_run() -> None:
     short, steady = timedelta(seconds=1), restart_policy.STABLE_RUN
     assert restart_policy.next_delay(None, short) == restart_policy.FIRST_DELAY
     assert (
@@ -43,8 +43,8 @@ def test_failures_in_a_row_wait_longer_and_a_steady_run_forgets_them() -> None:
     )
 
 
-async def test_a_restart_that_finds_the_disk_full_waits_for_room(tmp_path: Path) -> None:
-    """As `--restart always` says: nobody starts it by hand once there is room again."""
+async def test_restart_on_full_disk_retries_until_there_is_space(tmp_path: Path) -> None:
+    """With `--restart always`, no manual start is needed once there is space again."""
     bench = Bench(tmp_path)
     policy = RestartPolicy(name="always")
     bench.container.change(owner="", host_config=HostConfig(restart_policy=policy))
@@ -63,7 +63,7 @@ async def test_a_restart_that_finds_the_disk_full_waits_for_room(tmp_path: Path)
         await bench.lifecycle.stop(bench.container)
 
 
-async def test_what_ends_with_the_machine_runs_again_after_the_boot_and_not_before(
+async def test_container_stopped_by_shutdown_is_not_restarted_before_boot(
     tmp_path: Path,
 ) -> None:
     bench = Bench(tmp_path)
@@ -76,13 +76,13 @@ async def test_what_ends_with_the_machine_runs_again_after_the_boot_and_not_befo
         assert (state.status, state.exit_code) == ("exited", 0)
         assert bench.process.launched == 1
         assert not bench.container.record.stopped_by_hand
-        # Though it ended well, its task has not done its work.
+        # It exited with 0, but its task is not complete.
         with pytest.raises(RuntimeFailure, match="ended when its host was shut down"):
             await bench.controller.wait()
 
 
 @pytest.mark.parametrize(("asked", "given"), [(None, 10), (180, 180), (-1, 90), (7200, 1500)])
-def test_a_shutdown_gives_the_grace_period_as_far_as_systemd_waits(
+def test_shutdown_grace_period_is_capped_by_systemd_timeout(
     tmp_path: Path, asked: int | None, given: int
 ) -> None:
     record = make_record(config=ContainerConfig(stop_timeout=asked))

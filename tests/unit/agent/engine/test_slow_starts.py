@@ -19,7 +19,7 @@ def task(task_id: str, image: str = "db:1") -> AssignedTask:
     )
 
 
-def test_the_time_doubles_until_a_start_succeeds() -> None:
+def test_allowed_start_time_doubles_until_a_start_succeeds() -> None:
     starts = SlowStarts()
     assert starts.allowed_seconds(task("first")) == 0
     starts.failed(task("first"), 10)

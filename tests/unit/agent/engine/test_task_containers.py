@@ -1,4 +1,4 @@
-"""A person's hand on containers: one that is a task's runs for its task, or not at all."""
+"""Manual commands on a task's container: it runs for its task, or not at all."""
 
 import asyncio
 import random
@@ -42,7 +42,7 @@ TASK = AssignedTask(
 
 
 class Process:
-    """Launcher, runtime and companions of one container, without any process."""
+    """A fake starter, runtime and background tasks for one container, without a process."""
 
     def __init__(self) -> None:
         self.clock = SystemClock()
@@ -92,7 +92,7 @@ class NoDependencies:
 
 
 class Bench:
-    """The container of a task, who runs it, and its task's controller."""
+    """A task's container, its lifecycle and its task controller."""
 
     def __init__(self, path: Path) -> None:
         self.process = Process()
@@ -130,7 +130,7 @@ async def bench(tmp_path: Path) -> AsyncIterator[Bench]:
         yield made
 
 
-async def test_a_restart_by_hand_is_no_end_of_the_task(bench: Bench) -> None:
+async def test_manual_restart_does_not_end_the_task(bench: Bench) -> None:
     await bench.controller.start()
     async with asyncio.TaskGroup() as group:
         waiting = group.create_task(bench.controller.wait())
@@ -141,7 +141,7 @@ async def test_a_restart_by_hand_is_no_end_of_the_task(bench: Bench) -> None:
     assert bench.process.launched == 2
 
 
-async def test_a_running_task_says_what_its_container_waits_for(bench: Bench) -> None:
+async def test_running_task_status_reports_container_delay(bench: Bench) -> None:
     await bench.controller.start()
     clock, reports = bench.process.clock, asyncio.Queue[TaskStatus]()
     running = TaskStatus(state=TaskState.RUNNING, timestamp=clock.now(), message="started")
@@ -162,7 +162,7 @@ async def test_a_running_task_says_what_its_container_waits_for(bench: Bench) ->
         managing.cancel()
 
 
-async def test_restarts_at_the_same_time_are_none_either(bench: Bench) -> None:
+async def test_concurrent_restarts_do_not_end_the_task(bench: Bench) -> None:
     await bench.controller.start()
     async with asyncio.TaskGroup() as group:
         waiting = group.create_task(bench.controller.wait())
@@ -173,7 +173,7 @@ async def test_restarts_at_the_same_time_are_none_either(bench: Bench) -> None:
     assert bench.container.state.running
 
 
-async def test_a_task_that_is_told_to_stop_stops_though_it_is_being_restarted(
+async def test_task_shutdown_wins_over_manual_restart(
     bench: Bench,
 ) -> None:
     await bench.controller.start()
@@ -192,7 +192,7 @@ async def test_a_task_that_is_told_to_stop_stops_though_it_is_being_restarted(
     assert bench.restarts.read(()) == {}
 
 
-async def test_what_has_ended_is_not_started_by_hand(bench: Bench) -> None:
+async def test_stopped_task_container_cannot_be_started_manually(bench: Bench) -> None:
     with pytest.raises(Conflict, match="belongs to a task of the service web"):
         task_containers.check_start(bench.container)
     await bench.controller.start()
@@ -205,7 +205,7 @@ async def test_what_has_ended_is_not_started_by_hand(bench: Bench) -> None:
         await bench.lifecycle.restart(bench.container)
 
 
-async def test_a_restart_that_fails_is_the_tasks_failure(bench: Bench) -> None:
+async def test_failed_restart_fails_the_task(bench: Bench) -> None:
     await bench.controller.start()
     bench.process.fault = RuntimeFailure("exec: not found")
     async with asyncio.TaskGroup() as group:
@@ -217,14 +217,14 @@ async def test_a_restart_that_fails_is_the_tasks_failure(bench: Bench) -> None:
     assert bench.restarts.read(()) == {"web": 1}
 
 
-async def test_a_task_has_no_restart_policy_of_its_container(bench: Bench) -> None:
+async def test_restart_policy_on_task_container_is_rejected(bench: Bench) -> None:
     task_containers.check_restart_policy(bench.container, RestartPolicy(name="no"))
     with pytest.raises(Conflict, match="--restart-condition any web"):
         task_containers.check_restart_policy(bench.container, RestartPolicy(name="always"))
 
 
-async def test_a_stop_ends_what_is_being_started(bench: Bench) -> None:
-    """A task may be told to stop while it starts: then its start's caller is cancelled."""
+async def test_shutdown_stops_container_that_is_still_starting(bench: Bench) -> None:
+    """A task may be stopped while it starts; the caller of `start` is then cancelled."""
     bench.process.may_start.clear()
     async with asyncio.TaskGroup() as group:
         starting = group.create_task(bench.controller.start())
@@ -238,7 +238,7 @@ async def test_a_stop_ends_what_is_being_started(bench: Bench) -> None:
     assert bench.container.state.status == "exited"
 
 
-async def test_a_client_that_hangs_up_leaves_no_restart_half_done(bench: Bench) -> None:
+async def test_restart_completes_after_client_disconnects(bench: Bench) -> None:
     await bench.controller.start()
     bench.process.may_end.clear()
     async with asyncio.TaskGroup() as group:

@@ -1,4 +1,4 @@
-"""The image of a task: used, pulled, or refused with what the task then says."""
+"""A task's image is used, pulled, or rejected with a task error."""
 
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
@@ -27,7 +27,7 @@ IMAGE = Image(id="", manifest_digest="", config=ImageConfig(), architecture="", 
 
 
 class Images:
-    """What `check` says of each image, and what a pull of it raises."""
+    """Fake images: the result of `check` for each, and the error that a pull raises."""
 
     def __init__(self, **checks: ClusterError | None) -> None:
         self.checks = checks
@@ -95,12 +95,12 @@ async def test_an_accepted_image_is_not_pulled() -> None:
 
 
 @pytest.mark.parametrize("error", [NotFound("none"), PermissionDenied("no signature")])
-async def test_a_pull_brings_the_image_or_its_signatures(error: ClusterError) -> None:
+async def test_missing_image_or_signature_triggers_pull(error: ClusterError) -> None:
     images = Images(x=error)
     assert (await prepare(images), images.pulled) == (["x"], ["x"])
 
 
-async def test_a_refusal_is_the_tasks_message() -> None:
+async def test_policy_rejection_becomes_task_error() -> None:
     images = Images(x=PermissionDenied("refused by a rule"))
     images.pull_error = NotFound("no registry has it")
     with pytest.raises(RuntimeFailure, match=r"^refused by a rule$"):

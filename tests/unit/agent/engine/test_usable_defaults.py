@@ -1,10 +1,10 @@
-"""Images with settings that no request may have."""
+"""Images with settings that would be invalid in a request."""
 
 from agent.engine.usable_defaults import usable_defaults
 from shoal.model.container import ContainerConfig, HealthConfig
 
 
-def test_what_is_invalid_is_left_out_with_a_warning() -> None:
+def test_invalid_image_settings_are_dropped_with_warnings() -> None:
     good = ContainerConfig(env=("A=1",), labels={"a": ""}, exposed_ports={"80-81/UDP": {}})
     odd = ContainerConfig(
         env=("", "A=1"),

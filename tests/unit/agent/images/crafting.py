@@ -1,4 +1,4 @@
-"""Layers and image archives made by hand, sound and hostile, for the image store's tests."""
+"""Handcrafted layers and image archives, valid and malicious, for image store tests."""
 
 import gzip
 import hashlib
@@ -33,7 +33,7 @@ def tar(*entries: tuple[tarfile.TarInfo, bytes]) -> bytes:
 
 
 def packed(plain: bytes) -> bytes:
-    """The stream as zstd has it."""
+    """Compress a stream with zstd."""
     return subprocess.run(
         ["zstd", "-c", "-q"], input=plain, capture_output=True, check=True
     ).stdout

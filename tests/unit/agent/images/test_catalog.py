@@ -1,4 +1,4 @@
-"""Images that others need: as their parent, or as a stage that they were built with."""
+"""Images that others depend on: as their parent, or as a build stage."""
 
 from agent.images.catalog import Catalog, ImageRecord
 
@@ -14,7 +14,7 @@ def _record(image_id: str, parent: str = "", *, tag: str = "") -> ImageRecord:
     )
 
 
-def test_stages_stay_as_long_as_the_image() -> None:
+def test_build_stages_are_kept_as_long_as_the_image() -> None:
     base, stage, result = _record("base", tag="b"), _record("stage", "base"), _record("result")
     catalog = _catalog(base, stage, result)
     assert not catalog.has_children("stage")
@@ -27,7 +27,7 @@ def test_stages_stay_as_long_as_the_image() -> None:
     assert without.without("stage").unneeded_origins(stage) == []  # the base has a name
 
 
-def test_images_never_keep_each_other() -> None:
+def test_stage_references_cannot_form_a_cycle() -> None:
     catalog = _catalog(_record("a"), _record("b", "a"), _record("c")).with_stages("c", ["b"])
     for image_id in ("a", "b"):
         assert catalog.with_stages(image_id, ["c"]) is catalog

@@ -1,4 +1,4 @@
-"""Choosing among platforms, and refusing documents that do not fit."""
+"""Choosing a platform's manifest, and rejecting invalid documents."""
 
 import pytest
 
@@ -33,12 +33,12 @@ def index(*platforms: str) -> Index:
         ("linux/arm/v8", "linux/arm/v7"),
     ],
 )
-def test_chosen(wanted: str, chosen: str) -> None:
+def test_manifest_is_chosen_by_platform(wanted: str, chosen: str) -> None:
     every = index("linux/arm/v6", "linux/amd64", "linux/arm/v7", "linux/arm64", "windows/amd64")
     assert choose_manifest(every, parse_platform(wanted)).platform == parse_platform(chosen)
 
 
-def test_none_fits() -> None:
+def test_missing_platform_raises_not_found() -> None:
     with pytest.raises(NotFound, match="no matching manifest for linux/s390x"):
         choose_manifest(index("linux/amd64"), Platform(os="linux", architecture="s390x"))
 
@@ -53,12 +53,12 @@ def test_none_fits() -> None:
         b'{"schemaVersion":2,"config":{"digest":"x","size":1},"layers":[]}',
     ],
 )
-def test_refused(content: bytes) -> None:
+def test_malformed_manifest_is_rejected(content: bytes) -> None:
     with pytest.raises(InvalidArgument):
         parse_manifest(content)
 
 
-def test_ancient_manifests_are_refused_with_advice() -> None:
+def test_schema_1_manifest_is_rejected_with_advice() -> None:
     with pytest.raises(Unimplemented, match="schema 1"):
         parse_manifest(b'{"schemaVersion":1,"fsLayers":[]}')
 

@@ -17,10 +17,10 @@ MANIFEST = documents.compose_manifest(CONFIG, LAYERS)
 
 def types(manifest: bytes) -> list[str]:
     found = msgspec.json.decode(manifest)
-    return [each["mediaType"] for each in (found, found["config"], *found["layers"])]
+    return [part["mediaType"] for part in (found, found["config"], *found["layers"])]
 
 
-def test_media_types_there_and_back() -> None:
+def test_media_types_round_trip_between_docker_and_oci() -> None:
     oci = reformat(MANIFEST, ManifestFormat(is_oci=True))
     assert types(oci) == [
         "application/vnd.oci.image.manifest.v1+json",
@@ -36,7 +36,7 @@ def test_a_manifest_stays_byte_for_byte_if_nothing_changes() -> None:
     assert reformat(odd, ManifestFormat()) == odd
 
 
-def test_annotations_and_other_layers() -> None:
+def test_reformat_merges_annotations_and_replaces_layers() -> None:
     first = reformat(MANIFEST, ManifestFormat(annotations={"a": "1", "b": "1"}), LAYERS[1:])
     both = reformat(first, ManifestFormat(annotations={"b": "2"}))
     found = msgspec.json.decode(both)

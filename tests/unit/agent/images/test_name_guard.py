@@ -1,4 +1,4 @@
-"""Which changes of a catalog matter to a service."""
+"""Which catalog changes affect a service."""
 
 import pytest
 
@@ -33,7 +33,7 @@ def catalog(image: str, origin: Origin) -> Catalog:
         (PINNED, Origin.LOCAL, Origin.REGISTRY, True),
     ],
 )
-async def test_a_name_that_moves(
+async def test_moved_tag_is_reported_only_if_it_affects_a_service(
     container: ContainerSpec, before: Origin, after: Origin, matters: bool
 ) -> None:
     found: list[str] = []

@@ -1,4 +1,4 @@
-"""What a new image says of itself."""
+"""The configuration of a newly created image."""
 
 from agent.images.new_image import Draft, compose_config
 from shoal.model.container import ContainerConfig
@@ -15,7 +15,7 @@ BASE = {
 }
 
 
-def test_it_follows_its_base() -> None:
+def test_config_extends_base_image() -> None:
     config = ContainerConfig(cmd="run", hostname="h", env=("A=1",), image="x", labels={})
     draft = Draft(config=config, base="sha256:b", author="me", created_by="sh")
     assert compose_config(draft, BASE, ["sha256:c"], NOW) == {
@@ -33,13 +33,13 @@ def test_it_follows_its_base() -> None:
     }
 
 
-def test_nothing_was_written() -> None:
+def test_commit_without_changes_adds_empty_layer_to_history() -> None:
     made = compose_config(Draft(config=ContainerConfig(), comment="why"), BASE, [], NOW)
     assert made["rootfs"]["diff_ids"] == ["sha256:a"]
     assert made["history"][-1] == {"created": NOW, "comment": "why", "empty_layer": True}
 
 
-def test_without_a_base() -> None:
+def test_config_without_base_has_only_new_layer() -> None:
     made = compose_config(Draft(config=ContainerConfig()), {"os": "linux"}, ["sha256:c"], NOW)
     assert made["os"] == "linux"
     assert made["rootfs"]["diff_ids"] == ["sha256:c"]

@@ -29,7 +29,7 @@ def index(*platforms: str) -> Index:
         ("linux/s390x", ""),
     ],
 )
-def test_the_nearest_is_chosen(wanted: str, chosen: str) -> None:
+def test_closest_compatible_platform_is_chosen(wanted: str, chosen: str) -> None:
     every = index(
         "", "linux/386", "linux/arm/v5", "linux/amd64", "linux/arm/v6", "linux/amd64/v2"
     )
@@ -49,11 +49,11 @@ def test_the_nearest_is_chosen(wanted: str, chosen: str) -> None:
         ("windows/amd64", "linux/amd64", False),
     ],
 )
-def test_what_runs(found: str, wanted: str, runs: bool) -> None:
+def test_platform_fits_only_compatible_hosts(found: str, wanted: str, runs: bool) -> None:
     assert fits(parse_platform(found), parse_platform(wanted)) is runs
 
 
-def test_the_same_in_other_words() -> None:
+def test_platform_aliases_compare_equal() -> None:
     for os, architecture in (("linux", "x86_64"), ("Linux", "AMD64")):
         found = Platform(os=os, architecture=architecture)
         assert is_same(found, parse_platform("linux/amd64"))

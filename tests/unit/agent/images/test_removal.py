@@ -1,4 +1,4 @@
-"""Docker's rules and sentences for `docker rmi`."""
+"""Docker's rules and messages for `docker rmi`."""
 
 import pytest
 
@@ -18,20 +18,20 @@ def record(*tags: str, digests: tuple[str, ...] = ()) -> ImageRecord:
     return ImageRecord(id=_ID, manifest=_ID, tags=full, digests=digests)
 
 
-def test_one_of_several_names() -> None:
+def test_removing_one_of_several_tags_keeps_image() -> None:
     removal = decide_removal(record("a:1", "b:1"), parse_reference("a:1"), (), force=False)
     assert removal.untagged == ("docker.io/library/a:1",)
     assert not removal.deleted
 
 
-def test_the_last_tag_takes_the_digests_of_its_repository_along() -> None:
+def test_removing_last_tag_also_removes_repository_digests() -> None:
     image = record("a:1", digests=(_DIGEST,))
     removal = decide_removal(image, parse_reference("a:1"), (), force=False)
     assert removal.untagged == ("docker.io/library/a:1", _DIGEST)
     assert removal.deleted
 
 
-def test_by_id_needs_force_when_several_repositories_have_it() -> None:
+def test_remove_by_id_needs_force_for_several_repositories() -> None:
     with pytest.raises(Conflict, match="is referenced in multiple repositories"):
         decide_removal(record("a:1", "b:1"), None, (), force=False)
     assert decide_removal(record("a:1", "b:1"), None, (), force=True).deleted
@@ -46,12 +46,14 @@ def test_by_id_needs_force_when_several_repositories_have_it() -> None:
         (_STOPPED + _RUNNING, False, "is being used by running container d"),
     ],
 )
-def test_by_id_in_use(uses: tuple[ImageUser, ...], force: bool, sentence: str) -> None:
+def test_remove_by_id_conflicts_if_image_is_in_use(
+    uses: tuple[ImageUser, ...], force: bool, sentence: str
+) -> None:
     with pytest.raises(Conflict, match=sentence):
         decide_removal(record("a:1"), None, uses, force=force)
 
 
-def test_forced_off_a_running_container_only_the_name_goes() -> None:
+def test_forced_removal_only_untags_image_of_running_container() -> None:
     removal = decide_removal(record("a:1"), parse_reference("a:1"), _RUNNING, force=True)
     assert removal.untagged == ("docker.io/library/a:1",)
     assert not removal.deleted

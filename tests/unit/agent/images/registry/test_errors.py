@@ -1,4 +1,4 @@
-"""What registries refuse, in the Docker Engine's words."""
+"""Registry errors, translated to the Docker Engine's messages."""
 
 import json
 
@@ -42,7 +42,9 @@ def refused(
         (refused(400), Internal, "could not be pulled: unexpected status 400: odd"),
     ],
 )
-def test_of_pull(cause: RegistryError, kind: type[Exception], part: str) -> None:
+def test_pull_error_matches_dockers_type_and_message(
+    cause: RegistryError, kind: type[Exception], part: str
+) -> None:
     error = pull_error(_X, cause)
     assert type(error) is kind
     assert part in str(error)
@@ -59,11 +61,13 @@ def test_of_pull(cause: RegistryError, kind: type[Exception], part: str) -> None
         (refused(400), True, "r.example/x:1 could not be pushed"),
     ],
 )
-def test_of_push(cause: RegistryError, has_credentials: bool, part: str) -> None:
+def test_push_error_matches_dockers_message(
+    cause: RegistryError, has_credentials: bool, part: str
+) -> None:
     assert part in str(push_error(_X, cause, has_credentials=has_credentials))
 
 
-def test_of_login() -> None:
+def test_login_error_includes_status_and_reason() -> None:
     wrong = login_error("r.example", refused(401, "UNAUTHORIZED"))
     assert type(wrong) is Unauthenticated
     assert "https://r.example/v2/ failed with status: 401 Unauthorized" in str(wrong)
@@ -73,7 +77,7 @@ def test_of_login() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"errors":[]}', b'{"errors":null}', b"\xff<p>"])
-def test_answers_of_another_kind(body: bytes) -> None:
+def test_malformed_error_body_reports_unexpected_status(body: bytes) -> None:
     assert RegistryError(418, body).text.startswith("unexpected status 418")
 
 
@@ -88,7 +92,7 @@ def test_answers_of_another_kind(body: bytes) -> None:
         b"the token\nhas expired\n",
     ],
 )
-def test_token_services_reason_is_shown(status: int, wrong: bool, body: bytes) -> None:
+def test_token_service_reason_is_shown(status: int, wrong: bool, body: bytes) -> None:
     cause = RegistryError(status, body, is_login_wrong=wrong, is_from_token_service=True)
     for error in (
         pull_error(_X, cause),

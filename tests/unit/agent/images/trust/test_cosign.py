@@ -1,4 +1,4 @@
-"""Which keys verify signatures of cosign, and what a signature must say."""
+"""Which keys verify cosign signatures, and what a signature must claim."""
 
 import base64
 import json
@@ -53,7 +53,7 @@ def raw_signature(key: Private, text: bytes) -> bytes:
         lambda: rsa.generate_private_key(65537, 2048),
     ],
 )
-def test_keys(new_key: Callable[[], Private]) -> None:
+def test_ecdsa_ed25519_and_rsa_keys_verify_signatures(new_key: Callable[[], Private]) -> None:
     key, other = new_key(), ed25519.Ed25519PrivateKey.generate()
     verifier = CosignVerifier(SigstoreSigned(key_datas=(pem(other), pem(key))))
     assert verifier.verify(sign(key, payload())) == Claim(digest=DIGEST, name="r.example/x")
@@ -61,7 +61,7 @@ def test_keys(new_key: Callable[[], Private]) -> None:
         CosignVerifier(SigstoreSigned(key_data=pem(other))).verify(sign(key, payload()))
 
 
-def test_a_signature_for_another_purpose_does_not_count() -> None:
+def test_signature_of_wrong_type_or_format_is_rejected() -> None:
     key = ed25519.Ed25519PrivateKey.generate()
     verifier = CosignVerifier(SigstoreSigned(key_data=pem(key)))
     with pytest.raises(InvalidArgument, match="is a 'atomic container signature'"):
@@ -80,12 +80,14 @@ def test_a_signature_for_another_purpose_does_not_count() -> None:
         (SigstoreSigned(key_path="k", rekor_public_key_data=b""), "rekorPublicKey is not supp"),
     ],
 )
-def test_what_is_missing_is_named(requirement: SigstoreSigned, sentence: str) -> None:
+def test_unsupported_sigstore_option_is_named(
+    requirement: SigstoreSigned, sentence: str
+) -> None:
     with pytest.raises(Unimplemented, match=sentence):
         CosignVerifier(requirement)
 
 
-def test_a_key_of_another_kind() -> None:
+def test_unsupported_key_type_is_rejected() -> None:
     key = x25519.X25519PrivateKey.generate()
     with pytest.raises(InvalidArgument, match="key 1 of the policy must be a key for ECDSA"):
         CosignVerifier(SigstoreSigned(key_data=pem(key)))

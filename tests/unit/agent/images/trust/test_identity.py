@@ -1,4 +1,4 @@
-"""For which names a signature vouches."""
+"""Which image names a signature is valid for."""
 
 import msgspec
 import pytest
@@ -38,7 +38,9 @@ REMAPPED = {"type": "remapIdentity", "prefix": "m.example/v", "signedPrefix": "v
         (REMAPPED, "m.example/vx:1", "m.example/vx:1", True),
     ],
 )
-def test_names(identity: dict[str, str], image: str, signed: str, expected: bool) -> None:
+def test_signed_identity_is_matched_by_policy_type(
+    identity: dict[str, str], image: str, signed: str, expected: bool
+) -> None:
     parsed = msgspec.convert(identity, Identity)
     assert is_signed_for(parsed, parse_reference(image).tagged(), signed) is expected
 
@@ -54,6 +56,8 @@ def test_names(identity: dict[str, str], image: str, signed: str, expected: bool
         ({"type": "exactRepository", "dockerRepository": "X Y"}, "'X Y' is not an image name"),
     ],
 )
-def test_mistakes_are_named(identity: dict[str, str], sentence: str) -> None:
+def test_invalid_identity_gets_a_specific_error(
+    identity: dict[str, str], sentence: str
+) -> None:
     with pytest.raises(msgspec.ValidationError, match=sentence):
         msgspec.convert(identity, Identity)

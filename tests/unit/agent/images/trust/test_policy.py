@@ -1,4 +1,4 @@
-"""The format of `policy.json`, and which of its rules counts for an image."""
+"""The format of `policy.json`, and which of its rules applies to an image."""
 
 import json
 from typing import Any
@@ -18,7 +18,7 @@ def content(**transports: Any) -> bytes:
     return json.dumps({"default": REJECT, "transports": transports}).encode()
 
 
-def test_scopes() -> None:
+def test_scopes_are_listed_from_most_to_least_specific() -> None:
     digest = "sha256:" + "0" * 64
     image = parse_reference(f"r.example.com:5000/a/b:1@{digest}")
     assert list(scopes_of(image)) == [
@@ -32,7 +32,7 @@ def test_scopes() -> None:
     ]
 
 
-def test_the_most_specific_rule_counts_alone() -> None:
+def test_only_the_most_specific_rule_applies() -> None:
     docker = {"docker.io/library": ACCEPT, "docker.io/library/x:1": REJECT, "*.io": REJECT}
     policy = parse_policy(content(docker=docker, dir={"/x": ACCEPT}), "p")
     found = {
@@ -49,14 +49,14 @@ def test_the_most_specific_rule_counts_alone() -> None:
     assert found["r.example/x"].requirements == (Reject(),)
 
 
-def test_the_default_of_the_transport_is_for_images_without_a_name() -> None:
+def test_transport_default_applies_to_unnamed_images() -> None:
     policy = parse_policy(content(docker={"": ACCEPT}), "p")
     assert find_rule(policy, None).requirements == (AcceptAnything(),)
     assert find_rule(parse_policy(content(), "p"), None).requirements == (Reject(),)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_of_another_editor(encoding: str) -> None:
+def test_policy_with_bom_or_utf_16_is_parsed(encoding: str) -> None:
     text = '{\r\n "default": [{"type": "reject"}]\r\n}\r\n'
     assert parse_policy(text.encode(encoding), "p").default == (Reject(),)
 
@@ -89,6 +89,6 @@ def test_a_file_of_another_editor(encoding: str) -> None:
         (content(docker={"": [{**KEYS, "keyPath": "a", "keyType": "x"}]}), "must be 'GPGKeys'"),
     ],
 )
-def test_mistakes_are_named(text: bytes, sentence: str) -> None:
+def test_invalid_policy_gets_a_specific_error(text: bytes, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         parse_policy(text, "p")

@@ -1,4 +1,4 @@
-"""Lines as each log server reads them."""
+"""The wire format of log lines for each log driver."""
 
 import json
 import os
@@ -23,7 +23,7 @@ ERR = LogLine(b"2026-03-04T05:06:07.000000001+00:00", "stderr", b"oh\xff no\n")
 
 @pytest.fixture(autouse=True)
 def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Times of the old format are the host's own."""
+    """Use UTC: the old syslog format has local timestamps."""
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
     yield
@@ -68,20 +68,20 @@ def messages(driver: str, line: LogLine, **options: str) -> list[bytes]:
         ),
     ],
 )
-def test_syslog(options: dict[str, str], wanted: str) -> None:
+def test_syslog_message_follows_configured_format(options: dict[str, str], wanted: str) -> None:
     assert messages("syslog", OUT, **options) == [
         wanted.replace("PID", f"{os.getpid()}").encode()
     ]
 
 
-def test_syslog_of_errors_and_with_lengths() -> None:
+def test_syslog_sets_stderr_priority_and_frames_tls_messages() -> None:
     assert messages("syslog", ERR)[0].startswith(b"<27>")
     there = {"syslog_address": "tcp+tls://logs", "syslog_format": "rfc5424"}
     length, _, message = messages("syslog", OUT, **there)[0].partition(b" ")
     assert int(length) == len(message)
 
 
-def test_gelf() -> None:
+def test_gelf_message_has_dockers_fields() -> None:
     there = {"gelf_address": "udp://logs:12201", "labels": "tier.of"}
     [packed] = messages("gelf", ERR, **there)
     assert json.loads(zlib.decompress(packed, 31)) == {
@@ -102,7 +102,7 @@ def test_gelf() -> None:
     assert messages("gelf", OUT, gelf_address="tcp://logs:12201")[0].endswith(b"}\0")
 
 
-def test_a_long_line_of_gelf_comes_in_pieces() -> None:
+def test_long_gelf_message_is_chunked() -> None:
     there = {"gelf_address": "udp://logs:12201", "gelf_compression_type": "none"}
     long = LogLine(OUT.timestamp, "stdout", b"x" * 4000 + b"\n")
     pieces = messages("gelf", long, **there)
@@ -113,17 +113,19 @@ def test_a_long_line_of_gelf_comes_in_pieces() -> None:
     assert json.loads(whole)["short_message"] == "x" * 4000
 
 
-def test_a_long_line_comes_in_parts_that_say_so() -> None:
+def test_long_line_is_split_into_marked_partial_messages() -> None:
     text = ("ä" * 10_000 + "\n").encode()
     line = LogLine(OUT.timestamp, "stdout", text)
     packed = messages("fluentd", line)
-    first, last = (msgspec.msgpack.decode(each)[2] for each in packed)
+    first, last = (msgspec.msgpack.decode(message)[2] for message in packed)
     assert first["log"] + last["log"] == "ä" * 10_000
     assert first["partial_id"] == last["partial_id"]
     marks = ("partial_message", "partial_ordinal", "partial_last")
     assert [first[mark] for mark in marks] == ["true", "1", "false"]
     assert [last[mark] for mark in marks] == ["true", "2", "true"]
-    first, last = (json.loads(each[:-1]) for each in messages("gelf", line, gelf_address=TCP))
+    first, last = (
+        json.loads(message[:-1]) for message in messages("gelf", line, gelf_address=TCP)
+    )
     assert (first["_partial_last"], last["_partial_last"]) == ("false", "true")
     first, last = messages("journald", line)
     assert b"\nCONTAINER_PARTIAL_MESSAGE=true\n" in first
@@ -133,7 +135,7 @@ def test_a_long_line_comes_in_parts_that_say_so() -> None:
     assert len(messages("syslog", LogLine(OUT.timestamp, "stdout", b"x" * 16_384 + b"\n"))) == 1
 
 
-def test_what_is_too_long_for_its_way_is_halved() -> None:
+def test_part_too_long_for_transport_is_halved() -> None:
     pieces, sent = (
         LineParts(LogLine(OUT.timestamp, "stdout", b"x" * 20_000 + b"\n")),
         list[LinePart](),
@@ -152,7 +154,7 @@ def test_what_is_too_long_for_its_way_is_halved() -> None:
     assert not pieces.split(LinePart(OUT, b"x" * 1000))
 
 
-def test_fluentd() -> None:
+def test_fluentd_record_has_dockers_fields_and_timestamp() -> None:
     [packed] = messages("fluentd", OUT, tag="web", labels="tier.of")
     record = {"container_id": "ab" * 32, "container_name": "/web", "tier.of": "front"}
     record |= {"source": "stdout", "log": "hello"}
@@ -162,7 +164,7 @@ def test_fluentd() -> None:
     assert (at.code, at.data.hex()) == (0, "69a7bdbf075bcd15")
 
 
-def test_journald() -> None:
+def test_journald_entry_has_dockers_fields() -> None:
     [message] = messages("journald", OUT, tag="web", labels="tier.of")
     fields = dict(line.split(b"=", 1) for line in message.splitlines())
     assert fields[b"MESSAGE"] == b"hello"

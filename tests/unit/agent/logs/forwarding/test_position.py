@@ -1,4 +1,4 @@
-"""How far a log was sent: the next agent begins exactly there."""
+"""The forwarding position in a log: the next agent resumes exactly there."""
 
 import msgspec
 import pytest
@@ -24,7 +24,7 @@ LINES = [
 
 
 @pytest.mark.parametrize("sent", range(len(LINES) - 1))
-def test_nothing_is_sent_twice_or_left_out(sent: int) -> None:
+def test_resume_neither_duplicates_nor_skips_lines(sent: int) -> None:
     position = Position()
     for line in LINES[:sent]:
         position.advance(line)
