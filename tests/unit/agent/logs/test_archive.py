@@ -47,7 +47,7 @@ def test_logs_are_kept_seven_days(tmp_path: Path) -> None:
     assert not list(host.archive.directory.iterdir())
 
 
-def test_the_oldest_go_at_the_size_limit_also_after_a_restart(tmp_path: Path) -> None:
+def test_oldest_logs_are_deleted_at_size_limit_even_after_restart(tmp_path: Path) -> None:
     host = Host(tmp_path, 2 * SMALL_LOG)
     for service in "zyx":
         host.remove_task(service)
@@ -57,7 +57,7 @@ def test_the_oldest_go_at_the_size_limit_also_after_a_restart(tmp_path: Path) ->
     assert host.services() == ["w", "x"]
 
 
-async def test_of_a_log_beyond_the_limit_the_end_is_kept(tmp_path: Path) -> None:
+async def test_oversized_log_keeps_its_tail(tmp_path: Path) -> None:
     host = Host(tmp_path, 100_000)
     host.remove_task("small")
     host.remove_task("large", lines=3000)
@@ -70,7 +70,7 @@ def large_log(host: Host) -> Path:
     return next(host.archive.directory.glob("*/*large*"))
 
 
-def test_erased_logs_take_no_room_from_new_ones(tmp_path: Path) -> None:
+def test_deleted_archive_does_not_count_against_the_limit(tmp_path: Path) -> None:
     host = Host(tmp_path, SMALL_LOG)
     host.remove_task("a")
     shutil.rmtree(host.archive.directory)

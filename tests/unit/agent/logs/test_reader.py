@@ -1,4 +1,4 @@
-"""Reading logs: the right lines, whatever is asked for and however they were written."""
+"""Reading logs returns the right lines for any query and any write pattern."""
 
 import random
 from datetime import timedelta
@@ -30,7 +30,7 @@ from tests.unit.agent.logs.writing import (
         (9, ["a\n", "b\n", "c"]),
     ],
 )
-async def test_what_ends_without_a_newline_is_a_line(
+async def test_final_text_without_newline_counts_as_a_line(
     tmp_path: Path, tail: int, wanted: list[str]
 ) -> None:
     write(tmp_path / "log", [out(0, "a"), out(0, "b"), part(0, "c")])
@@ -48,7 +48,7 @@ async def test_follow_skips_lines_written_before_a_future_since(tmp_path: Path) 
     assert [line.data for line in lines or ()] == [b"wanted\n"]
 
 
-async def test_a_line_is_one_however_it_was_written(tmp_path: Path) -> None:
+async def test_partial_records_are_joined_per_stream(tmp_path: Path) -> None:
     records = [part(0, "Password: "), err(1, "warning"), out(2, "ok"), part(3, "x", STDERR)]
     write(tmp_path / "log", records)
     lines = [(1, STDERR, "warning\n"), (2, STDOUT, "Password: ok\n"), (3, STDERR, "x")]
@@ -57,13 +57,13 @@ async def test_a_line_is_one_however_it_was_written(tmp_path: Path) -> None:
     assert await read(tmp_path, LogQuery(stderr=False, tail=1)) == lines[1:2]
 
 
-async def test_the_beginning_of_a_long_line_is_found_from_its_end(tmp_path: Path) -> None:
+async def test_tail_returns_whole_line_across_rotated_files(tmp_path: Path) -> None:
     write(tmp_path / "log.1", [out(0, "first"), *(part(1, "x" * 8000) for _ in range(20))])
     write(tmp_path / "log", [*(part(2, "x" * 8000) for _ in range(20)), out(3, "")])
     assert await read(tmp_path, LogQuery(tail=1)) == [(3, STDOUT, "x" * 320_000 + "\n")]
 
 
-async def test_what_a_power_cut_left_hides_no_line(tmp_path: Path) -> None:
+async def test_garbage_from_power_cut_hides_no_line(tmp_path: Path) -> None:
     write(tmp_path / "log", [out(0, "before")])
     with (tmp_path / "log").open("ab") as log:
         log.write(b"2026-01-01T00:0" + b"\0" * 5000)
@@ -76,7 +76,7 @@ async def test_what_a_power_cut_left_hides_no_line(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-async def test_any_query_finds_what_plain_reading_finds(tmp_path: Path, seed: int) -> None:
+async def test_random_queries_match_the_reference_reader(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     records, at = list[Record](), 0
     for _ in range(chance.choice((0, 3, 50, 3000))):

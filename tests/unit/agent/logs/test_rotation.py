@@ -1,4 +1,4 @@
-"""Logs that are rotated: what is left, compressed or not, and what a follower sees of it."""
+"""Log rotation: what remains, compressed or not, and what a follower sees."""
 
 import asyncio
 import errno
@@ -25,7 +25,7 @@ async def shown(directory: Path) -> list[str]:
     return [text for _, _, text in await read(directory, LogQuery())]
 
 
-async def test_the_end_of_a_line_whose_beginning_is_gone_is_no_line(tmp_path: Path) -> None:
+async def test_line_whose_start_was_rotated_away_is_dropped(tmp_path: Path) -> None:
     rotating = rotator(tmp_path, max_files=2)
     write(tmp_path / "log", [err(0, "whole"), part(0, "lo")])
     await rotating.rotate()
@@ -39,10 +39,10 @@ async def test_the_end_of_a_line_whose_beginning_is_gone_is_no_line(tmp_path: Pa
     assert await shown(tmp_path) == ["next\n", "last\n"]
 
 
-async def test_a_full_disk_puts_a_rotation_off(
+async def test_full_disk_postpones_rotation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """conmon would end if it could not open a new file."""
+    """conmon would exit if it could not open a new file."""
     monkeypatch.setattr(rotation, "_RETRY_SECONDS", 0.01)
     full, tried = asyncio.Event(), asyncio.Event()
 
@@ -66,7 +66,7 @@ async def test_a_full_disk_puts_a_rotation_off(
     assert await shown(tmp_path) == ["kept\n"]
 
 
-async def test_compressed_files_are_read_as_any_other(tmp_path: Path) -> None:
+async def test_compressed_files_are_read_like_plain_ones(tmp_path: Path) -> None:
     rotating = rotator(tmp_path, max_files=4, compress=True)
     records = list[Record]()
     for run in range(3):
@@ -76,7 +76,7 @@ async def test_compressed_files_are_read_as_any_other(tmp_path: Path) -> None:
         write(tmp_path / "log", some)
         if run < 2:
             await rotating.rotate()
-            write(tmp_path / "log", [])  # as conmon opens it anew
+            write(tmp_path / "log", [])  # conmon reopens the file
             await asyncio.to_thread(rotating.clean_up)
     first = gzip.decompress((tmp_path / "log.2.gz").read_bytes())
     assert first == b"".join(record.data for record in records[:6001])
@@ -91,9 +91,7 @@ async def test_compressed_files_are_read_as_any_other(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("compress", [False, True])
-async def test_a_follower_misses_nothing_of_several_rotations(
-    tmp_path: Path, compress: bool
-) -> None:
+async def test_follower_misses_no_line_across_rotations(tmp_path: Path, compress: bool) -> None:
     rotating, ended = rotator(tmp_path, max_files=9, compress=compress), asyncio.Event()
     write(tmp_path / "log", [out(0, "0")])
     with LogReader(Inotify()) as logs:
@@ -108,7 +106,7 @@ async def test_a_follower_misses_nothing_of_several_rotations(
     assert found == [b"%d\n" % number for number in range(5)]
 
 
-async def test_the_newest_file_stays_where_nobody_writes_another(tmp_path: Path) -> None:
+async def test_last_file_is_kept_if_no_new_one_is_written(tmp_path: Path) -> None:
     write(tmp_path / "log", [out(0, "last words")])
     await rotator(tmp_path, max_files=1).rotate()
     assert await shown(tmp_path) == ["last words\n"]

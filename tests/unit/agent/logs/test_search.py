@@ -1,4 +1,4 @@
-"""Pages of a search have every line once and in order, however the search is cut."""
+"""Search pages contain every line once and in order, wherever they are split."""
 
 import random
 import shutil
@@ -106,7 +106,7 @@ def test_a_follower_loses_and_repeats_nothing(tmp_path: Path) -> None:
         assert texts(*logs.new_pages()) == ["restarted"]
 
 
-def test_a_follower_far_behind_skips_and_says_so(tmp_path: Path) -> None:
+def test_lagging_follower_skips_lines_with_a_warning(tmp_path: Path) -> None:
     host = Host(tmp_path)
     host.log("web.1.a", [])
     with host.open(LogSearch(follow=True)) as logs:
@@ -154,7 +154,7 @@ def test_a_follower_far_behind_skips_and_says_so(tmp_path: Path) -> None:
         pytest.param('{"a":' * 5000, "", id="deep"),
     ],
 )
-def test_levels(text: str, level: str) -> None:
+def test_log_level_is_detected_in_common_formats(text: str, level: str) -> None:
     assert level_of(text) == level
 
 
@@ -176,10 +176,10 @@ def test_search_without_a_stated_syntax_also_matches_as_text(
     assert [texts.index(entry.text) for entry in selected] == found
 
 
-def test_lines_are_matched_as_people_see_them() -> None:
+def test_lines_are_matched_after_decoding_and_stripping_colors() -> None:
     def select(search: LogSearch, *data: bytes) -> list[str]:
-        lines = [LogLine(out(1, "").data[:35], STDOUT, each) for each in data]
-        return [each.text for each in LineFilter(search, "h").select("t", lines)]
+        lines = [LogLine(out(1, "").data[:35], STDOUT, raw) for raw in data]
+        return [entry.text for entry in LineFilter(search, "h").select("t", lines)]
 
     shown = select(
         LogSearch(pattern="^äh.$", ignore_case=True), b"\x1b[31m\xc3\x84H\xff\x1b[0m\r\n"

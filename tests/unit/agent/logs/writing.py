@@ -1,4 +1,4 @@
-"""Logs as conmon writes them, and what is in them by a way of reading that is plainly right."""
+"""Writes logs as conmon does, and provides a simple reference reader."""
 
 import asyncio
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ BEGINNING = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 class Record(msgspec.Struct, frozen=True):
-    """One of conmon's, some milliseconds after the beginning."""
+    """A conmon log record, `at` milliseconds after `BEGINNING`."""
 
     at: int
     text: str
@@ -51,7 +51,7 @@ def write(path: Path, records: Sequence[Record]) -> None:
 
 
 async def read(directory: Path, query: LogQuery) -> list[tuple[int, str, str]]:
-    """The lines: milliseconds, stream, text."""
+    """Read the lines as (milliseconds, stream, text)."""
     over = asyncio.Event()
     over.set()
     with LogReader(Inotify()) as logs:
@@ -67,8 +67,12 @@ async def read(directory: Path, query: LogQuery) -> list[tuple[int, str, str]]:
 
 
 def plainly(records: Sequence[Record], query: LogQuery) -> list[tuple[int, str, str]]:
-    """The same by joining everything and choosing then."""
-    records = [each for each in records if query.until is None or each.time <= query.until]
+    """Reference implementation of `read`: join all records, then filter."""
+    records = [
+        candidate
+        for candidate in records
+        if query.until is None or candidate.time <= query.until
+    ]
     found, begun = list[tuple[datetime, str, str]](), dict[str, tuple[datetime, str]]()
     for record in records:
         text = begun.get(record.stream, (record.time, ""))[1] + record.text

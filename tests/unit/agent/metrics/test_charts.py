@@ -1,4 +1,4 @@
-"""From counters to the minutes in the chart file."""
+"""Converting counters into per-minute entries of the chart file."""
 
 import asyncio
 from datetime import UTC, datetime
@@ -75,7 +75,7 @@ def test_only_a_new_container_counts_from_zero() -> None:
     assert usage_between(before, new)["web"].cpu == 1
 
 
-def test_the_file_has_one_day_and_never_grows(tmp_path: Path) -> None:
+def test_chart_file_holds_one_day_and_never_grows(tmp_path: Path) -> None:
     file, last = ChartFile(tmp_path / "charts"), 2 * KEPT_MINUTES - 1
     file.reserve()
     many = {HOST: Usage()} | {f"s{n}": Usage(cpu=n, memory=1) for n in range(500)}
@@ -88,7 +88,7 @@ def test_the_file_has_one_day_and_never_grows(tmp_path: Path) -> None:
     assert file.read(ChartQuery(first=last - KEPT_MINUTES, minutes=1)) == [None]
 
 
-def test_a_torn_minute_is_a_gap(tmp_path: Path) -> None:
+def test_partially_written_minute_is_a_gap(tmp_path: Path) -> None:
     path = tmp_path / "charts"
     for minute in (1, 2):
         ChartFile(path).write(minute, {HOST: Usage(1)})
@@ -119,7 +119,7 @@ async def test_each_minute_is_recorded_and_the_present_one_is_shown(tmp_path: Pa
         running.cancel()
 
 
-def test_requests_add_up_over_routers_and_traefiks() -> None:
+def test_requests_are_summed_across_routers_and_traefik_restarts() -> None:
     def add(pid: int, **routers: int) -> dict[tuple[str, str], int]:
         text = "\n".join(
             f'traefik_router_requests_total{{code="200",router="{name}-a.b.my_web@file"}} {n:e}'

@@ -19,11 +19,11 @@ from shoal.model.errors import InvalidArgument
         ("application/openmetrics-text;q=0", TEXT),
     ],
 )
-def test_the_client_chooses_the_format(accept: str, expected: str) -> None:
+def test_accept_header_selects_the_format(accept: str, expected: str) -> None:
     assert content_type_for(accept) == expected
 
 
-def test_labels_stay_text_and_counters_have_each_formats_name() -> None:
+def test_labels_are_escaped_and_counter_names_follow_the_format() -> None:
     samples = [sample("service_restarts_total", 10, 'a"} 1\n\\')]
     line = r'shoal_service_restarts_total{service="a\"} 1\n\\"} 10'
     assert exposition(samples, TEXT).decode().splitlines()[1:] == [
@@ -37,7 +37,7 @@ def test_labels_stay_text_and_counters_have_each_formats_name() -> None:
     ]
 
 
-def test_metrics_addresses() -> None:
+def test_metrics_address_is_parsed_and_validated() -> None:
     assert parse_metrics_address(" :9323") == TcpHost("0.0.0.0", 9323)
     assert parse_metrics_address("[::1]:9323") == TcpHost("::1", 9323)
     for wrong in ("9323", "10.0.0.1", "a:0", "a:70000", "http://a:1", "::1"):

@@ -12,7 +12,7 @@ ROUTE = ("web", ":a.test")
 
 
 def after(*intervals: tuple[int, int], seconds: int = 2) -> RouteErrors:
-    """Each interval has so many errors and successes."""
+    """Return the state after intervals of (errors, successes)."""
     routes = RouteErrors()
     for number, (errors, successes) in enumerate(intervals):
         routes.add(at(number * seconds), {ROUTE: Counter({502: errors, 404: successes})})
@@ -35,14 +35,14 @@ def after(*intervals: tuple[int, int], seconds: int = 2) -> RouteErrors:
         pytest.param([(8, 2)] * 6 + [(0, 10)] * 2, None, id="partial outage ends"),
     ],
 )
-def test_failing_route(
+def test_route_is_failing_only_when_most_recent_requests_fail(
     intervals: list[tuple[int, int]], counts: tuple[int, int] | None
 ) -> None:
     route = after(*intervals).failing.get(ROUTE)
     assert (route and (route.errors, route.requests)) == counts
 
 
-def test_a_long_outage_keeps_its_start_and_is_forgotten_without_requests() -> None:
+def test_long_outage_keeps_its_start_time_and_expires_without_requests() -> None:
     routes = after(*[(5, 0)] * 30, seconds=60)
     assert (routes.failing[ROUTE].since, routes.failing[ROUTE].status) == (at(0), 502)
     routes.add(at(30 * 60) + KEPT, {})

@@ -34,7 +34,7 @@ def test_the_gateway_network_gets_both_default_routes_back() -> None:
     before = attached.get("c1").interfaces
     assert before[0].gateways == ("10.128.3.1", "fd00::a80:301")
     attached.join("c1", Attachment(network="red", priority=1))
-    assert [each.gateways for each in attached.get("c1").interfaces] == [
+    assert [interface.gateways for interface in attached.get("c1").interfaces] == [
         (),
         ("172.20.0.1", "fd01::1"),
     ]

@@ -32,8 +32,8 @@ def assignment(
     return ClusterNetworks(
         node_id=NodeID("a"),
         underlay="192.0.2.97",
-        networks={each.id: each for each in networks},
-        endpoints={each.key: each for each in endpoints},
+        networks={network.id: network for network in networks},
+        endpoints={member.key: member for member in endpoints},
         services={},
     )
 
@@ -47,13 +47,13 @@ def activated(assigned: ClusterNetworks) -> ActiveClusterNetworks:
 
 def entries(*endpoints: NetworkEndpoint) -> VxlanEntries:
     return VxlanEntries(
-        neighbours={a: each.mac for each in endpoints for a in each.addresses},
-        forwarding={each.mac: each.underlay for each in endpoints},
+        neighbours={a: member.mac for member in endpoints for a in member.addresses},
+        forwarding={member.mac: member.underlay for member in endpoints},
         in_bridge_fdb=True,
     )
 
 
-def test_only_what_is_remote_and_of_this_network_is_an_entry() -> None:
+def test_only_remote_endpoints_of_the_network_get_entries() -> None:
     assigned = assignment(endpoint(1), endpoint(2, "a"), endpoint(3, network="inner"))
     planned = activated(assigned).overlay_plans()
     assert list(planned) == ["red"]
@@ -61,7 +61,7 @@ def test_only_what_is_remote_and_of_this_network_is_an_entry() -> None:
     assert planned[RED.id].underlay == "192.0.2.97"
 
 
-def test_a_change_is_as_large_as_what_changed() -> None:
+def test_change_contains_only_modified_endpoints() -> None:
     networks = activated(assignment(endpoint(1), endpoint(2), endpoint(3)))
     rebuilt, changes = networks.assign(assignment(endpoint(1), endpoint(2, "c"), endpoint(4)))
     assert not rebuilt
@@ -78,7 +78,7 @@ def test_a_change_is_as_large_as_what_changed() -> None:
     )
 
 
-def test_a_task_that_moves_here_is_no_entry_any_more() -> None:
+def test_task_that_moves_to_this_node_loses_its_entry() -> None:
     networks = activated(assignment(endpoint(1)))
     _, (change,) = networks.assign(assignment(endpoint(1, "a")))
     assert (change.removed, change.added) == (entries(endpoint(1)), entries())
@@ -86,13 +86,13 @@ def test_a_task_that_moves_here_is_no_entry_any_more() -> None:
     assert (change.removed, change.added) == (entries(), entries(endpoint(1)))
 
 
-def test_what_changes_nothing_for_the_kernel_is_no_change() -> None:
+def test_serving_flag_does_not_change_kernel_entries() -> None:
     networks = activated(assignment(endpoint(1)))
     _, changes = networks.assign(assignment(replace(endpoint(1), serving=True)))
     assert all(change.removed == change.added for change in changes)
 
 
-def test_a_network_that_is_no_longer_assigned_stays_while_it_is_used() -> None:
+def test_unassigned_network_is_kept_while_in_use() -> None:
     networks = activated(assignment(endpoint(1)))
     assert networks.assign(assignment(networks=(INNER,))) == (False, [])
     assert networks.overlay_plans()[RED.id].entries == entries(endpoint(1))
@@ -103,7 +103,7 @@ def test_a_network_that_is_no_longer_assigned_stays_while_it_is_used() -> None:
         networks.activate(RED.id)
 
 
-def test_another_mtu_or_underlay_makes_devices_anew() -> None:
+def test_mtu_or_underlay_change_rebuilds_devices() -> None:
     networks = activated(assignment())
     assert networks.assign(assignment(networks=(replace(RED, mtu=1400),)))[0]
     assert networks.assign(
@@ -111,7 +111,7 @@ def test_another_mtu_or_underlay_makes_devices_anew() -> None:
     )[0]
 
 
-def test_the_gateway_network_is_left_out_of_internal_networks_without_a_port() -> None:
+def test_internal_network_without_ports_needs_no_gateway_network() -> None:
     service = NetworkService(
         network_id=INNER.id, service_id=ServiceID("s"), name="s", ports=(PortConfig(),)
     )
@@ -123,7 +123,7 @@ def test_the_gateway_network_is_left_out_of_internal_networks_without_a_port() -
     assert networks.needs_gateway_network(["unknown"], ServiceID("other"))
 
 
-def test_an_encrypted_network_leads_to_hosts_that_answered_only() -> None:
+def test_encrypted_network_forwards_only_to_nodes_with_a_tunnel() -> None:
     secret = replace(RED, encrypted=True)
     assigned = assignment(endpoint(1, "b"), endpoint(2, "c"), networks=(secret,))
     networks = activated(assigned)
@@ -136,7 +136,7 @@ def test_an_encrypted_network_leads_to_hosts_that_answered_only() -> None:
     planned = networks.overlay_plans()[RED.id]
     assert planned.entries.forwarding == {"02:00:00:00:00:01": "10.0.2.254"}
     assert len(planned.entries.neighbours) == 4
-    # what comes and goes is known by the same way
+    # added and removed endpoints use the tunnel address too
     _, (change,) = networks.assign(
         assignment(endpoint(2, "c"), endpoint(3, "b"), networks=(secret,))
     )
@@ -144,7 +144,7 @@ def test_an_encrypted_network_leads_to_hosts_that_answered_only() -> None:
     assert change.added.forwarding == {"02:00:00:00:00:03": "10.0.2.254"}
 
 
-def test_other_networks_do_not_care_about_the_tunnel() -> None:
+def test_unencrypted_networks_ignore_the_tunnel() -> None:
     networks = activated(assignment(endpoint(1)))
     assert networks.encrypted() == {}
     assert not networks.set_tunnel_addresses({NodeID("b"): "10.0.2.254"})

@@ -18,22 +18,22 @@ SERVED6 = (
 PROBE6 = f"   2: {'0' * 24}01000000:01BB {'0' * 24}01000000:D435 01 00000000:00000000\n"
 
 
-def test_those_to_a_listening_port_count_whole_or_begun() -> None:
+def test_established_and_half_open_inbound_connections_count() -> None:
     assert count_inbound([HEAD + LISTENS + SERVED + BEGUN, HEAD6 + LISTENS6 + SERVED6]) == 3
 
 
-def test_its_own_and_those_that_are_over_do_not() -> None:
+def test_outbound_loopback_and_closed_connections_do_not_count() -> None:
     assert (
         count_inbound([HEAD + LISTENS + OVER + CLIENT + PROBE, HEAD6 + LISTENS6 + PROBE6]) == 0
     )
 
 
-def test_nothing_is_waited_for_where_nothing_listens() -> None:
+def test_no_connection_counts_without_a_listener() -> None:
     assert count_inbound([HEAD + SERVED, HEAD6]) == 0
     assert count_inbound(["", HEAD6]) == 0
 
 
-def test_a_port_may_be_listened_on_by_the_other_family() -> None:
-    """One socket of both families listens in the table of IPv6 only."""
+def test_dual_stack_listener_counts_ipv4_connections() -> None:
+    """A dual-stack socket is listed only in the IPv6 table."""
     both = f"   0: {'0' * 32}:0050 {'0' * 32}:0000 0A 00000000:00000000\n"
     assert count_inbound([HEAD + SERVED, HEAD6 + both]) == 1

@@ -1,4 +1,4 @@
-"""Addresses are given in order, and a freed one is not given again at once."""
+"""IP addresses are allocated in order, and freed ones are reused last."""
 
 from ipaddress import IPv4Address, IPv4Network
 
@@ -8,7 +8,7 @@ from agent.network.ipam import AddressPool, mac_of
 from shoal.model.errors import ResourceExhausted
 
 
-def test_addresses_come_in_order_and_a_freed_one_comes_last() -> None:
+def test_addresses_are_allocated_in_order_and_freed_ones_last() -> None:
     pool = AddressPool(IPv4Network("10.0.0.0/29"))
     given = [str(pool.allocate(name)) for name in "abc"]
     assert given == ["10.0.0.2", "10.0.0.3", "10.0.0.4"]
@@ -17,7 +17,7 @@ def test_addresses_come_in_order_and_a_freed_one_comes_last() -> None:
     assert rest == ["10.0.0.5", "10.0.0.6", "10.0.0.2"]
 
 
-def test_exhausted_pool_says_so() -> None:
+def test_exhausted_pool_raises_resource_exhausted() -> None:
     pool = AddressPool(IPv4Network("10.0.0.0/30"))
     assert str(pool.gateway) == "10.0.0.1"
     pool.allocate("a")
@@ -25,7 +25,7 @@ def test_exhausted_pool_says_so() -> None:
         pool.allocate("b")
 
 
-def test_taken_addresses_are_not_given() -> None:
+def test_taken_addresses_are_not_allocated() -> None:
     pool = AddressPool(IPv4Network("10.0.0.0/29"))
     assert pool.take("a", IPv4Address("10.0.0.3"))
     assert pool.take("a", IPv4Address("10.0.0.3"))
@@ -37,5 +37,5 @@ def test_taken_addresses_are_not_given() -> None:
     assert len(pool) == 5
 
 
-def test_hardware_address_follows_from_the_address() -> None:
+def test_mac_address_is_derived_from_the_ip_address() -> None:
     assert mac_of("172.29.0.2") == "02:42:ac:1d:00:02"

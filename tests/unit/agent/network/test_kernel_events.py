@@ -20,11 +20,11 @@ from agent.network.netlink.channel import Message, Request
     ],
     ids=lambda each: each.what if isinstance(each, Request) else "",
 )
-def test_only_what_leads_further_than_a_link_counts(
+def test_link_local_default_route_and_neighbour_events_are_ignored(
     request_: Request, link: int | None
 ) -> None:
     assert routed_link(Message(kind=request_.kind, body=request_.body)) == link
 
 
-def test_events_of_links_say_nothing() -> None:
+def test_link_events_are_ignored() -> None:
     assert routed_link(Message(kind=rtnetlink_format.NEWLINK, body=b"")) is None

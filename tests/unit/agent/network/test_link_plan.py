@@ -70,7 +70,7 @@ def test_each_peer_is_one_route_neighbour_and_forwarding_entry() -> None:
     )
 
 
-def test_ipv6_of_the_gateway_network_follows_from_its_ipv4() -> None:
+def test_gateway_network_ipv6_is_derived_from_its_ipv4() -> None:
     assert ipv6_of("fd00:5::/96", "10.0.1.2") == "fd00:5::a00:102"
     assert ipv6_subnet_of("fd00:5::/96", "10.0.1.0/24") == "fd00:5::a00:100/120"
     gateway_network = replace(GATEWAY_NETWORK, prefix6="fd00:5::/96")
@@ -84,13 +84,13 @@ def test_ipv6_of_the_gateway_network_follows_from_its_ipv4() -> None:
     assert without == make_link_plan(NAMES, LOCAL, GATEWAY_NETWORK, ())
 
 
-def test_hosts_agree_on_hardware_addresses() -> None:
+def test_nodes_agree_on_mac_addresses() -> None:
     here = make_link_plan(NAMES, LOCAL, GATEWAY_NETWORK, ())
     there = make_link_plan(NAMES, LOCAL, replace(GATEWAY_NETWORK, subnet="10.0.2.0/24"), ())
     assert there.vxlans[0].mac == here.entries["sh0-x"].neighbours["10.0.2.1"]
 
 
-def test_a_cluster_network_is_a_bridge_without_address_and_a_device_that_answers() -> None:
+def test_cluster_network_is_unaddressed_bridge_with_arp_proxy_vxlan() -> None:
     plan = make_link_plan(NAMES, LOCAL, GATEWAY_NETWORK, (), {NetworkID("red"): RED})
     bridge, vxlan = plan.bridges[-1], plan.vxlans[-1]
     assert (bridge.name, bridge.addresses, bridge.mtu) == ("sh0-b001001", (), 1450)
@@ -109,7 +109,7 @@ def test_a_cluster_network_is_a_bridge_without_address_and_a_device_that_answers
     assert (wished.bridges[-1].mtu, wished.vxlans[-1].mtu) == (1280, 1280)
 
 
-def test_an_encrypted_network_is_sent_from_inside_the_tunnel() -> None:
+def test_encrypted_network_uses_the_tunnel_and_a_smaller_mtu() -> None:
     sealed = {NetworkID("red"): replace(RED, encrypted=True)}
     plan = make_link_plan(NAMES, LOCAL, GATEWAY_NETWORK, (), sealed)
     assert (plan.vxlans[-1].local, plan.vxlans[-1].mtu, plan.bridges[-1].mtu) == (
@@ -138,7 +138,7 @@ def test_interfaces_are_ports_of_their_bridge() -> None:
         BridgePort(name="sh0ac1d0002", bridge="sh0-l", flags=PortFlags(hairpin=True)),
     )
     assert "sh0-00000002" in plan.links
-    # where frames pass the host's rules, those keep tasks apart
+    # with bridge filtering, the host's rules isolate tasks
     filtered = make_link_plan(
         NAMES, LOCAL, GATEWAY_NETWORK, endpoints[:1], facts=HostFacts(filtered=True)
     )
@@ -146,7 +146,7 @@ def test_interfaces_are_ports_of_their_bridge() -> None:
     assert filtered.bridges[1].filtered
 
 
-def test_an_instance_owns_its_own_names_only() -> None:
+def test_instance_owns_only_its_own_link_names() -> None:
     for own in (
         "sh0-l",
         "sh0-c",
@@ -178,7 +178,7 @@ def test_an_instance_owns_its_own_names_only() -> None:
 
 
 @pytest.mark.parametrize("prefix", ["", "abcdefg", "0ab", "a-b", "Ab"])
-def test_bad_prefix(prefix: str) -> None:
+def test_invalid_prefix_is_rejected(prefix: str) -> None:
     with pytest.raises(InvalidArgument, match="prefix"):
         kernel_names(prefix)
 
@@ -193,10 +193,12 @@ def test_bad_prefix(prefix: str) -> None:
         (replace(GATEWAY_NETWORK, prefix6="fd00::/64"), "/96"),
     ],
 )
-def test_impossible_gateway_network(gateway_network: GatewayNetwork, sentence: str) -> None:
+def test_invalid_gateway_network_is_rejected(
+    gateway_network: GatewayNetwork, sentence: str
+) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         check_gateway_network(gateway_network, LOCAL)
 
 
-def test_possible_gateway_network() -> None:
+def test_valid_gateway_network_is_accepted() -> None:
     check_gateway_network(GATEWAY_NETWORK, LOCAL)

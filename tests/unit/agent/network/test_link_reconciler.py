@@ -69,14 +69,14 @@ def said(requests: list[Request]) -> list[str]:
     return [request.what for request in requests]
 
 
-def test_nothing_to_do() -> None:
+def test_matching_links_need_no_changes() -> None:
     present = links(BRIDGE, GATEWAY_BRIDGE, VXLAN, VETH)
     assert link_changes(NAMES, PLAN, present, keep_gateway_network=False) == []
     assert port_changes(PLAN, present) == []
     assert stray_links(NAMES, PLAN, present) == []
 
 
-def test_missing_changed_and_foreign_devices() -> None:
+def test_missing_changed_and_foreign_devices_are_recreated() -> None:
     present = links(replace(BRIDGE, kind="dummy"), replace(VXLAN, port=4790))
     assert said(link_changes(NAMES, PLAN, present, keep_gateway_network=False)) == [
         "delete link sh0-l",
@@ -97,7 +97,7 @@ def test_missing_changed_and_foreign_devices() -> None:
     ) == ["set link sh0-l"]
 
 
-def test_the_gateway_network_goes_unless_kept() -> None:
+def test_gateway_network_is_deleted_unless_kept() -> None:
     present = links(BRIDGE, GATEWAY_BRIDGE, VXLAN)
     assert (
         link_changes(NAMES, WITHOUT_GATEWAY_NETWORK, present, keep_gateway_network=True) == []
@@ -110,7 +110,7 @@ def test_the_gateway_network_goes_unless_kept() -> None:
     ]
 
 
-def test_each_bridge_has_its_one_address() -> None:
+def test_wrong_bridge_address_is_replaced() -> None:
     found = [
         rt.Address(index=5, address="172.29.0.1/24"),
         rt.Address(index=5, address="fe80::1234/64"),
@@ -122,7 +122,7 @@ def test_each_bridge_has_its_one_address() -> None:
     ]
 
 
-def test_ports_return_to_their_bridge_and_strays_go() -> None:
+def test_detached_ports_are_reattached_and_stray_links_deleted() -> None:
     present = links(BRIDGE, replace(VETH, master=0), replace(VETH, name="sh0ac1d0009"))
     assert said(port_changes(WITHOUT_GATEWAY_NETWORK, present)) == [
         "set link sh0ac1d0002",
@@ -134,7 +134,7 @@ def test_ports_return_to_their_bridge_and_strays_go() -> None:
     assert port_changes(WITHOUT_GATEWAY_NETWORK, links(BRIDGE)) == []
 
 
-def test_a_network_that_nobody_is_on_goes_unless_kept() -> None:
+def test_unused_overlay_is_deleted_unless_kept() -> None:
     present = links(
         BRIDGE, replace(BRIDGE, name="sh0-b001001"), replace(VXLAN, name="sh0-v001001")
     )
@@ -150,7 +150,7 @@ def test_a_network_that_nobody_is_on_goes_unless_kept() -> None:
     assert kept == []
 
 
-def test_a_device_that_does_not_answer_itself_is_made_anew() -> None:
+def test_vxlan_device_without_arp_proxy_is_recreated() -> None:
     overlay = Overlay(
         vni=0x1001,
         underlay="192.0.2.1",
@@ -173,7 +173,7 @@ def test_a_device_that_does_not_answer_itself_is_made_anew() -> None:
     ]
 
 
-def test_filtering_follows_the_host() -> None:
+def test_bridge_filtering_follows_the_host_setting() -> None:
     gateway_bridge = replace(GATEWAY_BRIDGE, filtered=True)
     present = links(BRIDGE, gateway_bridge, VXLAN)
     assert said(link_changes(NAMES, PLAN, present, keep_gateway_network=False)) == [
@@ -181,7 +181,7 @@ def test_filtering_follows_the_host() -> None:
     ]
 
 
-def test_entries_that_moved_are_replaced_not_taken_away() -> None:
+def test_moved_entries_are_replaced_without_deletion() -> None:
     wanted = VxlanEntries(
         neighbours={"10.0.0.2": "02:00:00:00:00:02", "fd00::2": "02:00:00:00:00:02"},
         forwarding={"02:00:00:00:00:02": "192.0.2.2"},

@@ -80,8 +80,8 @@ def networks() -> ClusterNetworks:
             ),
             BACK: AssignedNetwork(id=BACK, name="back"),
         },
-        endpoints={each.key: each for each in endpoints},
-        services={each.key: each for each in services},
+        endpoints={member.key: member for member in endpoints},
+        services={service.key: service for service in services},
     )
 
 
@@ -127,33 +127,35 @@ def values(name: str, kind: str = "A", zones: list[Zone] = ZONES) -> list[str]:
         ("front", None),
     ],
 )
-def test_addresses(name: str, wanted: list[str] | None) -> None:
+def test_names_resolve_to_virtual_ips_or_task_addresses(
+    name: str, wanted: list[str] | None
+) -> None:
     if wanted is None:
         assert ask(name) is None
     else:
         assert values(name) == wanted
 
 
-def test_only_the_networks_of_the_asker() -> None:
+def test_client_resolves_names_only_on_its_own_networks() -> None:
     back = [VIEWS[BACK].zone]
     assert ask("web", zones=back) is None
     assert values("db", zones=back) == ["10.0.2.2"]
     assert ask("web", zones=[]) is None
 
 
-def test_the_first_network_in_which_the_name_has_an_address_answers() -> None:
+def test_first_network_with_an_address_for_the_name_wins() -> None:
     assert values("db", zones=ZONES[::-1]) == ["10.0.2.2"]
     # never IPv4 of one network and IPv6 of the other
     assert values("db", "AAAA", ZONES[::-1]) == []
     assert values("db", "AAAA") == ["fd01::13", "fd01::14"]
 
 
-def test_a_name_without_an_address_gives_way_to_the_next_network() -> None:
+def test_name_without_address_falls_through_to_the_next_network() -> None:
     other = local_zone("mine", [NamedContainer(names=("idle",), addresses=("172.20.0.2",))])
     assert values("idle", zones=[*ZONES, other]) == ["172.20.0.2"]
 
 
-def test_another_family_and_other_types_have_no_records() -> None:
+def test_known_name_has_empty_answer_for_other_types() -> None:
     assert values("web", "AAAA") == []
     assert values("tasks.web", "AAAA") == ["fd01::11"]
     assert values("web", "MX") == []
@@ -163,7 +165,7 @@ def test_another_family_and_other_types_have_no_records() -> None:
     assert ask("unknown", "AAAA") is None
 
 
-def test_pointers() -> None:
+def test_ptr_queries_resolve_addresses_to_names() -> None:
     def name_of(address: str) -> list[str]:
         return values(ip_address(address).reverse_pointer, "PTR")
 
@@ -172,11 +174,11 @@ def test_pointers() -> None:
     assert name_of("fd02::21") == ["db.21.t21.back."]
     free = ask("99.1.0.10.in-addr.arpa", "PTR")
     assert free is not None
-    assert free.header.rcode == messages.NO_NAME  # in our subnet, nobody's
+    assert free.header.rcode == messages.NO_NAME  # in our subnet, but unassigned
     assert ask("1.2.0.192.in-addr.arpa", "PTR") is None
 
 
-def test_named_ports() -> None:
+def test_srv_queries_resolve_named_ports() -> None:
     assert values("_http._tcp.web", "SRV") == ["0 1 8080 Web.front."]
     assert values("_HTTP._TCP.www.front", "SRV") == ["0 1 8080 Web.front."]
     assert values("_sql._tcp.db", "SRV") == [
@@ -187,7 +189,7 @@ def test_named_ports() -> None:
     assert ask("_none._tcp.web", "SRV") is None
 
 
-def test_several_addresses_come_in_an_order_of_chance() -> None:
+def test_multiple_addresses_are_shuffled() -> None:
     raw = bytes(dnslib.DNSRecord.question("db").pack())
     found = answer(messages.parse(raw), raw[:2], ZONES, list.reverse, 4096)
     assert [str(rr.rdata) for rr in dnslib.DNSRecord.parse(found).rr] == [
@@ -196,7 +198,7 @@ def test_several_addresses_come_in_an_order_of_chance() -> None:
     ]
 
 
-def test_a_zone_of_one_host() -> None:
+def test_local_zone_resolves_names_and_addresses() -> None:
     zone = local_zone(
         "mine",
         [NamedContainer(names=("one", "1a2b3c"), addresses=("172.20.0.2",))],
@@ -207,7 +209,7 @@ def test_a_zone_of_one_host() -> None:
     assert values("2.0.20.172.in-addr.arpa", "PTR", [zone]) == ["one.mine."]
 
 
-def test_other_operations_are_not_implemented() -> None:
+def test_other_opcodes_are_not_implemented() -> None:
     raw = bytearray(dnslib.DNSRecord.question("web").pack())
     raw[2] |= 5 << 3
     found = answer(messages.parse(bytes(raw)), bytes(raw[:2]), ZONES, list.sort, 512)

@@ -1,4 +1,4 @@
-"""Who waits for a service whose only task is being replaced, and for how long."""
+"""Which clients wait while a service's only task is replaced, and for how long."""
 
 import pytest
 
@@ -21,7 +21,7 @@ def backends(
     client: str = "serving",
     holding: bool = True,
 ) -> tuple[str, ...]:
-    """Return where the virtual IP of `web` leads in the container of `client`."""
+    """Return the backends of `web`'s virtual IP, as seen from `client`."""
     endpoints = [
         NetworkEndpoint(
             network_id=NETWORK,
@@ -59,7 +59,7 @@ def backends(
     return {**view.virtual_ips, **virtual_ip_overrides([view], "shop", [CLIENT])}[VIP]
 
 
-def test_connections_wait_from_the_old_task_to_the_new_one() -> None:
+def test_connections_are_held_between_old_and_new_task() -> None:
     holds = HeldVirtualIps()
     assert backends(holds, 0, web="serving") == (WEB,)
     assert backends(holds, 100, web="stopping") == HOLD
@@ -68,7 +68,7 @@ def test_connections_wait_from_the_old_task_to_the_new_one() -> None:
     assert holds.next_end is None
 
 
-def test_hold_ends_after_30_seconds_and_the_next_gap_has_its_own() -> None:
+def test_hold_expires_after_30_seconds_and_resets_for_the_next_gap() -> None:
     holds = HeldVirtualIps()
     assert backends(holds, 0) == backends(holds, 29) == HOLD
     assert holds.next_end == 30
@@ -82,5 +82,5 @@ def test_jobs_and_starting_tasks_reach_the_starting_task(client: str) -> None:
     assert backends(HeldVirtualIps(), 0, client=client) == (WEB,)
 
 
-def test_service_that_is_simply_down_refuses() -> None:
+def test_service_that_is_down_without_an_update_refuses_connections() -> None:
     assert backends(HeldVirtualIps(), 0, web="stopping", holding=False) == ()

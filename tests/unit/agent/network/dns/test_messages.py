@@ -26,7 +26,7 @@ def asked(qname: str, qtype: int = messages.A, size: int = 0) -> bytes:
 
 
 @given(name, st.sampled_from([1, 12, 28, 33, 65, 255]), st.sampled_from([0, 512, 1232, 65000]))
-def test_queries_are_read(qname: str, qtype: int, size: int) -> None:
+def test_queries_from_dnslib_are_parsed(qname: str, qtype: int, size: int) -> None:
     query = messages.parse(asked(qname, qtype, size))
     assert (query.name, query.type, query.qclass) == (qname.lower(), qtype, messages.IN)
     assert query.size == size
@@ -35,7 +35,9 @@ def test_queries_are_read(qname: str, qtype: int, size: int) -> None:
 
 
 @given(name, st.lists(v4, max_size=60), st.sampled_from([0, 512, 1232]))
-def test_addresses_are_understood(qname: str, found: list[bytes], size: int) -> None:
+def test_a_responses_parse_in_dnslib_and_truncate_to_fit(
+    qname: str, found: list[bytes], size: int
+) -> None:
     query = messages.parse(asked(qname, messages.A, size))
     raw = messages.addresses(query, b"\x12\x34", found, query.max_size)
     answer = dnslib.DNSRecord.parse(raw)
@@ -52,7 +54,7 @@ def test_addresses_are_understood(qname: str, found: list[bytes], size: int) -> 
 
 
 @given(name, st.lists(v6, max_size=5))
-def test_ipv6_addresses_are_understood(qname: str, found: list[bytes]) -> None:
+def test_aaaa_responses_parse_in_dnslib(qname: str, found: list[bytes]) -> None:
     query = messages.parse(asked(qname, messages.AAAA))
     answer = dnslib.DNSRecord.parse(messages.addresses(query, b"\x12\x34", found, 4096))
     assert [bytes(rr.rdata.data) for rr in answer.rr] == found
@@ -62,7 +64,7 @@ def test_ipv6_addresses_are_understood(qname: str, found: list[bytes]) -> None:
 
 
 @given(name, name, v4, v6, st.integers(0, 65535))
-def test_pointers_and_services_are_understood(
+def test_ptr_and_srv_responses_parse_in_dnslib(
     qname: str, target: str, four: bytes, six: bytes, port: int
 ) -> None:
     query = messages.parse(asked(qname, messages.PTR))
@@ -80,7 +82,7 @@ def test_pointers_and_services_are_understood(
     assert [bytes(rr.rdata.data) for rr in extra] == [four, six]
 
 
-def test_additional_records_go_first_when_room_is_short() -> None:
+def test_additional_records_are_dropped_first_when_too_large() -> None:
     query = messages.parse(asked("_http._tcp.web", messages.SRV))
     found = [messages.SrvRecord(80, f"task-{n}.net", (bytes(4),)) for n in range(12)]
     answer = dnslib.DNSRecord.parse(messages.services(query, b"\x12\x34", found, 512))
@@ -88,7 +90,7 @@ def test_additional_records_go_first_when_room_is_short() -> None:
 
 
 @given(st.binary(max_size=80))
-def test_noise_is_malformed_or_a_query(noise: bytes) -> None:
+def test_random_bytes_are_malformed_or_a_valid_query(noise: bytes) -> None:
     try:
         query = messages.parse(noise)
     except messages.Malformed:
@@ -99,20 +101,20 @@ def test_noise_is_malformed_or_a_query(noise: bytes) -> None:
 
 
 @given(name, st.integers(1, 40))
-def test_a_query_cut_off_is_malformed(qname: str, cut: int) -> None:
+def test_truncated_query_is_malformed(qname: str, cut: int) -> None:
     whole = asked(qname, messages.A, 1232)
     with pytest.raises(messages.Malformed):
         messages.parse(whole[: max(0, len(whole) - cut)])
 
 
-def test_answers_are_not_queries() -> None:
+def test_response_is_not_accepted_as_a_query() -> None:
     answer = b"\0\1\x80\0" + struct.pack(">4H", 1, 0, 0, 0) + b"\0\0\1\0\1"
     with pytest.raises(messages.Malformed):
         messages.parse(answer)
     assert messages.malformed(answer) is None
 
 
-def test_a_later_edns_is_refused() -> None:
+def test_unknown_edns_version_gets_badvers() -> None:
     made = dnslib.DNSRecord.question("web")
     made.add_ar(dnslib.EDNS0(udp_len=1232, version=1))
     raw = bytes(made.pack())
@@ -122,7 +124,7 @@ def test_a_later_edns_is_refused() -> None:
 
 
 @given(v4, v6)
-def test_addresses_of_pointers(four: bytes, six: bytes) -> None:
+def test_reverse_names_convert_to_addresses(four: bytes, six: bytes) -> None:
     from ipaddress import ip_address
 
     assert messages.address_of(ip_address(four).reverse_pointer) == four
@@ -139,11 +141,11 @@ def test_addresses_of_pointers(four: bytes, six: bytes) -> None:
         "web",
     ],
 )
-def test_no_addresses_of_pointers(wrong: str) -> None:
+def test_invalid_reverse_names_have_no_address(wrong: str) -> None:
     assert messages.address_of(wrong) is None
 
 
-def test_foreign_answers_are_recognised() -> None:
+def test_upstream_response_is_matched_to_its_query() -> None:
     raw = asked("Example.com", messages.A)
     query = messages.parse(raw)
     reply = dnslib.DNSRecord.parse(raw).reply()

@@ -68,15 +68,15 @@ def assigned(
             key: AssignedNetwork(id=key, name=name, subnets=(Subnet(subnet="10.0.1.0/24"),))
             for key, name in networks.items()
         },
-        endpoints={each.key: each for each in placed},
-        services={each.key: each for each in known},
+        endpoints={endpoint.key: endpoint for endpoint in placed},
+        services={entry.key: entry for entry in known},
     )
 
 
 @given(
     st.lists(st.builds(assigned, networks_there, services_there, endpoints_there), max_size=5)
 )
-def test_views_after_changes_are_as_if_made_at_once(assignments: list[ClusterNetworks]) -> None:
+def test_incremental_views_equal_a_full_rebuild(assignments: list[ClusterNetworks]) -> None:
     views = ClusterViews()
     for assignment in assignments:
         assert views.update(assignment) == ClusterViews().update(assignment)
@@ -90,7 +90,7 @@ def test_a_change_of_one_service_leaves_other_networks_views_alone() -> None:
     )
     views = ClusterViews()
     before = views.update(first)
-    (key,) = (key for key, each in first.endpoints.items() if each.network_id == NET)
+    (key,) = (key for key, endpoint in first.endpoints.items() if endpoint.network_id == NET)
     changed = msgspec.structs.replace(first.endpoints[key], serving=False)
     second = msgspec.structs.replace(first, endpoints={**first.endpoints, key: changed})
     after = views.update(second)

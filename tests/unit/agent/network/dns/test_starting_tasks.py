@@ -83,7 +83,7 @@ def test_only_the_own_app_reaches_starting_tasks() -> None:
         assert (network.backends(app=app), network.resolve("tasks.db", app=app)) == ((), [])
 
 
-def test_old_task_keeps_the_traffic_while_the_new_one_checks_itself() -> None:
+def test_old_task_keeps_traffic_until_the_new_one_is_healthy() -> None:
     network = Network(task(FIRST, "healthy"), task(SECOND, "starting"))
     assert (network.backends(), network.resolve("tasks.db")) == ((FIRST,), [FIRST])
     assert network.resolve("db", SECOND) == network.resolve("tasks.db", SECOND) == [SECOND]

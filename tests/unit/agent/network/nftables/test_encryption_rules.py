@@ -1,4 +1,4 @@
-"""Which packets may use the WireGuard tunnel, and which may not leave without it."""
+"""Which packets may use the WireGuard tunnel, and which must use it."""
 
 from agent.network.link_plan import kernel_names
 from agent.network.nftables.encryption_rules import encryption_chains
@@ -7,7 +7,7 @@ NAMES = kernel_names("sh0")
 TUNNEL = '{ "sh0-w0", "sh0-w1" }'
 
 
-def test_an_encrypted_networks_packets_pass_by_the_tunnel_and_nothing_else_does() -> None:
+def test_tunnel_carries_all_and_only_encrypted_network_traffic() -> None:
     chains = encryption_chains(NAMES, 4790, {4101, 4100})
     vxlan = "udp dport 4790 @th,96,24 { 4100, 4101 }"
     for hook, side in (("input", "iifname"), ("output", "oifname")):
@@ -27,7 +27,7 @@ def test_nothing_is_routed_into_the_tunnel_or_out_of_it() -> None:
         )
 
 
-def test_the_chains_are_the_same_without_such_a_network() -> None:
+def test_chain_names_do_not_depend_on_encrypted_networks() -> None:
     without, with_one = (
         encryption_chains(NAMES, 4789, ()),
         encryption_chains(NAMES, 4789, {4100}),

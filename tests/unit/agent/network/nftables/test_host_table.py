@@ -37,7 +37,7 @@ WEB = Endpoint(
 
 
 def entry(port: int, *addresses: str, protocol: str = "tcp") -> IngressPort:
-    backends = tuple(Backend(address=each, port=80) for each in addresses)
+    backends = tuple(Backend(address=address, port=80) for address in addresses)
     assert protocol in ("tcp", "udp", "sctp")
     return IngressPort(protocol=protocol, published_port=port, backends=backends)  # type: ignore[arg-type]
 
@@ -52,7 +52,7 @@ def rules(
     return make_ruleset(NAMES, LOCAL, gateway_network, overlays, ports)
 
 
-def test_no_difference_is_no_text() -> None:
+def test_equal_rulesets_give_an_empty_diff() -> None:
     assert difference(rules(entry(9000, "10.0.1.5")), rules(entry(9000, "10.0.1.5"))) == ""
 
 
@@ -77,7 +77,7 @@ def test_difference_touches_only_what_changed() -> None:
     assert new.picks == {(4, 1)}
 
 
-def test_a_new_peer_changes_one_set_and_a_new_gateway_network_no_hook() -> None:
+def test_new_peer_changes_one_set_and_new_gateway_keeps_hooks() -> None:
     peers = (*GATEWAY_NETWORK.peers, Peer(node="c", underlay="192.0.2.3", subnet="10.0.3.0/24"))
     assert difference(
         rules(), rules(gateway_network=replace(GATEWAY_NETWORK, peers=peers))
@@ -102,7 +102,7 @@ def test_nothing_ever_deletes_the_table_or_a_base_chain() -> None:
     assert "flush table" not in text
 
 
-def test_a_cluster_network_is_open_to_itself_and_to_peers_only() -> None:
+def test_cluster_network_accepts_only_its_own_bridge_and_peers() -> None:
     made = rules(overlays=(0x1001,))
     assert made.elements["bridged"] == ('"sh0-b001001" . "sh0-b001001"',)
     assert any(
@@ -118,7 +118,7 @@ def test_a_cluster_network_is_open_to_itself_and_to_peers_only() -> None:
     assert "flush chain inet shoal_sh0 forward" not in text
 
 
-def test_ipv6_leaves_with_the_hosts_address_where_there_is_a_prefix() -> None:
+def test_ipv6_is_masqueraded_if_there_is_a_prefix() -> None:
     assert not any("ip6" in rule for rule in rules().base["postrouting"])
     made = rules(gateway_network=replace(GATEWAY_NETWORK, prefix6="fd00:5::/96"))
     assert any(
@@ -127,12 +127,12 @@ def test_ipv6_leaves_with_the_hosts_address_where_there_is_a_prefix() -> None:
     )
 
 
-def test_encrypted_networks_are_the_tunnels_business() -> None:
-    """They come from inner addresses: a rule for peers' own addresses would drop them."""
+def test_encrypted_networks_are_exempt_from_the_peer_filter() -> None:
+    """Their packets have tunnel addresses, which the peer filter would drop."""
     made = make_ruleset(NAMES, LOCAL, GATEWAY_NETWORK, (4097, 4100), (), encrypted={4100})
-    (peers,) = (each for each in made.base["input"] if "@peers" in each)
+    (peers,) = (rule for rule in made.base["input"] if "@peers" in rule)
     assert "{ 4095, 4097 }" in peers
-    assert any("{ 4100 } drop" in each for each in made.base["sealed_input"])
+    assert any("{ 4100 } drop" in rule for rule in made.base["sealed_input"])
     plain = make_ruleset(NAMES, LOCAL, GATEWAY_NETWORK, (4097,), ())
     assert plain.base.keys() == made.base.keys()
     assert "delete" not in difference(made, plain).replace("delete element", "")

@@ -17,7 +17,7 @@ def listing(*rules: str) -> str:
     return "\n".join(("-N DOCKER-USER", *rules))
 
 
-def test_bridges_of_docker_stay_dockers_to_decide() -> None:
+def test_traffic_to_docker_bridges_is_left_to_docker() -> None:
     links = ("docker0", "br-0123456789ab", "br-lan", "eth0", "sh0-c")
     assert wanted_rules(NAMES, links) == [
         "-A DOCKER-USER -i sh0-+ -o br-0123456789ab -m comment --comment shoal_sh0 -j RETURN",
@@ -27,7 +27,7 @@ def test_bridges_of_docker_stay_dockers_to_decide() -> None:
     ]
 
 
-def test_rules_come_after_the_users_and_before_the_end() -> None:
+def test_rules_are_inserted_after_user_rules_and_before_return() -> None:
     changes = chain_changes(listing(USERS, END), [IN, OUT], "shoal_sh0")
     assert changes == [
         IN.replace("-A DOCKER-USER", "-I DOCKER-USER 2"),
@@ -37,7 +37,7 @@ def test_rules_come_after_the_users_and_before_the_end() -> None:
     assert chain_changes(listing(IN, OUT), [IN, OUT], "shoal_sh0") == []
 
 
-def test_rules_in_the_wrong_place_doubled_or_stale_are_put_right() -> None:
+def test_misplaced_duplicate_and_stale_rules_are_fixed() -> None:
     behind = chain_changes(listing(END, IN, OUT), [IN, OUT], "shoal_sh0")
     assert behind[:2] == [IN.replace("-A", "-D", 1), OUT.replace("-A", "-D", 1)]
     assert behind[2].startswith("-I DOCKER-USER 1 ")
@@ -48,7 +48,7 @@ def test_rules_in_the_wrong_place_doubled_or_stale_are_put_right() -> None:
 
 
 class Firewalld:
-    """Answers as firewall-cmd does, and has no iptables."""
+    """A fake firewall-cmd, on a host without iptables."""
 
     def __init__(self) -> None:
         self.trusted: set[str] = set()
@@ -83,7 +83,7 @@ def test_firewalld_trusts_our_bridges_again_after_its_reload() -> None:
     assert firewalld.trusted == set()
 
 
-def test_bridges_that_users_named_pass_too() -> None:
+def test_custom_named_bridges_are_allowed_too() -> None:
     assert len(wanted_rules(NAMES, ("br-lan",), ("br-lan",))) == 4
     assert IN.replace("sh0-+", "br-lan") in wanted_rules(NAMES, ("br-lan",), ("br-lan",))
     firewalld = Firewalld()

@@ -1,4 +1,4 @@
-"""Map elements of published ports: which tasks a port leads to, and in which family."""
+"""Map elements of published ports: the tasks each port routes to, per IP family."""
 
 from agent.network.desired_state import (
     ANY_ADDRESS6,
@@ -21,7 +21,7 @@ GATEWAY_NETWORK = GatewayNetwork(
 
 
 def entry(*addresses: str, local_only: bool = False) -> IngressPort:
-    backends = tuple(Backend(address=each, port=80) for each in addresses)
+    backends = tuple(Backend(address=address, port=80) for address in addresses)
     return IngressPort(
         protocol="udp", published_port=9000, backends=backends, local_only=local_only
     )
@@ -31,7 +31,7 @@ def targets(port: PublishedPort) -> list[str]:
     return [value for name, _, value in port.elements if name.startswith("targets")]
 
 
-def test_own_tasks_come_before_others() -> None:
+def test_local_tasks_are_preferred() -> None:
     made = IngressPortRules(GATEWAY_NETWORK).published_port(
         entry("10.0.2.5", "10.0.1.5", "10.0.1.6", "10.0.1.5")
     )
@@ -52,12 +52,12 @@ def test_own_tasks_come_before_others() -> None:
     }
 
 
-def test_others_tasks_while_there_are_none_of_its_own() -> None:
+def test_remote_tasks_are_used_without_local_ones() -> None:
     made = IngressPortRules(GATEWAY_NETWORK).published_port(entry("10.0.2.5", "10.0.9.5"))
     assert targets(made) == ["10.0.2.5 . 80", "fd00:5::a00:205 . 80"]
 
 
-def test_local_only_refuses_where_there_is_no_own_task() -> None:
+def test_local_only_port_refuses_without_a_local_task() -> None:
     made = IngressPortRules(GATEWAY_NETWORK).published_port(entry("10.0.2.5", local_only=True))
     assert made.elements == (("refused", "udp . 9000", ""),)
     assert made.udp_targets == frozenset()
@@ -67,14 +67,14 @@ def test_local_only_refuses_where_there_is_no_own_task() -> None:
     assert targets(own) == ["10.0.1.5 . 80", "fd00:5::a00:105 . 80"]
 
 
-def test_without_a_gateway_network_or_reachable_backend_it_refuses() -> None:
+def test_port_refuses_without_gateway_network_or_reachable_backend() -> None:
     for mesher in (IngressPortRules(None), IngressPortRules(GATEWAY_NETWORK)):
         assert mesher.published_port(entry("10.0.9.5")).elements == (
             ("refused", "udp . 9000", ""),
         )
 
 
-def test_a_containers_port_is_there_in_the_families_it_speaks() -> None:
+def test_container_port_is_published_in_its_ip_families() -> None:
     both = Interface(
         network="mesh",
         addresses=("10.0.1.9/24", "fd00:5::a00:109/120"),
