@@ -1,4 +1,4 @@
-"""`--force-new-cluster` keeps all but the settings, and only a manager can do it."""
+"""`--force-new-cluster` works only on a manager, and can change only settings."""
 
 from pathlib import Path
 from typing import cast
@@ -44,7 +44,7 @@ BY_THE_CLI = InitRequest(
 )
 
 
-def test_what_the_cli_sends_by_itself_is_taken() -> None:
+def test_docker_cli_defaults_are_accepted() -> None:
     check_force_new_cluster(BY_THE_CLI, Role.MANAGER, CONFIG, "")
     check_force_new_cluster(replace(BY_THE_CLI, advertise_addr=""), Role.MANAGER, CONFIG, "")
 
@@ -59,13 +59,15 @@ def test_what_the_cli_sends_by_itself_is_taken() -> None:
         ("Availability", {"availability": "drain"}),
     ],
 )
-def test_what_it_would_have_to_ignore_is_refused(field: str, change: dict[str, object]) -> None:
+def test_options_that_would_be_ignored_are_rejected(
+    field: str, change: dict[str, object]
+) -> None:
     with pytest.raises(InvalidArgument, match=f"{field}: .* cluster's addresses") as refusal:
         check_force_new_cluster(replace(BY_THE_CLI, **change), Role.MANAGER, CONFIG, "")
     assert refusal.value.field == field
 
 
-def test_only_a_manager_that_is_not_removed_can_be_forced() -> None:
+def test_force_new_cluster_is_rejected_on_worker_or_removed_node() -> None:
     with pytest.raises(Unavailable, match=WORKER_CANNOT_FORCE):
         check_force_new_cluster(BY_THE_CLI, Role.WORKER, CONFIG, "")
     with pytest.raises(Unavailable, match="gone: leave with"):
@@ -73,7 +75,7 @@ def test_only_a_manager_that_is_not_removed_can_be_forced() -> None:
 
 
 class Manager:
-    """Serves a cluster's settings, and refuses as long as it does not lead."""
+    """Serves the cluster settings, and rejects updates until it is the leader."""
 
     def __init__(self) -> None:
         history = OrchestrationConfig(task_history_retention_limit=7)
@@ -99,7 +101,9 @@ class Manager:
         return call.empty(200)
 
 
-async def test_settings_that_come_along_are_taken_over_those_there_are(tmp_path: Path) -> None:
+async def test_force_new_cluster_merges_given_settings_into_existing_ones(
+    tmp_path: Path,
+) -> None:
     manager, router = Manager(), Router()
     router.add("GET", "/internal/info", manager.info)
     router.add("GET", "/swarm", manager.show)
@@ -115,7 +119,7 @@ async def test_settings_that_come_along_are_taken_over_those_there_are(tmp_path:
     assert manager.spec.orchestration.task_history_retention_limit == 7
 
 
-def test_unchanged_managers_do_not_touch_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unchanged_manager_list_is_not_saved_again(monkeypatch: pytest.MonkeyPatch) -> None:
     save = Mock(side_effect=[OSError("full"), None, None])
     monkeypatch.setattr("agent.cluster.local_manager.save_managers", save)
     manager = LocalManager(HostConfig(), None)

@@ -1,4 +1,4 @@
-"""The sweep of places: what no container has, twice in a row, is given back."""
+"""Network endpoints that no container uses in two sweeps are released."""
 
 from collections.abc import Mapping
 
@@ -9,7 +9,7 @@ from shoal.model.ids import TaskID
 
 
 class Cluster:
-    """Places that managers hold for this host."""
+    """The endpoints that managers have allocated for this node."""
 
     def __init__(self, *tasks: str) -> None:
         self.held = {TaskID(task): f"container of {task}" for task in tasks}
@@ -42,19 +42,19 @@ async def known(network: str) -> None:
 NOTHING: frozenset[str] = frozenset()
 
 
-async def test_what_nobody_has_twice_in_a_row_is_given_back() -> None:
+async def test_endpoint_unused_in_two_sweeps_is_released() -> None:
     cluster, containers = Cluster("used", "lost", "new"), Containers("used")
     places = HostNetworkEndpoints(cluster, known)
     lost = await places.release_unused(containers, NOTHING)
     assert lost == {"lost", "new"}
     assert cluster.held.keys() == {"used", "lost", "new"}
-    containers.wanted.add("new")  # its container was being made
+    containers.wanted.add("new")  # its container was being created
     assert await places.release_unused(containers, lost) == {"lost"}
     assert cluster.held.keys() == {"used", "new"}
     assert await places.release_unused(containers, frozenset({"lost"})) == NOTHING
 
 
-async def test_what_cannot_be_given_back_is_tried_again() -> None:
+async def test_failed_release_is_retried() -> None:
     cluster, containers = Cluster("a", "b"), Containers()
     places = HostNetworkEndpoints(cluster, known)
     cluster.away = True

@@ -1,4 +1,4 @@
-"""An agent's session: what it makes of the words of a manager, however they come."""
+"""How an agent's session handles manager messages in any order and timing."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -17,7 +17,7 @@ from shoal.model.states import TaskState
 
 
 class Wire:
-    """A line whose other end the test has."""
+    """A connection whose manager end the test controls."""
 
     def __init__(self) -> None:
         self.sent: list[dispatcher_pb2.AgentMessage] = []
@@ -64,7 +64,7 @@ class Wire:
 
 
 class Host:
-    """Acts on assignments as slowly as the test wants."""
+    """Applies assignments only when the test allows it."""
 
     def __init__(self) -> None:
         self.stamp = Stamp(incarnation=1, epoch=1, revision=0)
@@ -83,7 +83,7 @@ class Host:
 async def talking(
     wire: Wire, host: Host, reports: Reports, test: Callable[[], Awaitable[None]]
 ) -> Exception:
-    """Do what the test does within a session, then end it; why it ended."""
+    """Run the test inside a session, close it, and return its error."""
     session = Session(wire, host, reports, NodeReport, lambda _: None, 5)
 
     async def run() -> Exception:
@@ -106,7 +106,7 @@ async def until(condition: Callable[[], bool]) -> None:
     raise AssertionError("it does not come to that")
 
 
-async def test_words_that_come_while_it_acts_are_acted_on_together() -> None:
+async def test_assignments_received_during_apply_are_batched() -> None:
     wire, host = Wire(), Host()
 
     async def test() -> None:
@@ -125,7 +125,7 @@ async def test_words_that_come_while_it_acts_are_acted_on_together() -> None:
     assert host.stamp.revision == 5
 
 
-async def test_what_was_said_before_the_end_is_acted_on() -> None:
+async def test_assignments_received_before_disconnect_are_applied() -> None:
     wire, host = Wire(), Host()
     host.may.set()
 
@@ -137,7 +137,7 @@ async def test_what_was_said_before_the_end_is_acted_on() -> None:
     assert host.acted[-1] == ["a", "b"]
 
 
-async def test_an_acknowledgement_does_not_wait_for_what_it_acts_on() -> None:
+async def test_status_ack_is_handled_while_assignments_are_applied() -> None:
     wire, host, reports = Wire(), Host(), Reports()
 
     async def test() -> None:
@@ -154,7 +154,7 @@ async def test_an_acknowledgement_does_not_wait_for_what_it_acts_on() -> None:
     assert host.acted == [["a"]]
 
 
-async def test_a_manager_that_is_behind_is_left() -> None:
+async def test_session_ends_when_manager_is_behind() -> None:
     wire, host = Wire(), Host()
     host.may.set()
 
@@ -166,7 +166,7 @@ async def test_a_manager_that_is_behind_is_left() -> None:
     assert host.stamp.revision in (0, 9)
 
 
-async def test_a_missed_word_is_asked_for_anew() -> None:
+async def test_sequence_gap_triggers_resync() -> None:
     wire, host = Wire(), Host()
     host.may.set()
 

@@ -1,4 +1,4 @@
-"""Records that a disk takes no more wait for it, and outlive the agent."""
+"""State that a failing disk rejects is buffered, and survives agent restarts."""
 
 import asyncio
 import errno
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.looptime
 
 
 class Disk:
-    """Takes writes, or refuses them for a reason."""
+    """Accepts writes, or fails them with an errno."""
 
     def __init__(self, path: Path) -> None:
         self.refuses = 0
@@ -34,7 +34,7 @@ def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Disk:
 
 
 @pytest.mark.parametrize("reason", [errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO])
-def test_what_has_happened_is_kept_over_a_restart(disk: Disk, reason: int) -> None:
+def test_buffered_state_survives_agent_restart(disk: Disk, reason: int) -> None:
     file, files = disk.state / "a", StateFiles(disk.run)
     files.keep(file, b"runs", disk.write)
     disk.refuses = reason
@@ -53,7 +53,7 @@ def test_what_has_happened_is_kept_over_a_restart(disk: Disk, reason: int) -> No
     assert not list(disk.run.iterdir())
 
 
-def test_what_is_asked_for_is_refused(disk: Disk) -> None:
+def test_required_write_fails_on_full_disk(disk: Disk) -> None:
     file, files = disk.state / "a", StateFiles(disk.run)
     disk.refuses = errno.ENOSPC
     with pytest.raises(OSError, match="refused"):
@@ -68,7 +68,7 @@ def test_what_is_asked_for_is_refused(disk: Disk) -> None:
     assert file.read_bytes() == b"new", "an older record never comes after a newer one"
 
 
-def test_what_is_removed_meanwhile_does_not_come_back(disk: Disk) -> None:
+def test_removed_file_is_not_recreated_by_flush(disk: Disk) -> None:
     files = StateFiles(disk.run)
     disk.refuses = errno.ENOSPC
     place = disk.state / "container"
@@ -84,13 +84,13 @@ def test_what_is_removed_meanwhile_does_not_come_back(disk: Disk) -> None:
     assert not list(disk.state.iterdir())
 
 
-def test_another_error_is_the_callers(disk: Disk) -> None:
+def test_other_write_errors_are_raised(disk: Disk) -> None:
     disk.refuses = errno.EACCES
     with pytest.raises(PermissionError):
         StateFiles(disk.run).keep(disk.state / "a", b"x", disk.write)
 
 
-async def test_it_is_written_as_soon_as_there_is_room(disk: Disk) -> None:
+async def test_buffered_state_is_flushed_when_disk_has_space(disk: Disk) -> None:
     file, files = disk.state / "a", StateFiles(disk.run)
     async with asyncio.TaskGroup() as group:
         running = group.create_task(files.run())

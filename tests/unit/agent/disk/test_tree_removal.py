@@ -1,4 +1,4 @@
-"""Directories that are nested more deeply than Python's functions can be."""
+"""Removing directories nested deeper than Python's recursion limit."""
 
 import os
 from pathlib import Path
@@ -23,11 +23,11 @@ def test_a_deep_tree_is_removed(tmp_path: Path) -> None:
     os.symlink(tmp_path / "kept", "link", dir_fd=current)
     os.close(current)
     remove_tree(top)
-    assert [each.name for each in tmp_path.iterdir()] == ["kept"]
+    assert [path.name for path in tmp_path.iterdir()] == ["kept"]
     remove_tree(top)
 
 
-def test_what_cannot_be_removed_is_an_error(tmp_path: Path) -> None:
+def test_failed_removal_raises(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(OSError, match="file"):
         remove_tree(tmp_path / "file")

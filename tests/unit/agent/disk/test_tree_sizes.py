@@ -1,4 +1,4 @@
-"""Sizes of directories: measured for all who ask meanwhile, and never before they ask."""
+"""Concurrent requests share a directory measurement, which is never stale."""
 
 import asyncio
 import os
@@ -12,7 +12,7 @@ from agent.disk.tree_sizes import TreeSizes
 MANY = 20
 
 
-async def test_many_who_ask_at_once_cost_little(tmp_path: Path) -> None:
+async def test_concurrent_requests_share_measurements(tmp_path: Path) -> None:
     sizes, counted = TreeSizes(), 0
     (tmp_path / "a").write_bytes(b"12345")
 
@@ -25,13 +25,13 @@ async def test_many_who_ask_at_once_cost_little(tmp_path: Path) -> None:
     with patch.object(tree_sizes, "size_of", size_of):
         async with asyncio.TaskGroup() as group:
             asked = [group.create_task(sizes.of(tmp_path)) for _ in range(MANY)]
-        assert {each.result() for each in asked} == {5}
+        assert {request.result() for request in asked} == {5}
         assert counted <= 2
         (tmp_path / "b").write_bytes(b"678")
         assert await sizes.of(tmp_path) == 8
 
 
-def test_a_tree_that_is_deeper_than_the_stack(tmp_path: Path) -> None:
+def test_tree_deeper_than_recursion_limit_is_measured(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"12345")
     os.link(tmp_path / "file", tmp_path / "same")
     start = os.open(".", os.O_RDONLY)

@@ -1,4 +1,4 @@
-"""Which networks a task's container asks for, and which names it gets."""
+"""Network attachments and extra hosts of a task's container."""
 
 import msgspec
 
@@ -25,29 +25,29 @@ def task(*networks: TaskNetwork, ports: tuple[PortConfig, ...] = ()) -> Assigned
     )
 
 
-def test_without_networks_there_is_the_gateway_network() -> None:
+def test_task_without_networks_gets_gateway_network() -> None:
     assert attachments_of(task()) == (Attachment(network="mesh"),)
 
 
-def test_the_gateway_network_comes_last_and_may_be_left_out() -> None:
+def test_gateway_network_is_last_and_optional() -> None:
     assert attachments_of(task(RED)) == (
         Attachment(network="red", addresses=("10.9.0.2/24",), mac="02:00:00:00:00:02"),
         Attachment(network="mesh", service=ServiceID("s")),
     )
 
 
-def test_with_a_port_on_the_host_the_gateway_network_is_needed() -> None:
+def test_published_port_requires_gateway_network() -> None:
     made = attachments_of(task(RED, ports=(PortConfig(target_port=80),)))
     assert made[-1] == Attachment(network="mesh")
 
 
-def test_each_name_of_a_line_for_the_hosts_file_is_one() -> None:
+def test_each_name_of_hosts_line_becomes_an_extra_host() -> None:
     spec = ContainerSpec(hosts=("192.0.2.1 db  database", "::1 me"))
     host = container_of(msgspec.structs.replace(task(), container=spec)).host_config
     assert host.extra_hosts == ("db:192.0.2.1", "database:192.0.2.1", "me:::1")
 
 
-def test_a_comment_in_a_line_for_the_hosts_file_is_no_name() -> None:
+def test_comment_in_hosts_line_is_ignored() -> None:
     spec = ContainerSpec(hosts=("192.0.2.1 db data/base # the old one",))
     host = container_of(msgspec.structs.replace(task(), container=spec)).host_config
     assert host.extra_hosts == ("db:192.0.2.1",)

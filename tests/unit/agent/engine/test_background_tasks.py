@@ -1,4 +1,4 @@
-"""What runs beside a container, and when it does not."""
+"""When a container's background tasks, such as health checks, run."""
 
 import asyncio
 from collections.abc import Mapping
@@ -27,7 +27,7 @@ SECOND = 10**9
 
 
 class Frozen:
-    """Answers no probe while its container is paused."""
+    """A runtime whose probes time out while the container is paused."""
 
     def __init__(self) -> None:
         self.container: Container | None = None

@@ -1,4 +1,4 @@
-"""A task's container that is to stop: first its connections, then the whole of its grace."""
+"""A stopping task drains its connections, then gets its full grace period."""
 
 import asyncio
 from types import SimpleNamespace
@@ -12,7 +12,7 @@ from agent.engine.lifecycle import Lifecycle
 
 
 class Stops:
-    """Notes when a container gets its stop signal, and the grace that it is given."""
+    """Records when each container is stopped, and with which grace period."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[float, int | None]] = []
@@ -24,10 +24,10 @@ class Stops:
 
 
 @pytest.mark.parametrize(("connections", "waits"), [(0, 0.0), (1, 0.5)])
-async def test_open_connections_take_nothing_of_the_grace_after_the_signal(
+async def test_draining_does_not_shorten_stop_grace_period(
     monkeypatch: pytest.MonkeyPatch, connections: int, waits: float
 ) -> None:
-    """A database whose clients stay connected has as long to write as its user said."""
+    """A database with connected clients still gets its full time to shut down."""
     monkeypatch.setattr(connection_draining, "_inbound", lambda pid: connections)
     record = SimpleNamespace(config=SimpleNamespace(stop_timeout=1), endpoint=object())
     container = SimpleNamespace(record=record, state=SimpleNamespace(running=True, pid=1))

@@ -1,4 +1,4 @@
-"""How a container is told of."""
+"""The output of `docker inspect` for a container."""
 
 from agent.engine.container_inspect import mounts
 from agent.engine.records import MountPoint, TmpfsMount
@@ -6,7 +6,7 @@ from shoal.model.container import HostConfig, Mount
 from tests.containers import make_record
 
 
-def test_a_tmpfs_is_among_the_mounts_where_it_was_asked_for_as_one() -> None:
+def test_tmpfs_is_listed_in_mounts_only_if_requested_as_mount() -> None:
     record = make_record(
         host_config=HostConfig(
             tmpfs={"/run": ""}, mounts=(Mount(type="tmpfs", target="/cache", read_only=True),)
@@ -15,5 +15,5 @@ def test_a_tmpfs_is_among_the_mounts_where_it_was_asked_for_as_one() -> None:
         tmpfs=(TmpfsMount(destination="/run"), TmpfsMount(destination="/cache")),
     )
     shown = mounts(record)
-    assert [each["Destination"] for each in shown] == ["/b", "/cache"]
+    assert [mount["Destination"] for mount in shown] == ["/b", "/cache"]
     assert (shown[1]["Type"], shown[1]["Source"], shown[1]["RW"]) == ("tmpfs", "", False)

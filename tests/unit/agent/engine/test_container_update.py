@@ -1,4 +1,4 @@
-"""What `docker update` leaves, changes and refuses."""
+"""Settings that `docker update` keeps, changes and rejects."""
 
 import pytest
 
@@ -10,24 +10,24 @@ from shoal.model.errors import Conflict
 HOST = HostConfig(memory=100 << 20, memory_swap=200 << 20, cpu_shares=5, pids_limit=9)
 
 
-def test_what_is_not_said_stays() -> None:
+def test_omitted_settings_are_unchanged() -> None:
     assert apply(HOST, ContainerUpdate()) == HOST
     assert apply(HOST, ContainerUpdate(memory=50 << 20)).memory_swap == HOST.memory_swap
 
 
-def test_no_limit_of_processes_is_said_by_zero_and_below() -> None:
+def test_zero_or_negative_pids_limit_means_unlimited() -> None:
     assert apply(HOST, ContainerUpdate(pids_limit=0)).pids_limit == 0
     assert apply(HOST, ContainerUpdate(pids_limit=-2)).pids_limit == 0
     assert apply(HOST, ContainerUpdate(pids_limit=7)).pids_limit == 7
 
 
-def test_what_cannot_be_changed_is_said() -> None:
+def test_immutable_setting_causes_warning() -> None:
     body = (
         b'{"Memory": 90000000, "Devices": null, "CgroupParent": "", "Ulimits": [{"Name": "x"}]}'
     )
     update = decode(body, ContainerUpdate)
     assert apply(HOST, update).ulimits is None
-    assert [each.split()[0] for each in unchanged_warnings(update)] == ["Ulimits"]
+    assert [warning.split()[0] for warning in unchanged_warnings(update)] == ["Ulimits"]
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,7 @@ def test_what_cannot_be_changed_is_said() -> None:
         ),
     ],
 )
-def test_what_does_not_go_together(
+def test_conflicting_update_is_rejected(
     host: HostConfig, update: ContainerUpdate, message: str
 ) -> None:
     with pytest.raises(Conflict, match=message):

@@ -1,4 +1,4 @@
-"""What the engine does while other clients remove containers."""
+"""Engine operations while other clients remove containers."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -24,7 +24,7 @@ from tests.containers import make_container, make_record
 
 
 class Host:
-    """A runtime, images and networks of containers that do not run."""
+    """The runtime, images and networks for stopped containers."""
 
     def __init__(self) -> None:
         self.stuck = ""
@@ -44,7 +44,7 @@ class Host:
 
 
 class Removing(TreeSizes):
-    """While the first container is measured, another client removes one."""
+    """Removes a container while the first one is being measured."""
 
     def __init__(self, engine: Engine, removed: Container) -> None:
         super().__init__()
@@ -89,7 +89,7 @@ async def engine(tmp_path: Path, host: Host) -> AsyncIterator[Engine]:
 
 
 @pytest.mark.parametrize("removed", ["a", "b"])
-async def test_a_container_removed_while_sizes_are_measured_is_left_out(
+async def test_list_omits_container_removed_while_sizes_are_measured(
     engine: Engine, removed: str
 ) -> None:
     queries = replace(engine.queries, sizes=Removing(engine, engine.find(removed)))
@@ -98,26 +98,24 @@ async def test_a_container_removed_while_sizes_are_measured_is_left_out(
 
 
 @pytest.mark.parametrize("removed", ["a", "b"])
-async def test_a_prune_goes_on_if_another_client_removes_a_container(
+async def test_prune_continues_if_another_client_removes_container(
     engine: Engine, removed: str
 ) -> None:
     engine.sizes = Removing(engine, engine.find(removed))
     deleted, _ = await engine.prune(Filters({}))
-    assert {each[0] for each in deleted} == {"a", "b", "c"} - {removed}
+    assert {container_id[0] for container_id in deleted} == {"a", "b", "c"} - {removed}
     assert len(engine.registry) == 0
 
 
-async def test_a_prune_goes_on_after_a_container_that_cannot_be_removed(
-    engine: Engine, host: Host
-) -> None:
+async def test_prune_continues_after_failed_removal(engine: Engine, host: Host) -> None:
     host.stuck = "a" * 64
     deleted, _ = await engine.prune(Filters({}))
-    assert [each[0] for each in deleted] == ["b", "c"]
-    assert [each.record.name for each in engine.registry] == ["a"]
+    assert [container_id[0] for container_id in deleted] == ["b", "c"]
+    assert [container.record.name for container in engine.registry] == ["a"]
     assert engine.events.past()[-1].action == "prune"
 
 
-async def test_an_empty_id_names_no_container(engine: Engine) -> None:
+async def test_empty_id_filter_matches_no_container(engine: Engine) -> None:
     assert not list(
         await engine.queries.list_containers(Filters({"id": ("",)}), include_stopped=True)
     )

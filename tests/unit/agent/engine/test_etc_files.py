@@ -1,4 +1,4 @@
-"""The files a container gets of its own."""
+"""The contents of a container's /etc/hosts and /etc/resolv.conf."""
 
 from agent.engine import etc_files
 from shoal.model.container import HostConfig
@@ -8,13 +8,13 @@ HOSTS = (
 )
 
 
-def test_with_names_the_agents_server_is_asked_first_for_the_bare_name() -> None:
+def test_embedded_dns_is_the_only_server_with_ndots_0() -> None:
     assert etc_files.resolv_conf_with_names(HOSTS, HostConfig()) == (
         "nameserver 127.0.0.11\nsearch corp.example\noptions edns0 ndots:0\n"
     )
 
 
-def test_with_names_what_the_user_asks_for_counts() -> None:
+def test_embedded_dns_keeps_user_search_and_options() -> None:
     host = HostConfig(dns=("192.0.2.9",), dns_search=("one", "two"), dns_options=("ndots:2",))
     assert etc_files.resolv_conf_with_names(HOSTS, host) == (
         "nameserver 127.0.0.11\nsearch one two\noptions ndots:2\n"
@@ -25,7 +25,7 @@ def test_with_names_what_the_user_asks_for_counts() -> None:
     )
 
 
-def test_without_names_it_is_the_hosts() -> None:
+def test_host_resolv_conf_is_used_without_embedded_dns() -> None:
     assert etc_files.resolv_conf(HOSTS, HostConfig(), own_network=False) == (
         "nameserver 192.0.2.1\nnameserver 127.0.0.53\nsearch corp.example\n"
         "options ndots:5 edns0\n"
@@ -37,7 +37,7 @@ def test_without_names_it_is_the_hosts() -> None:
     )
 
 
-def test_a_name_server_on_the_hosts_loopback_is_out_of_reach() -> None:
+def test_loopback_name_servers_are_replaced_in_own_network() -> None:
     stub = "nameserver 127.0.0.53\nnameserver ::1\n"
     assert etc_files.only_loopback_servers(stub)
     assert not etc_files.only_loopback_servers(HOSTS)
@@ -47,7 +47,7 @@ def test_a_name_server_on_the_hosts_loopback_is_out_of_reach() -> None:
     assert etc_files.resolv_conf(stub, HostConfig(), own_network=False) == stub
 
 
-def test_hosts_has_all_own_addresses() -> None:
+def test_hosts_file_lists_all_container_addresses() -> None:
     text = etc_files.hosts(
         "web", "", ["10.0.1.2", "fd01::2"], "172.20.0.1", ["gw:host-gateway"]
     )

@@ -1,4 +1,4 @@
-"""Which events a reader's filters let through."""
+"""Filters of the event stream."""
 
 import pytest
 
@@ -19,7 +19,7 @@ def published(kind: str, actor: str, **attributes: str) -> Event:
     ("image", "is_meant"),
     [("host:5000/app", True), ("host:5000/app:1", True), ("host", False), ("app", False)],
 )
-def test_images_are_known_with_and_without_their_tag(image: str, is_meant: bool) -> None:
+def test_image_filter_matches_with_and_without_tag(image: str, is_meant: bool) -> None:
     filters = Filters({"image": (image,)})
     name = "host:5000/app:1"
     assert matches(published("image", ID, name=name), filters) is is_meant
@@ -36,20 +36,20 @@ def test_images_are_known_with_and_without_their_tag(image: str, is_meant: bool)
         ("Not A Name", "Not A Name"),
     ],
 )
-def test_images_of_containers(image: str, filtered: str) -> None:
+def test_image_filter_matches_container_events(image: str, filtered: str) -> None:
     event = published("container", "c", image=image)
     assert matches(event, Filters({"image": (filtered,)}))
     assert not matches(event, Filters({"image": ("other",)}))
 
 
-def test_health_checks_are_no_changes_of_the_inventory() -> None:
+def test_health_check_events_are_not_inventory_changes() -> None:
     bus = EventBus(SystemClock())
     for action in ("create", "exec_create: true", "exec_die", "health_status: healthy"):
         bus.publish("container", action, "c")
     assert bus.inventory_changes == 1
 
 
-def test_the_beginning_of_a_name_is_enough() -> None:
+def test_container_filter_matches_name_prefix() -> None:
     event = published("container", "c", name="web.1.abc")
     assert matches(event, Filters({"container": ("web",)}))
     assert not matches(event, Filters({"container": ("abc",)}))

@@ -1,4 +1,4 @@
-"""Execs of a container that is about to run."""
+"""Execs: early resizes, starting containers and cleanup."""
 
 import asyncio
 from datetime import UTC, datetime
@@ -18,7 +18,7 @@ from tests.containers import make_container, make_record
 
 
 class Process:
-    """Runs until the test ends it, and keeps the size that its terminal got."""
+    """Runs until the test ends it, and records its terminal size."""
 
     pid = 7
     attachment = None
@@ -36,7 +36,7 @@ class Process:
 
 
 class Starting:
-    """A runtime and preparer whose execs begin when the test says so."""
+    """A runtime and preparer whose execs start when the test allows it."""
 
     def __init__(self) -> None:
         self.process = Process()
@@ -51,13 +51,13 @@ class Starting:
 
 
 @pytest.mark.looptime
-async def test_a_terminal_is_resized_as_soon_as_there_is_one(tmp_path: Path) -> None:
-    """Clients send its size together with the start, or before."""
+async def test_early_resize_is_applied_once_exec_starts(tmp_path: Path) -> None:
+    """Clients send the size together with the start request, or before it."""
     container, runtime = make_container(tmp_path, make_record(status="running")), Starting()
     preparer = cast("BundlePreparer", runtime)
     async with Execs(cast("Runtime", runtime), preparer, EventBus(SystemClock())) as execs:
         one = execs.get(await execs.create(container, ExecCreate(cmd=("sh",), tty=True)))
-        with pytest.raises(Conflict, match="is not running"):  # nobody has started it
+        with pytest.raises(Conflict, match="is not running"):  # the exec has not been started
             await execs.resize(one, 1, 1)
         async with asyncio.TaskGroup() as group:
             group.create_task(execs.resize(one, 40, 100))
@@ -73,8 +73,8 @@ async def test_a_terminal_is_resized_as_soon_as_there_is_one(tmp_path: Path) -> 
             await execs.resize(one, 1, 1)
 
 
-async def test_a_start_that_is_under_way_is_waited_for(tmp_path: Path) -> None:
-    """Clients exec as soon as they hear of a task's container."""
+async def test_exec_waits_for_container_start_in_progress(tmp_path: Path) -> None:
+    """Clients exec as soon as they see a task's container."""
     container = make_container(tmp_path)
     events = EventBus(SystemClock())
     execs = Execs(cast("Runtime", None), cast("BundlePreparer", None), events)
@@ -89,7 +89,7 @@ async def test_a_start_that_is_under_way_is_waited_for(tmp_path: Path) -> None:
 
 
 @pytest.mark.looptime
-async def test_the_execs_that_ended_first_are_forgotten_first(tmp_path: Path) -> None:
+async def test_earliest_finished_execs_are_evicted_first(tmp_path: Path) -> None:
     container = make_container(tmp_path, make_record(status="running"))
     runtime, asked = Starting(), ExecCreate(cmd=("true",))
     runtime.go.set()

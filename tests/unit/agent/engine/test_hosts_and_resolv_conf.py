@@ -1,4 +1,4 @@
-"""Hosts, hostname and resolv.conf follow a running container, unless somebody changed them."""
+"""A running container's hosts and resolv.conf are updated unless edited."""
 
 from pathlib import Path
 
@@ -36,7 +36,7 @@ def read(container: Container, name: str) -> str:
     return (container.bundle / name).read_text()
 
 
-async def test_a_network_with_names_is_asked_while_the_container_is_on_one(
+async def test_embedded_dns_is_used_while_on_user_defined_network(
     container: Container,
 ) -> None:
     before = read(container, "resolv.conf")
@@ -44,21 +44,21 @@ async def test_a_network_with_names_is_asked_while_the_container_is_on_one(
     inode = (container.bundle / "resolv.conf").stat().st_ino
     await attach(container, ON_BRIDGE, ON_RED)
     assert read(container, "resolv.conf").startswith("nameserver 127.0.0.11\n")
-    assert (container.bundle / "resolv.conf").stat().st_ino == inode  # it is mounted
+    assert (container.bundle / "resolv.conf").stat().st_ino == inode  # the file is bind-mounted
     assert "172.17.0.2\tweb\n10.66.0.2\tweb\n" in read(container, "hosts")
     await attach(container, ON_BRIDGE)
     assert read(container, "resolv.conf") == before
     assert "10.66.0.2" not in read(container, "hosts")
 
 
-async def test_a_file_that_somebody_changed_is_left_alone(container: Container) -> None:
+async def test_edited_file_is_not_overwritten(container: Container) -> None:
     (container.bundle / "resolv.conf").write_text("nameserver 198.51.100.1\n")
     await attach(container, ON_BRIDGE, ON_RED)
     assert read(container, "resolv.conf") == "nameserver 198.51.100.1\n"
     assert "10.66.0.2" in read(container, "hosts")
 
 
-async def test_files_of_an_older_agent_are_left_alone(container: Container) -> None:
+async def test_files_written_by_older_agent_are_not_overwritten(container: Container) -> None:
     for digest_file in container.bundle.glob("*.digest"):
         digest_file.unlink()
     before = read(container, "resolv.conf")
@@ -66,12 +66,12 @@ async def test_files_of_an_older_agent_are_left_alone(container: Container) -> N
     assert read(container, "resolv.conf") == before
 
 
-def test_who_shares_a_network_has_that_ones_files(container: Container) -> None:
+def test_container_sharing_a_network_uses_owner_files(container: Container) -> None:
     container.change(files_of="c2")
     assert hosts_and_resolv_conf.directory(container) == container.bundle.with_name("c2")
 
 
-async def test_what_it_is_linked_to_stands_in_its_hosts(container: Container) -> None:
+async def test_linked_containers_are_added_to_hosts_file(container: Container) -> None:
     await hosts_and_resolv_conf.update(container, [("172.17.0.9", "store db")])
     assert "172.17.0.9\tstore db\n" in read(container, "hosts")
     host = HostConfig(network_mode="host")

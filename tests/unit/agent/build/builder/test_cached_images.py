@@ -1,4 +1,4 @@
-"""Images that another host's build has left as a cache."""
+"""Reading the cache images that another host's build exported."""
 
 from collections.abc import AsyncIterator
 
@@ -16,7 +16,7 @@ HERE = Platform(os="linux", architecture="amd64")
 
 
 class Source:
-    """Images in memory."""
+    """An in-memory image source."""
 
     def __init__(self) -> None:
         self.blobs: dict[str, bytes] = {}
@@ -47,14 +47,14 @@ class Source:
         yield layer.digest.encode()
 
 
-async def test_a_single_image() -> None:
+async def test_single_image_is_read_with_history_and_layers() -> None:
     source = Source()
     [found] = await read_images(source, source.add_image("RUN a", HERE).digest, HERE)
     assert found.config.history == (HistoryEntry(created_by="RUN a"),)
     assert [chunk async for chunk in found.read(found.layers[0])] == [b"sha256:" + b"1" * 64]
 
 
-async def test_images_of_an_index_for_the_platform() -> None:
+async def test_index_yields_only_images_for_the_platform() -> None:
     source, other = Source(), Platform(os="linux", architecture="s390x")
     unknown = Platform(os="unknown", architecture="unknown")
     index = source.add(
@@ -68,11 +68,11 @@ async def test_images_of_an_index_for_the_platform() -> None:
         )
     )
     found = await read_images(source, index.digest, HERE)
-    steps = [each.created_by for one in found for each in one.config.history or ()]
+    steps = [entry.created_by for image in found for entry in image.config.history or ()]
     assert steps == ["RUN a", "RUN c"]
 
 
-async def test_caches_of_buildkit_are_named() -> None:
+async def test_buildkit_cache_formats_are_rejected() -> None:
     source = Source()
     kind = "application/vnd.buildkit.cacheconfig.v0"
     records = msgspec.structs.replace(source.add(b"{}"), media_type=kind)

@@ -1,4 +1,4 @@
-"""Where ADD and COPY put things."""
+"""Destination paths of ADD and COPY."""
 
 import pytest
 
@@ -16,5 +16,7 @@ from agent.build.builder.copy_step import destination
         ("/w", "/a//b", "/a/b"),
     ],
 )
-def test_destination(directory: str, wanted: str, found: str) -> None:
+def test_destination_is_resolved_against_workdir(
+    directory: str, wanted: str, found: str
+) -> None:
     assert destination(directory, wanted) == found

@@ -1,4 +1,4 @@
-"""Which addresses mean git repositories."""
+"""Parsing Git URLs of build contexts and ADD sources."""
 
 import pytest
 
@@ -20,11 +20,13 @@ from shoal.model.errors import ClusterError, InvalidArgument
         ("https://h/Dockerfile#.git", None),
     ],
 )
-def test_addresses(url: str, found: GitRepository | None) -> None:
+def test_context_url_is_parsed_into_repository_ref_and_directory(
+    url: str, found: GitRepository | None
+) -> None:
     assert parse_repository(url) == found
 
 
-def test_a_reference_that_would_be_an_option() -> None:
+def test_ref_that_looks_like_git_option_is_rejected() -> None:
     with pytest.raises(InvalidArgument, match="invalid refspec: --upload-pack=x"):
         parse_repository("https://h/x.git#--upload-pack=x")
 
@@ -47,7 +49,7 @@ def test_a_reference_that_would_be_an_option() -> None:
         ("a?b*.git", None),
     ],
 )
-def test_sources_of_add(url: str, found: GitRepository | None) -> None:
+def test_add_source_is_parsed_as_git_url(url: str, found: GitRepository | None) -> None:
     assert parse_source(url) == found
 
 
@@ -58,6 +60,6 @@ def test_sources_of_add(url: str, found: GitRepository | None) -> None:
         ("https://h/x.git?submodules=some", "is not supported"),
     ],
 )
-def test_sources_that_are_refused(url: str, reason: str) -> None:
+def test_unsupported_git_url_queries_are_rejected(url: str, reason: str) -> None:
     with pytest.raises(ClusterError, match=reason):
         parse_source(url)

@@ -1,4 +1,4 @@
-"""What `--exclude` and `--parents` take of a tree."""
+"""Source files that COPY selects with `--exclude` and `--parents`."""
 
 from pathlib import Path
 
@@ -22,7 +22,7 @@ def tree(tmp_path: Path) -> Path:
 
 
 def shown(root: Path, paths: frozenset[str] | None) -> list[str]:
-    """Return the selected paths that are no directories with content."""
+    """Return the selected paths, without non-empty directories."""
     chosen = sorted(paths or ())
     return [p for p in chosen if not any(q.startswith(f"{p}/") for q in chosen)]
 
@@ -41,12 +41,12 @@ def shown(root: Path, paths: frozenset[str] | None) -> list[str]:
         ("none*", [], {}),
     ],
 )
-def test_excluding(
+def test_exclude_patterns_filter_sources(
     tree: Path, wanted: str, excluded: list[str], found: dict[str, list[str]]
 ) -> None:
     (tree / "out").unlink()
     sources = find_sources(tree, wanted, IgnorePatterns(excluded))
-    assert {each.path: shown(tree, each.selected) for each in sources} == found
+    assert {source.path: shown(tree, source.selected) for source in sources} == found
 
 
 @pytest.mark.parametrize(
@@ -62,14 +62,14 @@ def test_excluding(
         ("out/host*", [], {}),
     ],
 )
-def test_parents(
+def test_parents_keeps_directories_below_pivot(
     tree: Path, wanted: str, excluded: list[str], found: dict[str, list[str]]
 ) -> None:
     sources = find_with_parents(tree, wanted, IgnorePatterns(excluded))
-    assert {each.path: shown(tree, each.selected) for each in sources} == found
+    assert {source.path: shown(tree, source.selected) for source in sources} == found
 
 
-def test_the_digest_is_of_what_is_selected(tree: Path) -> None:
+def test_digest_covers_only_selected_files(tree: Path) -> None:
     excludes = IgnorePatterns(["*.md"])
     [before] = find_sources(tree, "x", excludes)
     (tree / "x" / "c.md").write_text("changed")
@@ -78,7 +78,7 @@ def test_the_digest_is_of_what_is_selected(tree: Path) -> None:
     assert find_sources(tree, "x", excludes) != [before]
 
 
-def test_what_is_not_there(tree: Path) -> None:
+def test_missing_source_is_an_error(tree: Path) -> None:
     with pytest.raises(NotFound):
         find_with_parents(tree, "x/none", IgnorePatterns([]))
     with pytest.raises(NotFound):

@@ -12,7 +12,7 @@ def parse(flag: str, kind: str, **options: str) -> CachePlace:
     return place
 
 
-def test_places() -> None:
+def test_inline_registry_and_local_caches_are_parsed() -> None:
     assert parse("--cache-to", "inline") == CachePlace(kind="inline")
     place = parse("--cache-to", "registry", ref="r.example/a", mode="max")
     assert place.has_all_stages
@@ -33,7 +33,9 @@ def test_places() -> None:
         ("--cache-to", "local", {"dest": "/x", "reset": "true"}, "reset=true"),
     ],
 )
-def test_refusals(flag: str, kind: str, options: dict[str, str], said: str) -> None:
+def test_unsupported_cache_options_are_rejected(
+    flag: str, kind: str, options: dict[str, str], said: str
+) -> None:
     with pytest.raises(ClusterError) as refused:
         parse(flag, kind, **options)
     assert said in str(refused.value)

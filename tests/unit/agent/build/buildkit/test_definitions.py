@@ -1,4 +1,4 @@
-"""Images in graphs of operations."""
+"""Image references in BuildKit's LLB definitions."""
 
 import hashlib
 
@@ -9,7 +9,7 @@ from proto.buildkit import ops_pb2
 from shoal.model.errors import InvalidArgument, Unimplemented
 
 
-def test_an_image_there_and_back() -> None:
+def test_image_round_trips_through_definition() -> None:
     definition = definition_of("sha256:abc")
     assert image_of(definition) == "sha256:abc"
     first, last = getattr(definition, "def")
@@ -18,7 +18,7 @@ def test_an_image_there_and_back() -> None:
     assert list(definition.metadata) == [named.digest]
 
 
-def test_other_graphs_are_refused() -> None:
+def test_definitions_without_image_are_rejected() -> None:
     with pytest.raises(Unimplemented, match="result of another build"):
         image_of(ops_pb2.Definition())
     with pytest.raises(InvalidArgument, match="cannot be read"):

@@ -1,4 +1,4 @@
-"""What a client gets to show the failed lines of a Dockerfile."""
+"""Error details that let a client show the failed Dockerfile lines."""
 
 import base64
 import json
@@ -8,7 +8,7 @@ from agent.build.buildkit.errors import failed_in_dockerfile
 from shoal.model.errors import ClusterError
 
 
-def test_the_failed_line_travels_with_the_dockerfile() -> None:
+def test_error_details_include_dockerfile_and_line_range() -> None:
     context = Context(root=None, dockerfile="FROM a\nRUN b\n", name="deep/D")
     failed = failed_in_dockerfile(ClusterError("why"), context, (2, 3))
     assert str(failed) == "why"

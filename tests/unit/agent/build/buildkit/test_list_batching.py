@@ -1,4 +1,4 @@
-"""However a client's bytes are cut, gRPC gets the same lists and the same other messages."""
+"""Batching preserves file lists and other messages, however bytes are split."""
 
 import random
 from collections import defaultdict
@@ -38,19 +38,19 @@ def batches_of(data: bytes) -> list[list[str]]:
     while data:
         end = 5 + int.from_bytes(data[:5])
         found.append(
-            [each.path for each in filesync_pb2.StatBatch.FromString(data[5:end]).stat]
+            [stat.path for stat in filesync_pb2.StatBatch.FromString(data[5:end]).stat]
         )
         data = data[end:]
     return found
 
 
-def test_a_list_becomes_few_messages() -> None:
+def test_file_list_is_batched_into_few_messages() -> None:
     sent = frame(1, b"", kind=1) + b"".join(frame(1, entry(path)) for path in PATHS)
     assert len(batches_of(streams_of(ListBatcher().feed(sent))[1])) == 3
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_split_messages_and_frames_of_two_lists(seed: int) -> None:
+def test_interleaved_lists_survive_split_frames(seed: int) -> None:
     chance, listed = random.Random(seed), defaultdict[int, list[str]](list)
     sent = frame(1, b"", kind=1) + frame(3, b"", kind=1)
     for path in PATHS:
@@ -65,11 +65,11 @@ def test_split_messages_and_frames_of_two_lists(seed: int) -> None:
         data = streams_of(passed)[stream]
         assert len(data) == len(streams_of(sent)[stream])
         *batches, end = batches_of(data)
-        assert ([path for each in batches for path in each], end) == (paths, [])
+        assert ([path for batch in batches for path in batch], end) == (paths, [])
 
 
 @pytest.mark.parametrize("field", [b"\x0a", b"\x12"])
-def test_content_that_looks_like_a_list_is_left_alone(field: bytes) -> None:
+def test_file_content_resembling_a_list_is_unchanged(field: bytes) -> None:
     start = message(field + entry("a") * 2)[:6]
     sent = frame(1, b"", kind=1) + frame(1, start) + frame(1, entry("a")) * 2
     assert ListBatcher().feed(sent) == sent

@@ -1,4 +1,4 @@
-"""Attributes of a build that clients send."""
+"""Parsing the build attributes that BuildKit clients send."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from agent.build.buildkit.options import HOST_GATEWAY_ADDRESS, parse_options
 from shoal.model.errors import ClusterError
 
 
-def test_contexts() -> None:
+def test_named_contexts_are_resolved_per_platform() -> None:
     inputs = {"context:a::linux/amd64": definition_of("sha256:1")}
     attributes = {
         "context:a::linux/amd64": "input:context:a::linux/amd64",
@@ -25,7 +25,7 @@ def test_contexts() -> None:
     assert parse_options({}, {}).dockerfile_directory == "dockerfile"
 
 
-def test_hosts_and_stages_without_cache() -> None:
+def test_add_hosts_and_no_cache_stages_are_parsed() -> None:
     hosts = f"a={HOST_GATEWAY_ADDRESS},b=::1"
     request = parse_options({"add-hosts": hosts, "no-cache": "One,two"}, {}).request
     assert request.host_config.extra_hosts == ("a:host-gateway", "b:::1")
@@ -45,6 +45,8 @@ def test_hosts_and_stages_without_cache() -> None:
         ("force-network-mode", "bridge", "use default, host or none"),
     ],
 )
-def test_refusals(name: str, value: str, reason: str) -> None:
+def test_unsupported_or_invalid_options_are_rejected(
+    name: str, value: str, reason: str
+) -> None:
     with pytest.raises(ClusterError, match=reason):
         parse_options({name: value}, {})

@@ -1,4 +1,4 @@
-"""Exporters of BuildKit's clients, as outputs."""
+"""Converting BuildKit exporters to build outputs."""
 
 import pytest
 
@@ -14,26 +14,26 @@ def parse(kind: str, **attributes: str) -> Output:
     return output
 
 
-def test_an_image_with_names() -> None:
+def test_image_names_are_normalized_and_deduplicated() -> None:
     output = parse("moby", name="a, b:2,a", push="false", load="true")
     names = ("docker.io/library/a:latest", "docker.io/library/b:2")
     assert output == Output(number=0, kind="image", names=names)
 
 
-def test_numbers_are_the_clients() -> None:
+def test_outputs_keep_client_exporter_numbers() -> None:
     exporters = [Exporter(Type="local"), Exporter(Type="tar", Attrs={"dest": "x"})]
     both = parse_outputs(SolveRequest(Exporters=exporters))
-    assert [(each.number, each.kind) for each in both] == [(0, "local"), (1, "tar")]
+    assert [(output.number, output.kind) for output in both] == [(0, "local"), (1, "tar")]
 
 
-def test_old_clients_have_one_exporter() -> None:
+def test_deprecated_single_exporter_is_accepted() -> None:
     named = {"name": "a"}
     request = SolveRequest(ExporterDeprecated="moby", ExporterAttrsDeprecated=named)
     assert parse_outputs(request) == (parse("moby", **named),)
     assert parse_outputs(SolveRequest()) == ()
 
 
-def test_format_of_the_manifest() -> None:
+def test_annotations_and_media_types_set_manifest_format() -> None:
     output = parse("oci", **{"annotation.a": "1", "annotation-manifest[linux/amd64].b.c": "2"})
     assert output.format == ManifestFormat(annotations={"a": "1", "b.c": "2"})
     output = parse("docker", oci_mediatypes="true", compression="uncompressed")
@@ -56,13 +56,15 @@ def test_format_of_the_manifest() -> None:
         ("local", {"source-date-epoch": "today"}, "today"),
     ],
 )
-def test_refusals(kind: str, attributes: dict[str, str], said: str) -> None:
+def test_unsupported_output_options_are_rejected(
+    kind: str, attributes: dict[str, str], said: str
+) -> None:
     with pytest.raises(ClusterError) as refused:
         parse(kind, **attributes)
     assert said in str(refused.value)
 
 
-def test_epochs() -> None:
+def test_source_date_epoch_is_parsed_and_validated() -> None:
     assert (parse_epoch(""), parse_epoch("0"), parse_epoch("1700000000")) == (
         None,
         0,

@@ -1,4 +1,4 @@
-"""Attributes of builds that ask for results which builds here do not have."""
+"""Build attributes that request unsupported results, such as attestations."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from agent.build.buildkit.options import parse_options
 from shoal.model.errors import ClusterError
 
 
-def test_defaults_of_clients_are_no_wishes() -> None:
+def test_client_default_attributes_are_accepted() -> None:
     attributes = {"attest:provenance": "mode=min,inline-only=true", "multi-platform": "false"}
     assert parse_options(attributes, {}).request.is_buildkit
 
@@ -21,7 +21,7 @@ def test_defaults_of_clients_are_no_wishes() -> None:
         ({"build-arg:SOURCE_DATE_EPOCH": "now"}, "SOURCE_DATE_EPOCH"),
     ],
 )
-def test_refusals(attributes: dict[str, str], said: str) -> None:
+def test_unsupported_result_options_are_rejected(attributes: dict[str, str], said: str) -> None:
     with pytest.raises(ClusterError) as refused:
         parse_options(attributes, {})
     assert said in str(refused.value)

@@ -1,4 +1,4 @@
-"""Which path is meant, what its archive is called, and what differs from an image."""
+"""Paths and archive names of `docker cp`, and the changes in `docker diff`."""
 
 import os
 from pathlib import Path
@@ -22,11 +22,13 @@ from agent.engine.files.diff import ADDED, DELETED, MODIFIED, find_changes
         ("/a/../../b", "/b", "b"),
     ],
 )
-def test_paths_keep_what_dockers_rules_look_at(requested: str, path: str, name: str) -> None:
+def test_path_normalization_keeps_trailing_slash_and_dot(
+    requested: str, path: str, name: str
+) -> None:
     assert _path_and_name(requested) == {"path": path, "name": name}
 
 
-def test_changes_are_told_apart(tmp_path: Path) -> None:
+def test_added_and_modified_files_are_distinguished(tmp_path: Path) -> None:
     upper, top, base = (tmp_path / name for name in ("upper", "top", "base"))
     for directory in (upper / "etc", upper / "new", top / "etc", base / "etc", base / "usr"):
         directory.mkdir(parents=True)
@@ -42,7 +44,7 @@ def test_changes_are_told_apart(tmp_path: Path) -> None:
     ]
 
 
-def test_places_of_mounts_are_no_changes(tmp_path: Path) -> None:
+def test_mount_points_are_not_changes(tmp_path: Path) -> None:
     upper, base = tmp_path / "upper", tmp_path / "base"
     for directory in (upper / "etc", upper / "mnt", base / "etc"):
         directory.mkdir(parents=True)
@@ -53,7 +55,7 @@ def test_places_of_mounts_are_no_changes(tmp_path: Path) -> None:
 
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root: whiteouts are devices")
-def test_whiteouts_delete_and_hide(tmp_path: Path) -> None:
+def test_whiteouts_mark_deletions_and_hide_lower_files(tmp_path: Path) -> None:
     upper, top, base = (tmp_path / name for name in ("upper", "top", "base"))
     for directory in (upper / "d", top / "d", base / "d"):
         directory.mkdir(parents=True)

@@ -1,4 +1,4 @@
-"""What counts as a difference to the image, and what as the runtime's own doing."""
+"""`docker diff` lists the container's changes, but not the runtime's."""
 
 import subprocess
 from pathlib import Path
@@ -7,7 +7,7 @@ from agent.disk.tree_removal import remove_tree
 from agent.engine.files.diff import ADDED, MODIFIED, find_changes
 
 
-def test_a_directory_around_mounts_is_no_change_unless_it_has_changed(tmp_path: Path) -> None:
+def test_parent_of_mount_point_is_listed_only_if_changed(tmp_path: Path) -> None:
     layer, upper = tmp_path / "layer", tmp_path / "upper"
     for directory in (layer, upper):
         (directory / "etc").mkdir(parents=True)
@@ -19,7 +19,7 @@ def test_a_directory_around_mounts_is_no_change_unless_it_has_changed(tmp_path: 
     assert find_changes(upper, [layer], []) == [(MODIFIED, "/etc"), (ADDED, "/etc/new")]
 
 
-def test_directories_may_be_nested_deeper_than_python_recurses(tmp_path: Path) -> None:
+def test_diff_handles_tree_deeper_than_recursion_limit(tmp_path: Path) -> None:
     subprocess.run(["mkdir", "-p", f"{tmp_path}/upper{'/d' * 1500}"], check=True)
     try:
         assert len(find_changes(tmp_path / "upper", [tmp_path], [])) == 1500

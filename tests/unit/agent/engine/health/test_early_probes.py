@@ -63,7 +63,7 @@ class Program(SystemClock):
 
 
 @pytest.mark.parametrize("ready", [0, 1, 12, 45])
-async def test_task_is_healthy_soon_after_its_program(ready: int) -> None:
+async def test_task_is_healthy_soon_after_program_is_ready(ready: int) -> None:
     program = Program(lambda age: age >= ready)
     await program.run()
     healthy = program.first["healthy"]

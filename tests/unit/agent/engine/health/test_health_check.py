@@ -1,9 +1,9 @@
-"""Where a container's health stands."""
+"""A container's health status."""
 
 from agent.engine.health.health_check import Health, ended_health
 
 
-def test_what_has_ended_is_not_healthy() -> None:
+def test_exited_container_is_unhealthy() -> None:
     assert ended_health(None) is None
     ended = ended_health(Health(status="healthy", failing_streak=0))
     assert ended is not None

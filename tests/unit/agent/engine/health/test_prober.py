@@ -1,4 +1,4 @@
-"""What a probe's end is told as."""
+"""How probe results are reported."""
 
 import asyncio
 from collections.abc import Mapping
@@ -19,7 +19,7 @@ CONFIG = HealthConfig(test=("CMD", "check"), interval=10**9, timeout=50 * 10**6,
 
 
 class Runtime:
-    """Ends every probe in one way."""
+    """Gives every probe the same result."""
 
     def __init__(self, end: tuple[int, bytes] | ClusterError) -> None:
         self.end = end
@@ -49,7 +49,7 @@ async def told(end: tuple[int, bytes] | ClusterError) -> tuple[int, str, str]:
     return health.log[0].exit_code, health.log[0].output, health.status
 
 
-async def test_the_end_of_a_probe() -> None:
+async def test_probe_result_sets_exit_code_output_and_status() -> None:
     late = "Health check exceeded timeout (50ms)"
     assert await told((0, b"fine\n")) == (0, "fine\n", "healthy")
     assert await told((-1, b"")) == (-1, late, "unhealthy")
@@ -57,7 +57,7 @@ async def test_the_end_of_a_probe() -> None:
     assert await told(Conflict("it is paused")) == (-1, "it is paused", "unhealthy")
 
 
-async def test_trials_run_on_request_until_one_passes() -> None:
+async def test_trial_probes_run_on_request_until_one_passes() -> None:
     runtime, trial = Runtime((1, b"no")), Trial()
     async with asyncio.TaskGroup() as group:
         group.create_task(

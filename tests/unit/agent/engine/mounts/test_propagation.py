@@ -1,4 +1,4 @@
-"""Binds whose mounts are to reach others."""
+"""Validation of bind mount propagation."""
 
 from pathlib import Path
 
@@ -28,12 +28,12 @@ def refused(source: str, propagation: str) -> str:
 
 
 @pytest.mark.parametrize("propagation", ["", "private", "rprivate"])
-def test_private_ones_need_nothing(propagation: str) -> None:
+def test_private_propagation_is_always_allowed(propagation: str) -> None:
     assert not refused("/srv", propagation)
 
 
 @pytest.mark.parametrize("prefix", ["", "r"])
-def test_others_need_a_mount_that_tells(prefix: str) -> None:
+def test_shared_and_slave_propagation_need_matching_source_mount(prefix: str) -> None:
     message = "path /srv/x is mounted on / but it is not a"
     assert refused("/srv/x", f"{prefix}shared") == f"{message} shared mount"
     assert refused("/srv/x", f"{prefix}slave") == f"{message} shared or slave mount"
@@ -44,6 +44,6 @@ def test_others_need_a_mount_that_tells(prefix: str) -> None:
     assert not refused("/srv/slave/x", f"{prefix}slave")
 
 
-def test_the_agents_own_directory_gets_it_unasked() -> None:
+def test_rslave_is_allowed_for_agent_state_directory() -> None:
     for source in ("/var/lib", "/var/lib/agent", "/var/lib/agent/volumes/v"):
         assert not refused(source, "rslave")

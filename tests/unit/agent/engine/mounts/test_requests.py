@@ -1,4 +1,4 @@
-"""Mounts as they are asked for, in the short form."""
+"""Parsing the short syntax of mounts."""
 
 import pytest
 
@@ -12,7 +12,7 @@ def bind(text: str) -> requests.RequestedMount:
     return found
 
 
-def test_one_mode_of_each_kind() -> None:
+def test_conflicting_or_unknown_modes_are_rejected() -> None:
     assert bind("/a:/b:ro,Z,cached,rslave").read_only
     assert bind("a:/b:rw,nocopy").no_copy
     for modes in ("ro,rw", "ro,ro", "z,Z", "slave,rslave", "cached,consistent", "ro,", "x"):
@@ -20,10 +20,10 @@ def test_one_mode_of_each_kind() -> None:
             bind(f"/a:/b:{modes}")
 
 
-def test_loose_forms_that_docker_takes() -> None:
+def test_lenient_forms_are_accepted_as_in_docker() -> None:
     assert bind("/a:/b:") == bind("/a:/b")
     assert bind("/b") == requests.RequestedMount(type="volume", destination="/b")
     image = ContainerConfig(volumes={"data": {}, "../up": {}})
     found = requests.requested_mounts(image, HostConfig())
-    assert [each.destination for each in found] == ["/data", "/up"]
+    assert [mount.destination for mount in found] == ["/data", "/up"]
     assert requests.tmpfs(HostConfig(tmpfs={"/t": "defaults,exec"}))[0].options == ("exec",)

@@ -1,4 +1,4 @@
-"""Which networks a person asked for, and what does not go together."""
+"""A container's requested networks, and conflicting endpoint settings."""
 
 from typing import Any
 
@@ -47,24 +47,24 @@ def asked(mode: str, *names: str, mac: str = "") -> dict[str, EndpointSettings]:
         ("container:x", "container"),
     ],
 )
-def test_the_mode_says_how(mode: str, kind: NetworkKind) -> None:
+def test_network_mode_determines_network_kind(mode: str, kind: NetworkKind) -> None:
     assert network_kind_of(HostConfig(network_mode=mode), ContainerConfig()) == kind
     without = ContainerConfig(network_disabled=True)
     assert network_kind_of(HostConfig(network_mode=mode), without) == "none"
 
 
-def test_the_modes_network_comes_first_and_has_its_settings() -> None:
+def test_network_of_mode_comes_first_with_its_settings() -> None:
     assert asked("bridge") == {"bridge": PLAIN}
     assert asked("default", "default") == {"bridge": ALIASED}
     assert list(asked("red", "blue", "red")) == ["red", "blue"]
-    assert asked("default", "blue") == {"blue": ALIASED}  # not on `bridge` besides
+    assert asked("default", "blue") == {"blue": ALIASED}  # not also on `bridge`
     assert asked("red", "red", mac="02:00:00:00:00:01")["red"] == EndpointSettings(
         aliases=("a",), mac_address="02:00:00:00:00:01"
     )
 
 
 @pytest.mark.parametrize("mode", ["host", "none", "container:x"])
-def test_a_namespace_of_others_goes_with_no_network(mode: str) -> None:
+def test_host_none_and_container_modes_reject_networks(mode: str) -> None:
     assert asked(mode) == {}
     with pytest.raises(InvalidArgument, match="cannot be connected"):
         asked(mode, "red")
@@ -100,14 +100,14 @@ def test_a_namespace_of_others_goes_with_no_network(mode: str) -> None:
         ),
     ],
 )
-def test_settings_that_nothing_follows_are_refused(
+def test_invalid_or_unsupported_endpoint_settings_are_rejected(
     name: str, settings: EndpointSettings, message: str
 ) -> None:
     with pytest.raises(ClusterError, match=message):
         check_settings(name, settings)
 
 
-def test_switches_of_an_interface() -> None:
+def test_interface_sysctls_are_parsed_from_driver_options() -> None:
     asked = "net.ipv4.conf.IFNAME.forwarding=1,net.ipv6.conf.ifname.accept_ra=2"
     assert sysctls(EndpointSettings(driver_opts={SYSCTLS: asked})) == (
         "net.ipv4.conf.IFNAME.forwarding=1",
@@ -115,7 +115,7 @@ def test_switches_of_an_interface() -> None:
     )
 
 
-def test_the_gateway_network_is_there_when_nothing_else_leads_out() -> None:
+def test_gateway_network_is_needed_without_other_default_route() -> None:
     wide = JoinedNetwork(network="w", name="wide", in_cluster=True)
     inner = JoinedNetwork(network="i", name="inner", in_cluster=True, internal=True)
     own = JoinedNetwork(network="red", name="red")
@@ -125,7 +125,7 @@ def test_the_gateway_network_is_there_when_nothing_else_leads_out() -> None:
     assert not needs_gateway([inner], ["bridge"])
 
 
-def test_wanted_addresses_are_of_both_families() -> None:
+def test_requested_addresses_include_ipv4_and_ipv6() -> None:
     both = EndpointIPAMConfig(ipv4_address="10.0.0.1", ipv6_address="fd00::1")
     assert requested_addresses(EndpointSettings(ipam_config=both)) == ("10.0.0.1", "fd00::1")
     assert requested_addresses(PLAIN) == ()
@@ -150,7 +150,7 @@ def test_wanted_addresses_are_of_both_families() -> None:
         ({"Host": {"NetworkMode": "container:"}}, "invalid container format"),
     ],
 )
-def test_the_network_of_another_container_comes_with_all_that_is_its(
+def test_container_network_mode_rejects_own_network_options(
     said: dict[str, Any], message: str
 ) -> None:
     host = {"NetworkMode": "container:x", **said.get("Host", {})}

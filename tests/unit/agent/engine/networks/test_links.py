@@ -1,4 +1,4 @@
-"""Links: what a container gets of those it is linked to, and what everybody sees of them."""
+"""Container links: hosts entries, environment variables and API output."""
 
 from pathlib import Path
 from random import Random
@@ -16,7 +16,7 @@ from tests.containers import make_container, make_record
 
 
 class Host:
-    """Containers on `bridge`, each with its name for an id and an address of its own."""
+    """Containers on `bridge`, each with its own IP address and an ID from its name."""
 
     def __init__(self, directory: Path) -> None:
         self.registry = Registry(Random(0))
@@ -58,17 +58,17 @@ def host(tmp_path: Path) -> Host:
         ("/db:/web/store", ("db", "store")),
     ],
 )
-def test_the_forms_of_a_link(text: str, meant: tuple[str, str]) -> None:
+def test_link_forms_are_parsed(text: str, meant: tuple[str, str]) -> None:
     assert parse(text) == meant
 
 
 @pytest.mark.parametrize("text", ["", ":x", "a:b:c", "a:"])
-def test_what_is_no_link(text: str) -> None:
+def test_malformed_link_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="bad format for links"):
         parse(text)
 
 
-def test_a_link_follows_names_and_addresses(host: Host) -> None:
+def test_link_follows_recreated_container_and_new_address(host: Host) -> None:
     db = host.add("db")
     web = host.add("web", "db:store")
     assert host.links.api_links(web.record) == ("/db:/web/store",)
@@ -85,7 +85,7 @@ def test_a_link_follows_names_and_addresses(host: Host) -> None:
     assert host.links.hosts(web) == (("172.17.0.7", "store host-db db"),)
 
 
-def test_variables_tell_of_ports_and_environment(host: Host) -> None:
+def test_link_variables_list_ports_and_environment(host: Host) -> None:
     ports = {key: dict[str, str]() for key in ("53/udp", "81/tcp", "80/tcp", "443/tcp")}
     env = ("PATH=/bin", "MODE=a=b", "UNSET")
     host.run(host.add("db", exposed_ports=ports, env=env), "172.17.0.5")
@@ -101,7 +101,7 @@ def test_variables_tell_of_ports_and_environment(host: Host) -> None:
         "MY_DB_PORT_80_TCP_END=tcp://172.17.0.5:81",
         "MY_DB_PORT_80_TCP_PORT_END=81",
     } < set(found)
-    assert [each for each in found if "_443_" in each and "START" in each] == []
+    assert [variable for variable in found if "_443_" in variable and "START" in variable] == []
     assert found[-2:] == ("MY_DB_NAME=/web/my-db", "MY_DB_ENV_MODE=a=b")
 
 
@@ -114,20 +114,22 @@ def test_variables_tell_of_ports_and_environment(host: Host) -> None:
         ("db:x", "container:db", "container type network can't be used with links"),
     ],
 )
-def test_who_cannot_be_linked(host: Host, link: str, mode: str, message: str) -> None:
+def test_link_to_missing_container_or_other_network_mode_fails(
+    host: Host, link: str, mode: str, message: str
+) -> None:
     host.add("of-host", mode="host")
     host.add("db")
     with pytest.raises(InvalidArgument, match=message):
         host.add("web", link, mode=mode)
 
 
-def test_a_link_leads_to_who_has_the_network(host: Host) -> None:
+def test_link_resolves_to_owner_of_shared_network(host: Host) -> None:
     host.run(host.add("db"), "172.17.0.5")
     host.add("beside", mode="container:db")
     assert host.links.api_links(host.add("web", "beside:x").record) == ("/db:/web/x",)
 
 
-def test_what_a_start_needs(host: Host) -> None:
+def test_start_requires_linked_container_running_on_bridge(host: Host) -> None:
     db, web = host.add("db"), host.add("web", "db:x")
     with pytest.raises(Unavailable, match="a non running container: /db AS /web/x"):
         host.links.check(web)
@@ -153,7 +155,7 @@ def test_a_link_can_be_removed(host: Host) -> None:
             host.links.remove(text)
 
 
-def test_on_networks_with_names_links_are_aliases(host: Host) -> None:
+def test_links_on_user_defined_networks_are_aliases(host: Host) -> None:
     assert host.add("web", "later:x", mode="red").record.links == ()
     assert aliases({"red": ("Db:Store",), "blue": ("other:store",)}) == {
         "store": ("db.red", "other.blue"),

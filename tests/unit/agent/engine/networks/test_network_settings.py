@@ -1,4 +1,4 @@
-"""The networks of a container as `docker inspect` and the filter of `docker ps` know them."""
+"""A container's networks in `docker inspect` and `docker ps` filters."""
 
 from msgspec.structs import replace
 
@@ -28,8 +28,8 @@ LOCAL = {"bridge": "b1", "host": "h1", "none": "n1"}
 
 def record(*interfaces: Interface, running: bool = True) -> Record:
     attachments = tuple(
-        Attachment(network=each.network, aliases=("web",) if each is ON_RED else ())
-        for each in interfaces
+        Attachment(network=interface.network, aliases=("web",) if interface is ON_RED else ())
+        for interface in interfaces
     )
     return make_record(
         name="web.1.t",
@@ -68,7 +68,7 @@ def test_a_tasks_networks_are_shown_by_name() -> None:
     assert len(shown["red"]["EndpointID"]) == 64
 
 
-def test_published_ports_show_as_ingress_and_no_network_at_all_as_bridge() -> None:
+def test_gateway_network_is_shown_as_ingress_or_bridge() -> None:
     assert list(networks_json(record(ON_RED, ON_MESH), known(published=True))) == [
         "red",
         "ingress",
@@ -79,7 +79,7 @@ def test_published_ports_show_as_ingress_and_no_network_at_all_as_bridge() -> No
     assert bridge_interface(record(ON_RED, ON_MESH), known()).ipv4 == ""
 
 
-def test_what_a_person_has_connected_a_task_to_is_shown_besides() -> None:
+def test_manually_connected_network_of_task_is_shown() -> None:
     blue = JoinedNetwork(network="blue1", name="blue")
     on_blue = Interface(network="blue1", name="eth2", addresses=("172.18.0.2/16",))
     connected = replace(record(ON_RED, ON_MESH, on_blue), joined=(blue,))
@@ -93,12 +93,12 @@ def test_what_a_person_has_connected_a_task_to_is_shown_besides() -> None:
     assert list(networks_json(alone, known())) == ["bridge", "blue"]
 
 
-def test_one_that_does_not_run_has_networks_but_no_addresses() -> None:
+def test_stopped_container_has_networks_but_no_addresses() -> None:
     shown = networks_json(record(ON_RED, ON_MESH, running=False), known())
     assert (shown["red"]["IPAddress"], shown["red"]["EndpointID"]) == ("", "")
 
 
-def test_a_filter_may_name_them_by_id() -> None:
+def test_network_filter_matches_names_and_ids() -> None:
     shown = shown_networks(record(ON_RED, ON_MESH), known(published=True))
     assert names_and_ids(shown) == ["red", "red1", "ingress"]
     assert names_and_ids(shown_networks(record(ON_MESH), known())) == ["bridge", "b1"]

@@ -1,4 +1,4 @@
-"""Published ports, from Docker's maps to what is bound."""
+"""Converting Docker's port maps to port bindings and back."""
 
 from typing import Any
 
@@ -30,7 +30,7 @@ def wanted(**bindings: str) -> tuple[PortBinding, ...]:
         ("65535", 65535, 0),
     ],
 )
-def test_a_port_a_range_or_any(text: str, first: int, last: int) -> None:
+def test_host_port_can_be_number_range_or_empty(text: str, first: int, last: int) -> None:
     (found,) = wanted(p80=text)
     assert (found.host_port, found.last_host_port) == (first, last)
     assert found.container_port == 80
@@ -39,12 +39,12 @@ def test_a_port_a_range_or_any(text: str, first: int, last: int) -> None:
 @pytest.mark.parametrize(
     "text", ["x", "65536", "8010-8000", "8000-", "-8000", "0-5", "8000-70000", "1-2-3", " 80"]
 )
-def test_what_is_no_port_is_refused(text: str) -> None:
+def test_invalid_host_port_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid port specification"):
         wanted(p80=text)
 
 
-def test_all_addresses_of_the_host_are_shown_as_two() -> None:
+def test_wildcard_binding_is_shown_for_ipv4_and_ipv6() -> None:
     bound = (
         PortBinding(container_port=80, host_port=8080),
         PortBinding(container_port=80, host_port=8081, host_ip="127.0.0.1"),
@@ -61,20 +61,20 @@ def test_all_addresses_of_the_host_are_shown_as_two() -> None:
     }
 
 
-def test_a_network_may_say_where_ports_are_published() -> None:
+def test_network_sets_default_host_ip_of_bindings() -> None:
     asked = {"80/tcp": (Asked(host_port="1"), Asked(host_port="2", host_ip="127.0.0.1"))}
     found = published_ports.port_bindings(
         ContainerConfig(), HostConfig(port_bindings=asked), "192.0.2.1"
     )
-    assert [each.host_ip for each in found] == ["192.0.2.1", "127.0.0.1"]
+    assert [binding.host_ip for binding in found] == ["192.0.2.1", "127.0.0.1"]
 
 
-def test_exposed_ranges_and_capitals() -> None:
+def test_exposed_ranges_are_expanded_and_protocols_lowercased() -> None:
     exposed = published_ports.single_ports({"80-81": {}, "53/UDP": {}, "0/tcp": {}})
     assert list(exposed) == ["80/tcp", "81/tcp", "53/udp"]
     host = HostConfig(publish_all_ports=True, port_bindings={"53/UDP": (Asked(),)})
     bound = published_ports.port_bindings(ContainerConfig(exposed_ports=exposed), host)
-    assert [each.container_port for each in bound] == [53, 80, 81]
+    assert [binding.container_port for binding in bound] == [53, 80, 81]
     assert len(published_ports.single_ports({"1-65535": {}, "1-65535/udp": {}})) == 2 * 65535
     for wrong in ({"81-80"}, {"80-x"}, {"1-60000", "2-60000", "3-60000", "4-60000"}):
         with pytest.raises(InvalidArgument, match="invalid port specification"):
