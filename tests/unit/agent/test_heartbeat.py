@@ -1,4 +1,4 @@
-"""An agent's session keeps the rhythm it is told, and gives a silent manager up."""
+"""An agent's session uses the manager's heartbeat interval, and times out on silence."""
 
 import asyncio
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.looptime
 
 
 class Manager:
-    """The other end of the line: answers heartbeats until it is told to be silent."""
+    """A fake manager that acknowledges heartbeats until `silent` is set."""
 
     def __init__(self) -> None:
         self.said: asyncio.Queue[dispatcher_pb2.ManagerMessage] = asyncio.Queue()
@@ -45,7 +45,7 @@ class Listener:
         return
 
 
-async def test_the_rhythm_is_the_managers() -> None:
+async def test_heartbeat_interval_follows_the_manager() -> None:
     manager = Manager()
     manager.welcome(1)
     session = Session(manager, Listener(), Reports(), NodeReport, lambda _: None, 5.0)

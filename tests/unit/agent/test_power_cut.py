@@ -1,4 +1,4 @@
-"""Files without which a host does not start are on disk before they get their names."""
+"""Files that a host needs to start are synced to disk before they are renamed into place."""
 
 import os
 from collections.abc import Callable
@@ -19,7 +19,7 @@ WRITERS: dict[str, Callable[[Path], object]] = {
 
 
 @pytest.mark.parametrize("what", WRITERS)
-def test_a_record_is_synced_whole(
+def test_record_and_its_directory_are_fsynced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str
 ) -> None:
     synced: dict[int, int] = {}
@@ -29,12 +29,12 @@ def test_a_record_is_synced_whole(
 
     monkeypatch.setattr(os, "fsync", fsync)
     WRITERS[what](tmp_path)
-    [file] = [each for each in tmp_path.rglob("*") if each.is_file()]
+    [file] = [path for path in tmp_path.rglob("*") if path.is_file()]
     assert synced.get(file.stat().st_ino) == file.stat().st_size
     assert file.parent.stat().st_ino in synced
 
 
-def test_a_volume_whose_record_an_earlier_version_lost_keeps_its_data(tmp_path: Path) -> None:
+def test_volume_with_empty_record_keeps_its_data(tmp_path: Path) -> None:
     data = Path(Volumes(tmp_path, SystemClock()).ensure("data").mountpoint, "file")
     data.write_text("kept")
     (tmp_path / "data" / "volume.json").write_bytes(b"")

@@ -1,4 +1,4 @@
-"""Which silent clients of Traefik are dropped, and which may be waiting for an answer."""
+"""Which idle clients of Traefik are dropped, and which may be awaiting a response."""
 
 from ipaddress import ip_address
 
@@ -48,14 +48,14 @@ def test_only_stalled_clients_are_dropped(
     assert stalled_clients([client, *tasks], ()) == [client] * is_dropped
 
 
-def test_a_busy_http2_task_may_be_working_for_a_silent_client() -> None:
+def test_idle_client_is_kept_while_http2_task_is_connected() -> None:
     servers = [{"url": "h2c://192.0.2.7:80"}, {"url": "http://192.0.2.8:80"}]
     routing = Routing(http={"services": {"a": {"loadBalancer": {"servers": servers}}}})
     assert multiplexed_servers(routing) == {("192.0.2.7", 80)}
     assert stalled_clients([connection(80, 70), task(2)], multiplexed_servers(routing)) == []
 
 
-def test_timeouts_of_the_user_replace_the_long_one() -> None:
+def test_user_timeout_flag_replaces_long_upload_timeout() -> None:
     assert set(LONG_UPLOAD_FLAGS) <= set(flags_with([]))
     own = "--entryPoints.https.transport.respondingTimeouts.readTimeout=30m"
     assert [flag for flag in flags_with([own]) if "readtimeout" in flag.lower()] == [own]

@@ -1,4 +1,4 @@
-"""The systemd unit starts what there is, and keeps its hands off the containers."""
+"""The systemd unit starts a valid command, and leaves containers running."""
 
 import argparse
 import shutil
@@ -21,7 +21,7 @@ def unit() -> ConfigParser:
     return parser
 
 
-def test_the_command_line_is_one_that_the_program_takes() -> None:
+def test_exec_start_is_a_valid_shoal_command() -> None:
     program, verb, *flags = unit()["Service"]["ExecStart"].split()
     assert (Path(program).name, verb) == ("shoal", "host")
     parser = argparse.ArgumentParser()
@@ -38,14 +38,14 @@ def test_stopping_the_unit_stops_no_container() -> None:
     assert service["RuntimeDirectoryPreserve"] == "yes"
 
 
-def test_started_means_that_docker_can_be_used() -> None:
-    """Who says so: test_supervision. A slow start is no reason to end what runs already."""
+def test_unit_waits_for_readiness_without_start_timeout() -> None:
+    """test_supervision covers the notification. A slow start must not kill containers."""
     service = unit()["Service"]
     assert (service["Type"], service["TimeoutStartSec"]) == ("notify", "infinity")
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="no systemd-analyze here")
-def test_systemd_understands_every_line(tmp_path: Path) -> None:
+def test_systemd_analyze_accepts_the_unit(tmp_path: Path) -> None:
     text = UNIT.read_text().replace("/usr/bin/shoal", "/bin/true")
     copy = tmp_path / "shoal.service"
     copy.write_text(text)

@@ -1,4 +1,4 @@
-"""The converter is total: every field has a partner, and what goes over comes back."""
+"""The protobuf converter is total: every field is mapped, and values round-trip."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any, get_args, get_origin
@@ -33,7 +33,9 @@ def structs_of(model: type[msgspec.Struct]) -> dict[str, type[msgspec.Struct]]:
 
 
 @pytest.mark.parametrize(("model", "message"), ROOTS)
-def test_every_field_has_a_partner(model: type[msgspec.Struct], message: type[Message]) -> None:
+def test_every_struct_field_has_a_protobuf_field(
+    model: type[msgspec.Struct], message: type[Message]
+) -> None:
     for name, struct in structs_of(model).items():
         descriptor = types_pb2.DESCRIPTOR.message_types_by_name[name]
         ours = {message_field(field.name) for field in msgspec.structs.fields(struct)}
@@ -67,8 +69,10 @@ def _values(kind: Any) -> st.SearchStrategy[Any]:
 
 
 @pytest.mark.parametrize(("model", "message"), ROOTS)
-def test_there_and_back(model: type[msgspec.Struct], message: type[Message]) -> None:
-    # the time that a value takes to make is the machine's, not the converter's
+def test_values_round_trip_through_protobuf(
+    model: type[msgspec.Struct], message: type[Message]
+) -> None:
+    # slow value generation depends on the machine, not on the converter
     @settings(suppress_health_check=[HealthCheck.too_slow])
     @given(_values(model))
     def check(value: msgspec.Struct) -> None:

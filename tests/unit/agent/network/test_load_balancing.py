@@ -45,7 +45,7 @@ def endpoint(number: int, *, serving: bool = True) -> NetworkEndpoint:
     )
 
 
-def test_only_serving_backends_of_the_same_family() -> None:
+def test_backends_are_serving_endpoints_of_same_ip_family() -> None:
     endpoints = [endpoint(3), endpoint(2), endpoint(4, serving=False)]
     assert virtual_ips(service("10.0.0.9", "FD00::0099"), endpoints) == {
         "10.0.0.9": ("10.0.1.2", "10.0.1.3"),
@@ -62,7 +62,7 @@ states = st.dictionaries(st.sampled_from(["10.0.0.1", "10.0.0.2", "fd00::1"]), b
 
 
 class Kernel:
-    """The kernel's maps in memory; refuses what nftables would refuse."""
+    """The kernel's maps in memory; rejects what nftables would reject."""
 
     def __init__(self) -> None:
         self.keys: dict[tuple[str, int], str] = {}
@@ -88,7 +88,9 @@ def _deleted(change: VipChange) -> list[tuple[VipState, int, int]]:
 
 
 @given(st.lists(states, max_size=6))
-def test_every_path_of_changes_ends_where_it_should(path: list[dict[str, Backends]]) -> None:
+def test_any_sequence_of_changes_reaches_desired_backends(
+    path: list[dict[str, Backends]],
+) -> None:
     kernel = Kernel()
     vips: dict[str, VipState] = {}
     before: dict[str, Backends] = {}
@@ -96,9 +98,7 @@ def test_every_path_of_changes_ends_where_it_should(path: list[dict[str, Backend
         used = dict(kernel.keys)
         done = plan_changes(vips, changed_backends(before, wanted))
         for change in done:
-            if (
-                change.old is not None and change.new is not None
-            ):  # found until the change after
+            if change.old is not None and change.new is not None:  # kept until the next change
                 for number, backend in enumerate(change.old.backends):
                     key = (change.old.address, change.old.half * MAX_BACKENDS + number)
                     assert used[key] == backend
@@ -106,17 +106,17 @@ def test_every_path_of_changes_ends_where_it_should(path: list[dict[str, Backend
             kernel.apply(change)
         vips = apply_changes(vips, done)
         before = wanted
-        assert {a: each.backends for a, each in vips.items()} == wanted
+        assert {a: vip.backends for a, vip in vips.items()} == wanted
         assert len(kernel.keys) == sum(
             len(p.backends) + p.stale_backends for p in vips.values()
         )
-        for address, each in vips.items():
-            start = each.half * MAX_BACKENDS
-            chosen = [kernel.keys[address, start + n] for n in range(len(each.backends))]
-            assert tuple(chosen) == each.backends
+        for address, state in vips.items():
+            start = state.half * MAX_BACKENDS
+            chosen = [kernel.keys[address, start + n] for n in range(len(state.backends))]
+            assert tuple(chosen) == state.backends
 
 
-def test_a_change_is_the_same_messages_whatever_else_is_there() -> None:
+def test_netlink_messages_do_not_depend_on_other_virtual_ips() -> None:
     def change(others: int) -> list[bytes]:
         wanted = {f"10.1.{n // 250}.{n % 250}": ("10.0.1.1",) for n in range(others)}
         vips = apply_changes(
@@ -124,8 +124,8 @@ def test_a_change_is_the_same_messages_whatever_else_is_there() -> None:
         )
         done = plan_changes(vips, {"10.0.0.1": ("10.0.1.1",)})
         return [
-            each.body
-            for each in (
+            request.body
+            for request in (
                 *pick_chain_requests(pick_chains_for(vips.values())),
                 *change_requests(done),
             )
@@ -134,7 +134,7 @@ def test_a_change_is_the_same_messages_whatever_else_is_there() -> None:
     assert change(10) == change(1000)
 
 
-def test_what_is_lost() -> None:
+def test_change_lists_removed_backends() -> None:
     old = VipState(address="10.0.0.1", half=0, backends=("10.0.1.1", "10.0.1.2"))
     new = VipState(address="10.0.0.1", half=1, backends=("10.0.1.2",), stale_backends=2)
     assert list(VipChange(old, new).removed_backends()) == [("10.0.0.1", "10.0.1.1")]

@@ -35,7 +35,7 @@ def peer(*slots: int, underlay: str = "192.0.2.2") -> TunnelPeer:
     return TunnelPeer(node_id=B, underlay=underlay, subnet="10.128.2.0/24", keys=keys)
 
 
-def test_inner_addresses_are_the_highest_of_the_subnet_and_no_tasks() -> None:
+def test_inner_addresses_are_the_highest_of_the_subnet() -> None:
     subnet = IPv4Network("10.128.2.0/24")
     assert [inner_address(str(subnet), slot) for slot in (0, 1)] == [
         "10.128.2.254",
@@ -44,7 +44,7 @@ def test_inner_addresses_are_the_highest_of_the_subnet_and_no_tasks() -> None:
     assert list(map(str, inner_addresses(subnet))) == ["10.128.2.254", "10.128.2.253"]
 
 
-def test_a_device_knows_every_key_of_every_peer_and_no_other_source() -> None:
+def test_config_lists_every_peer_key_with_one_allowed_ip() -> None:
     text = wireguard_config(device(), [peer(0, 1)])
     assert text == (
         "[Interface]\nPrivateKey = p0\nListenPort = 51820\n"
@@ -61,20 +61,20 @@ def test_an_ipv6_underlay_is_bracketed() -> None:
     )
 
 
-def test_a_peer_that_never_answered_is_no_destination_but_has_a_route() -> None:
+def test_peer_without_handshake_has_route_but_no_destination() -> None:
     found = choose_routes([device()], [peer(0)], {(0, "B0"): 0.0})
     assert found.destinations == {}
     assert found.routes == {"10.128.2.254": 0}
 
 
-def test_a_new_key_of_the_peer_is_used_once_it_answers() -> None:
+def test_new_peer_key_is_used_after_handshake() -> None:
     before = choose_routes([device()], [peer(0, 1)], {(0, "B0"): 5.0, (0, "B1"): 0.0})
     assert before.destinations == {B: "10.128.2.254"}
     after = choose_routes([device()], [peer(0, 1)], {(0, "B0"): 5.0, (0, "B1"): 9.0})
     assert after.destinations == {B: "10.128.2.253"}
 
 
-def test_a_new_device_of_ours_is_used_for_peers_that_answered_it() -> None:
+def test_new_local_device_is_used_after_handshake() -> None:
     ours = [device(0), device(1, created_at=10.0)]
     assert choose_routes(ours, [peer(0)], {(0, "B0"): 5.0}).routes == {"10.128.2.254": 0}
     answered = {(0, "B0"): 5.0, (1, "B0"): 11.0}
@@ -86,13 +86,13 @@ def test_without_a_device_there_is_no_route() -> None:
     assert (found.routes, found.destinations) == ({}, {})
 
 
-def test_a_key_is_changed_when_due_and_never_a_third_is_made() -> None:
+def test_key_rotates_when_due_unless_rotation_is_in_progress() -> None:
     assert not is_rotation_due([device()], ROTATE_SECONDS - 1)
     assert is_rotation_due([device()], ROTATE_SECONDS)
     assert not is_rotation_due([device(), device(1)], 10 * ROTATE_SECONDS)
 
 
-def test_the_old_key_goes_when_every_keyed_peer_answered_the_new_one() -> None:
+def test_old_key_is_retired_once_all_peers_use_new_one() -> None:
     old, new = device(0), device(1, created_at=100.0)
     keyless = TunnelPeer(node_id=NodeID("c"), underlay="192.0.2.3", subnet="10.128.3.0/24")
     peers = [peer(0), keyless]
@@ -101,6 +101,6 @@ def test_the_old_key_goes_when_every_keyed_peer_answered_the_new_one() -> None:
     assert device_to_retire([old, new], peers, {(1, "B0"): 101.0}, 102.0) == old
 
 
-def test_the_old_key_goes_at_last_even_if_a_peer_is_silent() -> None:
+def test_old_key_is_retired_after_timeout_despite_silent_peer() -> None:
     old, new = device(0), device(1, created_at=100.0)
     assert device_to_retire([old, new], [peer(0)], {}, 100.0 + RETIRE_SECONDS) == old

@@ -23,14 +23,14 @@ def parsed(encoding: str = "utf-8", **changes: object) -> config.PluginConfig:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_exactly_its_privileges_must_be_granted(encoding: str) -> None:
+def test_granted_privileges_must_match_requested_ones(encoding: str) -> None:
     asked = config.privileges_of(parsed(encoding))
     config.check_granted(parsed(), asked[::-1])
     with pytest.raises(InvalidArgument, match="host pid namespace: true; mount: /a; network"):
         config.check_granted(parsed(pidhost=True), asked)
 
 
-def test_settings() -> None:
+def test_only_settable_fields_can_be_set() -> None:
     settings = config.parse_settings(parsed(), ["KEY=a=b", "state.source=/b", "args=-v -x"])
     changed = config.with_settings(parsed(), settings)
     assert changed.environment == ("FIXED=1", "KEY=a=b")
@@ -40,7 +40,7 @@ def test_settings() -> None:
             config.parse_settings(parsed(), [word])
 
 
-def test_a_variable_never_chooses_what_is_mounted() -> None:
+def test_env_setting_never_changes_a_mount_of_same_name() -> None:
     mounts = [{"name": "KEY", "source": "/a", "destination": "/s", "settable": ["source"]}]
     assert config.with_settings(parsed(mounts=mounts), {"KEY": "/"}).mounts[0].source == "/a"
     upgraded = parsed(mounts=mounts, env=[])
@@ -58,18 +58,18 @@ def test_a_variable_never_chooses_what_is_mounted() -> None:
         ("metricscollector", "/metrics"),
     ],
 )
-def test_other_kinds_are_refused(kind: str, instead: str) -> None:
+def test_unsupported_plugin_type_is_rejected_with_alternative(kind: str, instead: str) -> None:
     with pytest.raises(Unimplemented, match=instead):
         parsed(interface={"socket": "p.sock", "types": [f"docker.{kind}/1.0"]})
 
 
-def test_the_socket_stays_in_its_directory() -> None:
+def test_socket_path_outside_plugin_directory_is_rejected() -> None:
     with pytest.raises(InvalidArgument, match="not a file name"):
         parsed(interface={"socket": "../p.sock", "types": ["docker.logdriver/1.0"]})
 
 
 @pytest.mark.looptime
-async def test_retries_are_dockers() -> None:
+async def test_retry_delays_match_dockers() -> None:
     times = []
 
     async def attempt() -> None:
@@ -78,4 +78,4 @@ async def test_retries_are_dockers() -> None:
 
     with pytest.raises(Unreachable):
         await with_retries(attempt)
-    assert [round(each - times[0]) for each in times] == [0, 1, 3, 7, 15]
+    assert [round(at - times[0]) for at in times] == [0, 1, 3, 7, 15]

@@ -1,4 +1,4 @@
-"""Requests that name no plugin, beside one that is slow, hangs or lies; in virtual time."""
+"""Volume requests without a driver, while a plugin is slow, hung or wrong; virtual time."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -39,7 +39,7 @@ class Nas:
             "Capabilities": {"Scope": self.scope},
             "Err": self.error if method.endswith(("Get", "List")) else "",
             "Volume": request if has_it else None,
-            "Volumes": [{"Name": each} for each in self.names],
+            "Volumes": [{"Name": name} for name in self.names],
         }
         return 200, msgspec.json.encode(answer)
 
@@ -61,7 +61,7 @@ def nas(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Nas:
 
 
 @pytest.mark.parametrize(("was_used", "calls"), [(False, ALL), (True, ALL), (True, ALL[2:])])
-async def test_one_that_hangs_does_not_hold_up_other_volumes(
+async def test_hung_plugin_does_not_block_other_volumes(
     nas: Nas, was_used: bool, calls: tuple[str, ...]
 ) -> None:
     async with nas.host() as volumes:
@@ -73,13 +73,13 @@ async def test_one_that_hangs_does_not_hold_up_other_volumes(
                 assert await volumes.ensure("new", "", {}, {}) is None
             async with asyncio.timeout(limit):
                 rows, warnings = await volumes.list_all(lambda _: ())
-            assert [each.name for each, _ in rows] == ["photos"] * was_used
+            assert [volume.name for volume, _ in rows] == ["photos"] * was_used
             assert warnings == ["plugin nas does not answer in time"]
         nas.seconds, nas.names = {}, {"films"}
         assert await volumes.find("films") is not None
 
 
-async def test_a_volume_from_another_host_waits_for_it_and_never_becomes_local(
+async def test_remote_volume_waits_for_plugin_and_never_becomes_local(
     nas: Nas,
 ) -> None:
     async with nas.host() as volumes:
@@ -93,7 +93,7 @@ async def test_a_volume_from_another_host_waits_for_it_and_never_becomes_local(
     assert reasons[0] == "waits for plugin nas to create volume films"
 
 
-async def test_a_known_hang_of_a_local_one_costs_no_time(nas: Nas) -> None:
+async def test_hung_local_scope_plugin_adds_no_repeated_delay(nas: Nas) -> None:
     nas.scope = "local"
     async with nas.host() as volumes:
         await volumes.list_all(lambda _: ())
@@ -108,7 +108,9 @@ async def test_a_known_hang_of_a_local_one_costs_no_time(nas: Nas) -> None:
 
 
 @pytest.mark.parametrize("fault", ["hangs", "fails", "is gone"])
-async def test_a_listed_name_never_becomes_local(nas: Nas, tmp_path: Path, fault: str) -> None:
+async def test_name_listed_by_plugin_never_becomes_local(
+    nas: Nas, tmp_path: Path, fault: str
+) -> None:
     async with nas.host() as volumes:
         await volumes.list_all(lambda _: ())
     if fault == "hangs":
@@ -126,14 +128,14 @@ async def test_a_listed_name_never_becomes_local(nas: Nas, tmp_path: Path, fault
         assert await volumes.ensure("photos", "", {}, {}) is None
 
 
-async def test_a_name_is_free_when_another_host_has_removed_its_volume(nas: Nas) -> None:
+async def test_name_is_free_after_another_host_removes_the_volume(nas: Nas) -> None:
     async with nas.host() as volumes:
         await volumes.list_all(lambda _: ())
         nas.names.clear()
         assert await volumes.ensure("photos", "", {}, {}) is None
 
 
-async def test_one_that_is_always_slow_gets_its_time(nas: Nas) -> None:
+async def test_consistently_slow_plugin_gets_longer_timeout(nas: Nas) -> None:
     nas.seconds = {"Get": 2, "List": 10}
     async with nas.host() as volumes:
         assert await volumes.find("photos") is not None
@@ -142,7 +144,7 @@ async def test_one_that_is_always_slow_gets_its_time(nas: Nas) -> None:
         assert await volumes.find("films") is not None
 
 
-async def test_one_that_claims_every_name_gets_only_those_that_it_lists(nas: Nas) -> None:
+async def test_plugin_claiming_every_name_gets_only_listed_volumes(nas: Nas) -> None:
     nas.claims_all = True
     async with nas.host() as volumes:
         assert await volumes.find("new") is None

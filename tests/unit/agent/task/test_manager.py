@@ -1,4 +1,4 @@
-"""A task that is to stop waits until no host sends it requests any more, but not for ever."""
+"""A stopping task waits until no node sends it requests, up to a timeout."""
 
 import asyncio
 import random
@@ -26,7 +26,7 @@ STOPPING = replace(TASK, desired_state=TaskState.SHUTDOWN)
 
 
 class Running:
-    """A task manager at work, and when its task came to which state."""
+    """A running task manager, and the times at which its task reached each state."""
 
     def __init__(self, behaviour: Behaviour | None = None) -> None:
         clock = SystemClock()
@@ -68,13 +68,13 @@ async def running() -> AsyncIterator[Running]:
         yield made
 
 
-async def test_one_that_is_drained_stops_at_once(running: Running) -> None:
+async def test_drained_task_stops_immediately(running: Running) -> None:
     begun = await running.reach(TaskState.RUNNING)
     running.manager.update(replace(STOPPING, drained=True))
     assert await running.reach(TaskState.SHUTDOWN) - begun < 0.1
 
 
-async def test_one_that_is_not_stops_when_it_is(running: Running) -> None:
+async def test_undrained_task_stops_once_drained(running: Running) -> None:
     begun = await running.reach(TaskState.RUNNING)
     running.manager.update(STOPPING)
     await asyncio.sleep(1)
@@ -83,7 +83,7 @@ async def test_one_that_is_not_stops_when_it_is(running: Running) -> None:
     assert 1 <= await running.reach(TaskState.SHUTDOWN) - begun < 1.1
 
 
-async def test_it_waits_no_longer_than_that(running: Running) -> None:
+async def test_undrained_task_stops_after_drain_timeout(running: Running) -> None:
     begun = await running.reach(TaskState.RUNNING)
     running.manager.update(STOPPING)
     waited = await running.reach(TaskState.SHUTDOWN) - begun
@@ -98,13 +98,13 @@ async def test_a_routed_task_waits_for_a_slow_traefik(running: Running) -> None:
     assert await running.reach(TaskState.SHUTDOWN) - begun == pytest.approx(20, abs=0.1)
 
 
-async def test_one_that_does_not_run_is_not_waited_for(running: Running) -> None:
+async def test_task_not_yet_running_stops_without_draining(running: Running) -> None:
     begun = await running.reach(TaskState.PREPARING)
     running.manager.update(STOPPING)
     assert await running.reach(TaskState.SHUTDOWN) - begun < 0.1
 
 
-async def test_it_says_while_its_image_comes() -> None:
+async def test_pull_progress_is_reported_every_minute() -> None:
     async with at_work(Behaviour(prepare=400, progress_seconds=150)) as running:
         await asyncio.sleep(401)
     assert running.said == [

@@ -1,4 +1,4 @@
-"""Volumes that several ask for at once."""
+"""Local volumes under concurrent requests."""
 
 import shutil
 import threading
@@ -19,7 +19,7 @@ AT_ONCE = 8
 
 
 def at_once(work: Callable[[], T]) -> list[T]:
-    """What each of many threads gets that begin together."""
+    """Run `work` in many threads simultaneously; return their results."""
     gate = threading.Barrier(AT_ONCE)
 
     def run(_: int) -> T:
@@ -35,7 +35,7 @@ def volumes(tmp_path: Path) -> Volumes:
     return Volumes(tmp_path / "volumes", SystemClock())
 
 
-def test_a_new_volume_is_made_once(volumes: Volumes, tmp_path: Path) -> None:
+def test_concurrent_creates_make_one_volume(volumes: Volumes, tmp_path: Path) -> None:
     for number in range(20):
         made = at_once(lambda name=f"v{number}": volumes.ensure(name))  # type: ignore[misc]
         assert made == made[:1] * AT_ONCE
@@ -43,7 +43,7 @@ def test_a_new_volume_is_made_once(volumes: Volumes, tmp_path: Path) -> None:
     assert list(again) == list(volumes)
 
 
-def test_a_volume_that_is_about_to_be_used_stays(volumes: Volumes) -> None:
+def test_volume_about_to_be_used_cannot_be_removed(volumes: Volumes) -> None:
     volumes.ensure("v", claimed_by="web")
     with pytest.raises(Conflict, match=r"volume is in use - \[web\]"):
         volumes.remove("v")
@@ -55,7 +55,7 @@ def test_a_volume_that_is_about_to_be_used_stays(volumes: Volumes) -> None:
         volumes.remove("v")
 
 
-def test_one_removal_of_many_succeeds(volumes: Volumes, tmp_path: Path) -> None:
+def test_only_one_of_concurrent_removals_succeeds(volumes: Volumes, tmp_path: Path) -> None:
     volumes.ensure("v")
 
     def removed() -> bool:
@@ -69,14 +69,14 @@ def test_one_removal_of_many_succeeds(volumes: Volumes, tmp_path: Path) -> None:
     assert not list((tmp_path / "volumes").iterdir())
 
 
-def test_what_is_deleted_by_hand_can_be_removed(volumes: Volumes, tmp_path: Path) -> None:
+def test_manually_deleted_volume_can_be_removed(volumes: Volumes, tmp_path: Path) -> None:
     volumes.ensure("v")
     shutil.rmtree(tmp_path / "volumes" / "v")
     volumes.remove("v")
     assert not list(volumes)
 
 
-def test_one_volume_costs_nothing_for_the_others(
+def test_create_and_remove_do_not_scan_other_volumes(
     volumes: Volumes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     volumes.ensure("kept")
@@ -89,7 +89,7 @@ def test_one_volume_costs_nothing_for_the_others(
     assert volumes.report.local == ("kept", "new")
 
 
-def test_a_removal_completes_one_that_a_crash_has_interrupted(tmp_path: Path) -> None:
+def test_removal_also_finishes_one_interrupted_by_crash(tmp_path: Path) -> None:
     (tmp_path / ".removed-1" / "_data").mkdir(parents=True)
     volumes = Volumes(tmp_path, SystemClock())
     volumes.remove(volumes.ensure().name)

@@ -1,4 +1,4 @@
-"""What is behind volumes with options: who mounts it, and what is said when that fails."""
+"""Volumes with mount options: what mounts them, and the errors on failure."""
 
 from pathlib import Path
 from unittest.mock import Mock
@@ -31,7 +31,7 @@ def source(kind: str, device: str, options: str, *, has_helper: bool = False) ->
         ("cifs", "//192.0.2.7/share", "addr=192.0.2.7", "addr=192.0.2.7"),
     ],
 )
-def test_the_kernel_is_told_the_address(
+def test_server_name_is_resolved_to_addr_option(
     kind: str, device: str, options: str, wanted: str
 ) -> None:
     found = source(kind, device, options)
@@ -42,7 +42,7 @@ def test_the_kernel_is_told_the_address(
     )
 
 
-def test_a_program_for_the_type_does_what_only_it_can() -> None:
+def test_mount_helper_is_used_only_when_needed() -> None:
     assert not source("nfs", "nas.lan:/export", "", has_helper=True).without_helper
     assert not source(
         "cifs", "//nas.lan/a", "credentials=/root/nas", has_helper=True
@@ -52,7 +52,7 @@ def test_a_program_for_the_type_does_what_only_it_can() -> None:
     assert not source("tmpfs", "tmpfs", "size=1m").without_helper
 
 
-def test_nobody_is_told_a_password() -> None:
+def test_passwords_are_masked_in_messages() -> None:
     found = source(
         "cifs", "//user:s3cret@nas.lan/a b", "username=u,password=my pass,Secret=k3y"
     )
@@ -78,7 +78,7 @@ def test_a_doubled_comma_belongs_to_the_password() -> None:
     assert "cret" not in f"{found} {found.mask_passwords('bad option cret')}"
 
 
-def test_a_server_may_take_a_minute_to_wake_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mount_timeout_exceeds_one_minute(monkeypatch: pytest.MonkeyPatch) -> None:
     def run_program(_: object, seconds: float = 10) -> ProgramResult:
         return ProgramResult(0 if seconds > 60 else 124, "")
 
@@ -86,7 +86,7 @@ def test_a_server_may_take_a_minute_to_wake_up(monkeypatch: pytest.MonkeyPatch) 
     sources.mount("v", {"type": "nfs", "device": "192.0.2.7:/a"}, Path("/v"))
 
 
-def test_such_a_password_reaches_the_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_password_with_comma_reaches_the_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
     libc = Mock()
     libc.mount.return_value = 0
     monkeypatch.setattr("shoal.common.linux.libc.LIBC", libc)

@@ -35,7 +35,7 @@ def request(host: HostConfig | None = None) -> ContainerRequest:
     )
 
 
-def test_defaults() -> None:
+def test_default_config_has_dockers_namespaces_and_capabilities() -> None:
     config = oci_config(request())
     assert config["hostname"] == "abababababab"
     assert len(DEFAULT_CAPABILITIES) == 14
@@ -48,12 +48,12 @@ def test_defaults() -> None:
     assert "/proc/kcore" in config["linux"]["maskedPaths"]
 
 
-def test_environment_as_docker_fills_it() -> None:
+def test_environment_gets_dockers_default_variables() -> None:
     names = [entry.partition("=")[0] for entry in environment(request())]
-    assert names == ["PATH", "HOSTNAME", "A"]  # `HOME` without a value takes it away
+    assert names == ["PATH", "HOSTNAME", "A"]  # `HOME` without a value unsets it
 
 
-def test_capabilities() -> None:
+def test_capabilities_follow_add_drop_and_privileged() -> None:
     assert capabilities((), ("ALL",), privileged=False) == ()
     assert capabilities(("net_admin",), ("ALL",), privileged=False) == ("CAP_NET_ADMIN",)
     assert "CAP_CHOWN" not in capabilities(("ALL",), ("CHOWN",), privileged=False)
@@ -62,7 +62,7 @@ def test_capabilities() -> None:
         capabilities(("NOPE",), (), privileged=False)
 
 
-def test_limits() -> None:
+def test_resource_limits_map_to_oci_resources() -> None:
     host = HostConfig(nano_cpus=500_000_000, memory=64 << 20, pids_limit=9, blkio_weight=300)
     assert resources(host) == {
         "cpu": {"period": 100_000, "quota": 50_000},
@@ -74,7 +74,7 @@ def test_limits() -> None:
         resources(HostConfig(memory=1))
 
 
-def test_bounds_of_block_devices() -> None:
+def test_block_device_limits_map_to_oci_block_io() -> None:
     host = HostConfig(
         blkio_weight_device=(WeightDevice(path="/dev/a", weight=200),),
         blkio_device_read_bps=(ThrottleDevice(path="/dev/a", rate=5),),
@@ -99,7 +99,7 @@ def test_bounds_of_block_devices() -> None:
         resources(HostConfig(blkio_weight_device=(WeightDevice(path="/dev/a", weight=1),)))
 
 
-def test_all_capabilities_are_those_that_the_host_can_give() -> None:
+def test_all_capabilities_are_limited_to_the_hosts() -> None:
     known = tuple(name for name in CAPABILITIES if name != "CAP_SYS_RESOURCE")
     assert from_mask(0x1FFFEFFFFFF) == known
     assert capabilities((), (), privileged=True, known=known) == known
@@ -115,7 +115,7 @@ def test_an_exec_has_the_limits_of_its_container() -> None:
     assert made["rlimits"] == oci_config(limited)["process"]["rlimits"]
 
 
-def test_how_far_a_bind_goes() -> None:
+def test_bind_options_control_recursion_and_read_only() -> None:
     own = (
         ResolvedMount(source="/a", target="/whole", read_only=True, read_only_recursive=True),
         ResolvedMount(source="/a", target="/top", read_only=True),
@@ -128,12 +128,12 @@ def test_how_far_a_bind_goes() -> None:
     assert options["/alone"] == ["bind", "rprivate"]
 
 
-def test_message_queues_are_of_the_ipc_namespace_also_of_the_hosts() -> None:
+def test_mqueue_is_mounted_even_with_host_ipc() -> None:
     made = oci_config(request(HostConfig(ipc_mode="host")))["mounts"]
     assert next(m for m in made if m["destination"] == "/dev/mqueue")["type"] == "mqueue"
 
 
-def test_a_users_mount_replaces_a_default_and_parents_come_first() -> None:
+def test_user_mount_replaces_default_and_parents_come_first() -> None:
     own = (
         ResolvedMount(source="/a", target="/data/in"),
         ResolvedMount(source="/b", target="/data", read_only=True),
@@ -145,19 +145,19 @@ def test_a_users_mount_replaces_a_default_and_parents_come_first() -> None:
     assert places.count("/dev/shm") == 1
 
 
-def test_what_cannot_be_honoured_is_refused() -> None:
+def test_unsupported_option_is_rejected() -> None:
     for host in (HostConfig(init=True), HostConfig(userns_mode="private")):
         with pytest.raises(Unimplemented):
             oci_config(request(host))
 
 
-def test_an_execs_own_user_holds_no_capabilities() -> None:
+def test_exec_as_non_root_user_has_no_capabilities() -> None:
     process = exec_process(request(), ExecRequest(args=("id",), user=User(uid=33, gid=33)))
     assert process["capabilities"]["effective"] == []
     assert process["user"]["uid"] == 33
 
 
-def test_users() -> None:
+def test_user_is_resolved_from_passwd_and_group() -> None:
     assert find_user("web", PASSWD, GROUP) == User(uid=33, gid=34, groups=(44,), home="/srv")
     assert find_user("web:extra", PASSWD, GROUP) == User(uid=33, gid=44, home="/srv")
     assert find_user("1234", PASSWD, GROUP) == User(uid=1234, gid=0, home="/")
@@ -177,7 +177,7 @@ def test_exec_gets_the_containers_apparmor_profile(profile: str, expected: str |
     assert privileged_exec.get("apparmorProfile") == expected
 
 
-def test_namespace_and_mount_calls_need_the_capability() -> None:
+def test_seccomp_allows_namespace_and_mount_calls_only_for_sys_admin() -> None:
     profile = default_profile()
     plain = compile_profile(profile, DEFAULT_CAPABILITIES, "x86_64")
     admin = compile_profile(profile, (*DEFAULT_CAPABILITIES, "CAP_SYS_ADMIN"), "x86_64")

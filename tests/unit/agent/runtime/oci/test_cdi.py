@@ -1,4 +1,4 @@
-"""Devices that vendors describe: which are meant, and what a container gets with them."""
+"""CDI devices: how requests select them, and the edits that a container gets."""
 
 import json
 from pathlib import Path
@@ -54,7 +54,7 @@ def asked(**said: Any) -> tuple[DeviceRequest, ...]:
     return (DeviceRequest(**said),)
 
 
-def test_a_device_brings_its_own_and_once_what_all_need(directories: tuple[Path, Path]) -> None:
+def test_devices_apply_own_edits_and_shared_edits_once(directories: tuple[Path, Path]) -> None:
     names = ("nvidia.com/gpu=0", "nvidia.com/gpu=1")
     wanted = edits_for(asked(driver="cdi", device_ids=names), read_devices(directories))
     found = device_nodes(wanted, User(uid=1000, gid=100))
@@ -80,14 +80,16 @@ def test_a_device_brings_its_own_and_once_what_all_need(directories: tuple[Path,
         ({"hostPath": "/dev/gone", "type": "c", "major": 1, "minor": 3}, (1000, 100), 0o666),
     ],
 )
-def test_a_node_is_its_users(said: dict[str, Any], owner: tuple[int, int], mode: int) -> None:
+def test_device_node_defaults_to_container_user(
+    said: dict[str, Any], owner: tuple[int, int], mode: int
+) -> None:
     node = msgspec.convert({"path": "/dev/gpu", "hostPath": "/dev/null", **said}, DeviceNode)
     [device] = device_nodes(ContainerEdits(device_nodes=(node,)), User(uid=1000, gid=100))
     assert (device.kind, device.major, device.minor) == ("c", 1, 3)
     assert ((device.uid, device.gid), device.mode) == (owner, mode)
 
 
-def test_null_says_nothing(tmp_path: Path) -> None:
+def test_null_fields_in_spec_are_ignored(tmp_path: Path) -> None:
     device = {"name": "d", "containerEdits": {"env": ["A=1"], "hooks": None}}
     said = {"kind": "a.b/c", "containerEdits": None, "devices": [device]}
     (tmp_path / "a.json").write_text(json.dumps(said))
@@ -95,7 +97,7 @@ def test_null_says_nothing(tmp_path: Path) -> None:
     assert wanted == ContainerEdits(env=("A=1",))
 
 
-def test_what_gpus_mean(directories: tuple[Path, Path]) -> None:
+def test_gpu_request_selects_devices_by_count_or_id(directories: tuple[Path, Path]) -> None:
     devices = read_devices(directories)
 
     def paths(**said: Any) -> list[str]:
@@ -107,7 +109,7 @@ def test_what_gpus_mean(directories: tuple[Path, Path]) -> None:
     assert paths(device_ids=("1",), driver="nvidia") == ["/dev/gpu1"]
 
 
-def test_what_is_not_described_is_named(directories: tuple[Path, Path]) -> None:
+def test_unresolvable_device_request_is_rejected(directories: tuple[Path, Path]) -> None:
     with pytest.raises(InvalidArgument, match=r"unresolvable CDI devices a\.b/c=d"):
         edits_for(asked(driver="cdi", device_ids=("a.b/c=d",)), read_devices(directories))
     with pytest.raises(InvalidArgument, match="unexpected count"):

@@ -1,4 +1,4 @@
-"""Why an exec did not start, whichever conmon was there."""
+"""The reason why an exec did not start, with any version of conmon."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ LOGGED = (
 )
 
 
-def test_runc_has_the_reason_where_conmon_tells_none(tmp_path: Path) -> None:
+def test_reason_falls_back_to_runc_log_if_conmon_has_none(tmp_path: Path) -> None:
     assert failure_reason("told", tmp_path) == "told"
     assert failure_reason("", tmp_path) == "conmon exited without an error message"
     (tmp_path / "runtime.log").write_text(LOGGED)

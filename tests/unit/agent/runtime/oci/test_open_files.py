@@ -1,4 +1,4 @@
-"""Execs begin with the soft limit of open files that was asked for."""
+"""Execs start with the requested soft limit of open files."""
 
 from pathlib import Path
 from typing import Any
@@ -24,24 +24,24 @@ def arguments(root: Path, *command: str, soft: int = 100) -> list[str]:
     return list(with_soft_limit(process | {"rlimits": limits}, root)["args"])
 
 
-def test_a_shell_lowers_it(root: Path) -> None:
+def test_shell_wrapper_lowers_soft_limit(root: Path) -> None:
     for command in (["tool", "a b"], ["/bin/tool"], ["./tool"]):
         found = arguments(root, *command)
         assert (found[:2], found[3:]) == (["/bin/sh", "-c"], ["100", *command])
 
 
-def test_a_shell_on_the_path_will_do(root: Path) -> None:
+def test_shell_is_also_found_on_path(root: Path) -> None:
     (root / "x").mkdir()
     (root / "bin/sh").rename(root / "x/sh")
     assert arguments(root, "tool")[:2] == ["sh", "-c"]
 
 
-def test_what_runc_has_to_refuse_is_left_to_it(root: Path) -> None:
+def test_missing_or_non_executable_command_is_not_wrapped(root: Path) -> None:
     for name in ("nothing", "/bin/nothing", "text", "/bin"):
         assert arguments(root, name) == [name]
 
 
-def test_nobody_is_needed_where_both_limits_are_one(root: Path) -> None:
+def test_no_wrapper_if_limits_are_equal_or_shell_is_missing(root: Path) -> None:
     assert arguments(root, "tool", soft=200) == ["tool"]
     (root / "bin/sh").unlink()
     assert arguments(root, "tool") == ["tool"]

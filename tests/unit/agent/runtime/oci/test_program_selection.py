@@ -1,4 +1,4 @@
-"""Which program runs a container, and how the words of crun become those that clients know."""
+"""Choosing between runc and crun, and translating crun's errors to runc's."""
 
 import os
 from pathlib import Path
@@ -24,13 +24,13 @@ from shoal.common.host.oci_runtimes import choose_default
         ({}, True, "", "runc"),
     ],
 )
-def test_the_default_of_a_host(
+def test_default_runtime_depends_on_versions_cgroups_and_config(
     found: dict[str, str], v2: bool, asked: str, default: str
 ) -> None:
     assert choose_default(found, v2=v2, configured=asked) == default
 
 
-def test_a_container_goes_on_with_the_program_that_made_it(
+def test_container_keeps_the_runtime_that_created_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     installed = {Runc: "/x/runc", Crun: "/x/crun"}
@@ -97,7 +97,7 @@ def test_a_container_goes_on_with_the_program_that_made_it(
         ),
     ],
 )
-def test_what_crun_cannot_run_is_said_in_runcs_words(
+def test_crun_exec_errors_are_translated_to_runcs(
     said: str, command: str, why: str, code: int, tmp_path: Path
 ) -> None:
     failure = Crun(tmp_path).exec_failure(said, {"args": [command, "x"]})
@@ -106,7 +106,7 @@ def test_what_crun_cannot_run_is_said_in_runcs_words(
     assert str(failure) == f"{sentence}: {why}: unknown"
 
 
-def test_what_crun_says_otherwise_stays(tmp_path: Path) -> None:
+def test_other_crun_errors_pass_through(tmp_path: Path) -> None:
     failure = Crun(tmp_path).create_failure("mount `/a` to `b`: Invalid argument\n", {})
     assert failure.exit_code == 128
     assert str(failure).endswith("create failed: mount `/a` to `b`: Invalid argument: unknown")

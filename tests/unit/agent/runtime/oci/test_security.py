@@ -6,7 +6,7 @@ from agent.runtime.oci.security import Security, security
 from shoal.model.errors import InvalidArgument
 
 
-def test_what_the_options_say_together() -> None:
+def test_security_options_are_parsed_and_combined() -> None:
     assert security(None) == Security()
     assert security(["no-new-privileges", "writable-cgroups"]) == Security(
         no_new_privileges=True, writable_cgroups=True
@@ -19,7 +19,7 @@ def test_what_the_options_say_together() -> None:
     assert security(["systempaths=unconfined"]).unconfined_paths
 
 
-def test_a_profile_keeps_its_colons() -> None:
+def test_seccomp_profile_keeps_its_colons() -> None:
     assert security(['seccomp={"a": "b=c"}']).seccomp == '{"a": "b=c"}'
 
 
@@ -31,11 +31,11 @@ def test_a_profile_keeps_its_colons() -> None:
         ("writable-cgroups=potato", 'invalid --security-opt 2: "writable-cgroups=potato"'),
     ],
 )
-def test_what_there_is_not(option: str, sentence: str) -> None:
+def test_unknown_or_invalid_option_is_rejected(option: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         security([option])
 
 
-def test_what_needs_a_module_of_the_kernel() -> None:
+def test_selinux_and_apparmor_options_are_listed_by_lsm() -> None:
     options = {"SELinux": "label=type:svirt_apache_t", "AppArmor": "apparmor:mine"}
     assert security(options.values()).lsm_options == options

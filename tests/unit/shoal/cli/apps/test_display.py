@@ -1,4 +1,4 @@
-"""Progress fits the terminal, and what containers and builds print stays text."""
+"""Progress fits the terminal, and container and build output is shown as plain text."""
 
 import io
 

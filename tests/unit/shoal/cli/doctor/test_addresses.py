@@ -1,4 +1,4 @@
-"""What the doctor says of subnets that were there first."""
+"""What `shoal doctor` reports about subnets that overlap existing routes."""
 
 from typing import Any
 
@@ -19,21 +19,21 @@ def network(name: str, subnet: str, **more: Any) -> dict[str, Any]:
     return {"Name": name, "Driver": "overlay", "Ingress": False, "IPAM": ipam, **more}
 
 
-def test_all_is_well_where_nothing_meets() -> None:
+def test_no_overlap_is_ok() -> None:
     known = [network("ingress", "10.64.0.0/11", Ingress=True), network("a", "10.0.1.0/24")]
     known.append(network("lan", "192.0.2.0/24", Driver="macvlan"))
     (said,) = judge_routes([*ROUTES, {"dst": "10.65.1.0/24", "dev": "tun0"}], known, "sh")
     assert said.level is Level.OK
 
 
-def test_each_route_that_is_met_is_named() -> None:
+def test_each_overlapping_route_is_reported() -> None:
     lan = {"dst": "10.64.69.0/24", "dev": "eth1"}
     bridge = {"dst": "172.18.0.0/16", "dev": "br-1"}
     own = {"dst": "172.29.0.0/16", "dev": "sh-l"}
     office = {"dst": "172.29.7.0/24", "dev": "eth1"}
     routes = [*ROUTES, lan, bridge, own, office]
     found = list(judge_routes(routes, [network("a", "172.18.5.0/24")], "sh"))
-    assert [each.level for each in found] == [Level.PROBLEM] * 3
+    assert [finding.level for finding in found] == [Level.PROBLEM] * 3
     assert (
         "10.64.69.0/24, which this host reaches by itself, meets 10.64.68.0/22" in found[0].says
     )

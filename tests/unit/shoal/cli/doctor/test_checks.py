@@ -1,4 +1,4 @@
-"""What the doctor says of what it has seen."""
+"""The findings of `shoal doctor` for given observations."""
 
 import errno
 import json
@@ -36,11 +36,11 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
     ("release", "level"),
     [("6.1.0-18-amd64", "ok"), ("5.10.0", "ok"), ("4.19.0", "problem"), ("odd", "warning")],
 )
-def test_kernel_versions(release: str, level: str) -> None:
+def test_old_kernel_is_a_problem_and_unknown_a_warning(release: str, level: str) -> None:
     assert kernel.judge_version(release).level == level
 
 
-def test_a_trial_that_fails_names_feature_reason_and_module() -> None:
+def test_failed_kernel_probe_names_feature_reason_and_module() -> None:
     found = kernel.judge_trial("a VXLAN device", "vxlan", 2, "Error: Unknown device type.\nx")
     assert found.level is Level.PROBLEM
     assert found.says == "the kernel cannot create a VXLAN device: Error: Unknown device type."
@@ -56,11 +56,11 @@ def test_a_trial_that_fails_names_feature_reason_and_module() -> None:
         ("nothing", ()),
     ],
 )
-def test_versions_are_found_in_words(said: str, number: tuple[int, ...]) -> None:
+def test_version_is_parsed_from_program_output(said: str, number: tuple[int, ...]) -> None:
     assert find_version(said) == number
 
 
-def test_programs_that_are_missing_old_or_silent() -> None:
+def test_missing_old_or_unversioned_program_is_reported() -> None:
     runc = programs.RUNC
     assert "apt-get install runc" in programs.judge(runc, "", "").helps
     assert "needs 1.1.0 or newer" in programs.judge(runc, "/x/runc", "runc version 1.0.3").says
@@ -68,10 +68,10 @@ def test_programs_that_are_missing_old_or_silent() -> None:
     assert programs.judge(runc, "/x/runc", "runc version 1.1.5").level is Level.OK
 
 
-def test_a_credential_helper_that_is_missing() -> None:
+def test_missing_credential_helper_is_reported() -> None:
     helpers = {"r.example": "not-here", "open.example": "", "default": "nor-this"}
     host = CheckedHost(config=HostConfig(credential_helpers=helpers))
-    found = [each.says.partition(" on ")[0] for each in programs.credential_helpers(host)]
+    found = [finding.says.partition(" on ")[0] for finding in programs.credential_helpers(host)]
     assert found == [
         "there is no docker-credential-not-here",
         "there is no docker-credential-nor-this",
@@ -90,12 +90,14 @@ def test_a_credential_helper_that_is_missing() -> None:
         ("", "", False, ["/x/runc is 1.1.5"]),
     ],
 )
-def test_one_program_runs_containers(crun: str, asked: str, v2: bool, says: list[str]) -> None:
+def test_only_the_selected_runtime_is_reported(
+    crun: str, asked: str, v2: bool, says: list[str]
+) -> None:
     path = "/x/crun" if crun else ""
     runc = ("/x/runc", "runc version 1.1.5")
     found = list(programs.judge_runtimes(runc, (path, crun), v2=v2, configured=asked))
     assert len(found) == len(says)
-    assert all(part in each.says for part, each in zip(says, found, strict=True))
+    assert all(part in finding.says for part, finding in zip(says, found, strict=True))
 
 
 @pytest.mark.parametrize(
@@ -108,8 +110,10 @@ def test_one_program_runs_containers(crun: str, asked: str, v2: bool, says: list
         ((3, 6, 0), []),
     ],
 )
-def test_known_holes_of_etcd(number: tuple[int, ...], levels: list[str]) -> None:
-    assert [each.level for each in programs.judge_etcd(number)] == levels
+def test_etcd_versions_with_known_bugs_are_reported(
+    number: tuple[int, ...], levels: list[str]
+) -> None:
+    assert [finding.level for finding in programs.judge_etcd(number)] == levels
 
 
 V1 = "".join(
@@ -121,10 +125,10 @@ V2 = "cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0\n"
 
 
 def said(findings: Iterable[Finding]) -> str:
-    return "\n".join(each.says for each in findings)
+    return "\n".join(finding.says for finding in findings)
 
 
-def test_layouts_of_control_groups() -> None:
+def test_cgroup_v1_v2_and_hybrid_layouts_are_detected() -> None:
     all_of_them = "cpu memory pids cpuset io"
     assert said(cgroups.judge(V1, "")) == "control groups are v1, with all controllers"
     assert "hybrid" in said(cgroups.judge(V1 + SYSTEMD + V2, ""))
@@ -132,16 +136,16 @@ def test_layouts_of_control_groups() -> None:
     assert "no control groups" in said(cgroups.judge("", ""))
 
 
-def test_missing_controllers() -> None:
+def test_missing_cgroup_controller_is_reported() -> None:
     found = list(cgroups.judge(V2, "cpu pids io cpuset"))
-    assert [each.level for each in found] == ["problem"]
+    assert [finding.level for finding in found] == ["problem"]
     assert found[0].says == "the memory controller is missing (v2): --memory cannot be enforced"
     assert "cgroup_enable=memory" in found[0].helps
     found = list(cgroups.judge(V1.replace("cpuset", "other"), ""))
-    assert [each.level for each in found] == ["warning"]
+    assert [finding.level for finding in found] == ["warning"]
 
 
-def test_ports_and_who_holds_them() -> None:
+def test_port_held_by_another_program_is_reported() -> None:
     def judged(taken: PortOwner | None, port: Port = MANAGER_PORTS[0]) -> Finding:
         return ports.judge(port, 2377, taken=taken, ours={7: "manager"})
 
@@ -165,7 +169,7 @@ def test_a_port_that_is_taken_is_traced_to_its_process() -> None:
     assert port_owner(port) == PortOwner()
 
 
-def test_a_port_of_somebody_else_is_named() -> None:
+def test_error_names_process_that_holds_the_port() -> None:
     script = "import socket;s=socket.create_server(('',0));print(s.getsockname()[1],flush=True)"
     with subprocess.Popen(
         [sys.executable, "-c", f"{script};input()"],
@@ -180,7 +184,7 @@ def test_a_port_of_somebody_else_is_named() -> None:
         other.communicate("")
 
 
-def test_clocks() -> None:
+def test_clock_skew_and_certificate_dates_are_checked() -> None:
     assert clock.judge_skew("a", timedelta(seconds=1.9)).level is Level.OK
     late = clock.judge_skew("a", timedelta(seconds=30))
     assert late.level is Level.WARNING
@@ -192,7 +196,7 @@ def test_clocks() -> None:
     assert "valid from" in clock.judge_dates(NOW + day, NOW + 2 * day, NOW).says
 
 
-def test_disks_and_owners() -> None:
+def test_disk_space_sync_time_and_ownership_are_checked() -> None:
     gigabyte = 10**9
     levels = [
         storage.judge_space("/s", free * gigabyte // 10, 100 * gigabyte).level
@@ -208,24 +212,24 @@ def test_disks_and_owners() -> None:
     assert storage.judge_secret("/s/key", 0o640).helps == "`chmod go= /s/key`"
 
 
-def test_a_store_that_fills_up() -> None:
+def test_nearly_full_store_is_a_warning_then_a_problem() -> None:
     found = [
         storage.judge_store(StoreUsage(quota=100 << 20, file=data << 20, data=data << 20))
         for data in (79, 81, 91)
     ]
-    assert [each.level.value for each in found] == ["ok", "warning", "problem"]
+    assert [finding.level.value for finding in found] == ["ok", "warning", "problem"]
     assert "docker config rm" in found[1].helps
 
 
-def test_a_check_that_breaks_is_a_finding() -> None:
+def test_check_that_raises_becomes_a_problem() -> None:
     def breaks(_: CheckedHost) -> Iterable[Finding]:
         raise OSError(errno.EIO, "I/O error")
 
     found = command.run_check(Check("disk", breaks), CheckedHost(config=HostConfig()))
-    assert [each.level for each in found] == ["problem"]
+    assert [finding.level for finding in found] == ["problem"]
 
 
-def test_output_in_both_forms() -> None:
+def test_findings_are_printed_as_json_and_text() -> None:
     found = [("kernel", ok("fine")), ("disk", problem("full", "empty it"))]
     told = json.loads(command.as_json(found))
     assert told["counts"] == {"ok": 1, "warning": 0, "problem": 1}
@@ -235,7 +239,7 @@ def test_output_in_both_forms() -> None:
     assert "[FAIL] disk: full\n       empty it\n1 problems" in text
 
 
-def test_a_missing_program_is_an_answer() -> None:
+def test_missing_program_yields_status_127() -> None:
     answer = CheckedHost(config=HostConfig()).run(("/nonexistent/program",))
     assert isinstance(answer, ProgramResult)
     assert answer.status == 127

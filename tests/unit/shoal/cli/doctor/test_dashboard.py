@@ -10,7 +10,7 @@ from shoal.model.objects import EPOCH
 from tests.unit.shoal.cli.doctor.test_network import listed
 
 
-def test_a_taken_port_and_a_certificate_that_ends() -> None:
+def test_taken_port_and_expiring_certificate_are_reported() -> None:
     users = tuple(
         UserStatus(
             name="a",
@@ -31,12 +31,15 @@ def test_a_taken_port_and_a_certificate_that_ends() -> None:
         users=users,
         oidc=None,
     )
-    assert [one.level for one in judge_access(status, EPOCH)] == [Level.PROBLEM, Level.WARNING]
+    assert [finding.level for finding in judge_access(status, EPOCH)] == [
+        Level.PROBLEM,
+        Level.WARNING,
+    ]
 
 
 @pytest.mark.root
 @pytest.mark.parametrize(("ports", "warnings"), [("23850", 1), ("2385", 0), ("2385-2390", 0)])
-def test_a_firewall_in_the_way(ports: str, warnings: int) -> None:
+def test_firewall_blocking_dashboard_port_is_reported(ports: str, warnings: int) -> None:
     rules = (
         f"table inet guard {{ chain user {{ tcp dport {ports} accept; }}"
         " chain i { type filter hook input priority 0; policy drop; jump user; } }"

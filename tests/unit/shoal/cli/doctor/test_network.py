@@ -1,4 +1,4 @@
-"""What the doctor says of others' firewalls and of the way to other hosts."""
+"""What `shoal doctor` reports about other firewalls, forwarding and encryption."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from shoal.common.host.config import HostConfig
 
 
 def listed(rules: str) -> list[Mapping[str, Any]]:
-    """As the kernel lists rules that were made in a namespace of their own."""
+    """Load rules in a new network namespace; return the kernel's listing."""
     if os.geteuid() != 0:
         pytest.skip("needs root")
     done = subprocess.run(
@@ -45,7 +45,7 @@ DROPPING = (
         "table ip guard { chain fw { type filter hook forward priority 0; counter reject; } }",
     ],
 )
-def test_a_chain_that_drops_what_is_forwarded_is_named(rules: str) -> None:
+def test_chain_dropping_forwarded_packets_is_reported(rules: str) -> None:
     (found,) = network.judge_rules(listed(rules), "shoal", 4789)
     assert found.level is Level.PROBLEM
     assert "guard fw` drops forwarded" in found.says
@@ -66,12 +66,12 @@ def test_a_chain_that_drops_what_is_forwarded_is_named(rules: str) -> None:
         }""",
     ],
 )
-def test_a_chain_that_lets_ours_pass_is_none_to_name(rules: str) -> None:
+def test_chain_accepting_shoal_traffic_is_not_reported(rules: str) -> None:
     assert list(network.judge_rules(listed(rules), "shoal", 4789)) == []
 
 
 @pytest.mark.root
-def test_an_input_chain_that_drops_must_let_vxlan_in() -> None:
+def test_input_chain_blocking_vxlan_is_reported() -> None:
     chain = "table inet g { chain i { type filter hook input priority 0; policy drop; %s } }"
     (found,) = network.judge_rules(listed(chain % "tcp dport 22 accept;"), "shoal", 4789)
     assert found.level is Level.WARNING
@@ -80,7 +80,7 @@ def test_an_input_chain_that_drops_must_let_vxlan_in() -> None:
     assert list(network.judge_rules(passing, "shoal", 4789)) == []
 
 
-def test_legacy_iptables() -> None:
+def test_legacy_iptables_drop_policy_is_reported() -> None:
     (found,) = network.judge_legacy("iptables-legacy", "-P FORWARD DROP", "shoal")
     assert "iptables-legacy" in found.says
     marked = "-P FORWARD DROP\n-A DOCKER-USER -m comment --comment shoal_shoal -j ACCEPT"
@@ -94,20 +94,20 @@ def test_a_new_host_needs_no_ipv6_forwarding() -> None:
     assert network.routes_ipv6(f"{uplink}shoal-g  UP  fd00:5::1/120\n", "shoal")
 
 
-def test_forwarding() -> None:
+def test_disabled_forwarding_warns_only_if_needed() -> None:
     assert network.judge_forwarding("IPv4", "1", needed=True).level is Level.OK
     assert network.judge_forwarding("IPv4", "0", needed=False).level is Level.OK
     assert network.judge_forwarding("IPv4", "0", needed=True).level is Level.WARNING
     assert network.judge_forwarding("IPv6", "", needed=True).level is Level.WARNING
 
 
-def test_encryption_needs_the_kernel_or_the_program() -> None:
+def test_encryption_needs_kernel_wireguard_or_wireguard_go() -> None:
     assert network.judge_encryption(kernel=True, program=False).level is Level.OK
     assert "wireguard-go" in network.judge_encryption(kernel=False, program=True).says
     assert network.judge_encryption(kernel=False, program=False).level is Level.WARNING
 
 
-def test_the_legacy_mark_and_links_follow_a_long_instances_name() -> None:
+def test_legacy_mark_uses_shortened_prefix_of_long_instance_name() -> None:
     config = HostConfig(instance="warehouse")
     assert len(config.link_prefix) == 6
     marked = f"-P FORWARD DROP\n-A X -m comment --comment shoal_{config.link_prefix} -j ACCEPT"
@@ -123,7 +123,7 @@ UFW = """table ip filter {
 
 
 @pytest.mark.root
-def test_ufw_is_advised_in_its_own_commands_and_their_rules_count() -> None:
+def test_ufw_gets_ufw_advice_and_its_allow_rules_count() -> None:
     routes, port = network.judge_rules(listed(UFW % ("", "")), "shoal", 4789)
     assert "`ufw route allow in on shoal-+`" in routes.helps
     assert "`ufw allow proto udp" in port.helps
@@ -163,7 +163,7 @@ def test_install_warns_once_of_ufw_and_not_of_dockers_chain() -> None:
     assert install_warnings(docker).strip() == ""
 
 
-def test_upgraded_host_is_warned_of_forwarding_until_the_setting_is_made(
+def test_upgraded_host_warns_until_filter_forwarding_is_set(
     tmp_path: Path,
 ) -> None:
     def level(setting: bool | None) -> Level:

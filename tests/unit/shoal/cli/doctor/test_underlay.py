@@ -1,4 +1,4 @@
-"""What the doctor says of the way to other hosts."""
+"""What `shoal doctor` reports about connectivity to other hosts."""
 
 import os
 
@@ -11,7 +11,7 @@ from shoal.common.linux import ping
 PEER = "192.0.2.2"
 
 
-def test_full_packets_pass_or_not() -> None:
+def test_lost_full_size_packets_are_a_problem() -> None:
     assert underlay.judge_path(PEER, 1500, answers=True, full=True).level is Level.OK
     lost = underlay.judge_path(PEER, 1500, answers=True, full=False)
     assert lost.level is Level.PROBLEM
@@ -20,7 +20,7 @@ def test_full_packets_pass_or_not() -> None:
     assert silent.level is Level.WARNING
 
 
-def test_a_tunnel_that_never_answers_is_told_from_a_host_that_is_off() -> None:
+def test_blocked_vxlan_is_distinguished_from_offline_host() -> None:
     assert underlay.judge_tunnel(PEER, 4789, through=True, plainly=True).level is Level.OK
     closed = underlay.judge_tunnel(PEER, 4789, through=False, plainly=True)
     assert closed.level is Level.PROBLEM
@@ -29,18 +29,18 @@ def test_a_tunnel_that_never_answers_is_told_from_a_host_that_is_off() -> None:
     assert off.level is Level.WARNING
 
 
-def test_who_never_answered_a_handshake_is_named() -> None:
+def test_peer_without_handshake_is_reported() -> None:
     endpoints = {"key1=": "192.0.2.2:51820", "key2=": "192.0.2.3:51821", "key3=": "(none)"}
     last = {"key1=": "1767225600", "key2=": "0"}
     said = list(underlay.judge_handshakes(endpoints, last))
-    assert [each.level for each in said] == [Level.OK, Level.PROBLEM]
+    assert [finding.level for finding in said] == [Level.OK, Level.PROBLEM]
     assert said[1].says.startswith("192.0.2.3 has never answered")
     assert "UDP port 51821" in said[1].helps
 
 
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_an_echo_comes_back_from_here_and_from_nowhere_else() -> None:
+def test_ping_succeeds_on_loopback_and_fails_elsewhere() -> None:
     assert ping.answers("127.0.0.1", 28)
     assert ping.answers("127.0.0.1", 1500)
     assert not ping.answers("127.0.0.1", 100_000)  # no packet is that long

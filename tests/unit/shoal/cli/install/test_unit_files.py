@@ -1,4 +1,4 @@
-"""The unit of an installation, and what is kept of the one before."""
+"""An installation's systemd unit, and the local changes kept from the previous one."""
 
 from pathlib import Path
 
@@ -19,7 +19,7 @@ def test_an_unchanged_unit_leaves_nothing_to_keep() -> None:
 
 
 @pytest.mark.parametrize("program", [CHECKOUT, PACKAGE])
-def test_flags_and_settings_of_the_operator_are_kept(program: Path) -> None:
+def test_operator_flags_and_settings_are_kept(program: Path) -> None:
     edited = unit_text(CHECKOUT).replace('" host\n', '" host\\\n--state /a\nEnvironment=A=b\n')
     kept = local_changes(edited, PACKAGE)
     assert kept == (
