@@ -14,7 +14,7 @@ from tests.simulation.virtual_time import run_virtually
 
 
 class SlowManager:
-    """Its service needs ten minutes to stop or start; `is_allowed`: by its settings."""
+    """A service that takes ten minutes to stop or start; its settings may allow that."""
 
     def __init__(self, *, is_allowed: bool) -> None:
         self._is_allowed = is_allowed
@@ -49,7 +49,7 @@ async def start(client: Client) -> None:
 
 
 @pytest.mark.parametrize("wait", [stop, start])
-def test_it_waits_for_a_slow_service_but_not_for_a_stuck_one(
+def test_volume_command_waits_for_slow_service_but_not_stuck_one(
     wait: Callable[[Client], Coroutine[Any, Any, None]],
 ) -> None:
     run_virtually(wait(cast("Client", SlowManager(is_allowed=True))))

@@ -1,4 +1,4 @@
-"""The words of the command line: what is an option of ours and what is another program's."""
+"""Command-line parsing: our options versus those of a wrapped command."""
 
 import argparse
 import importlib
@@ -19,7 +19,7 @@ exec_words = [
 
 @pytest.fixture
 def seen(monkeypatch: pytest.MonkeyPatch) -> list[argparse.Namespace]:
-    """What a verb is run with, instead of running it."""
+    """Record the arguments of the sandbox command instead of running it."""
     found: list[argparse.Namespace] = []
     module = importlib.import_module("shoal.cli.sandbox.command")
 
@@ -32,7 +32,7 @@ def seen(monkeypatch: pytest.MonkeyPatch) -> list[argparse.Namespace]:
 
 
 @pytest.mark.parametrize("words", exec_words)
-def test_options_before_the_dashes_are_ours_and_all_after_them_the_commands(
+def test_arguments_after_double_dash_go_to_the_wrapped_command(
     seen: list[argparse.Namespace], words: list[str]
 ) -> None:
     assert cli.main(words) == 0
@@ -40,7 +40,7 @@ def test_options_before_the_dashes_are_ours_and_all_after_them_the_commands(
     assert seen[0].command == ["curl", "-s", "--name", "x"]
 
 
-def test_a_verb_without_a_command_refuses_one(
+def test_double_dash_is_rejected_if_subcommand_wraps_nothing(
     seen: list[argparse.Namespace], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit):
@@ -49,7 +49,7 @@ def test_a_verb_without_a_command_refuses_one(
     assert seen == []
 
 
-def test_a_reader_that_has_enough_ends_it_without_a_trace() -> None:
+def test_closed_pipe_exits_without_a_traceback() -> None:
     """As in `shoal sandbox ls | head -1`, whose pipe is closed before all is written."""
     read_end, write_end = os.pipe()
     os.close(read_end)

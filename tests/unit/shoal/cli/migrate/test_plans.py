@@ -1,4 +1,4 @@
-"""What an import decides, for two Swarm hosts `a` and `b` and their successors."""
+"""Import plans for two Swarm nodes, `a` and `b`, and their Shoal successors."""
 
 from typing import Any
 
@@ -51,7 +51,7 @@ def service(
     mounts = [{"Type": "volume", "Source": volume, "Target": "/data"}] if volume else []
     template = {
         "ContainerSpec": {"Image": "shop", "Mounts": mounts},
-        "Networks": [{"Target": one} for one in networks],
+        "Networks": [{"Target": network} for network in networks],
         "Placement": {"Constraints": [rule] if rule else []},
     }
     spec = {"Name": name, "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": size}}}
@@ -68,8 +68,8 @@ def task(host: str, slot: int = 1, state: str = "running") -> Task:
 
 def survey_of(*services: Service, tasks: tuple[Task, ...] = (task("a"),)) -> Survey:
     swarm = Inventory(
-        services={one.name: one for one in services},
-        tasks={one.id: list(tasks) for one in services},
+        services={member.name: member for member in services},
+        tasks={member.id: list(tasks) for member in services},
         nodes=nodes("a", "b"),
     )
     shoal = Inventory(nodes=nodes("x", "y"))
@@ -100,7 +100,7 @@ def after(survey: Survey, *phases: Phase) -> Survey:
     return survey_of(*services, tasks=())
 
 
-def test_networks_and_volumes_tie_services_also_through_others() -> None:
+def test_shared_networks_and_volumes_group_services_transitively() -> None:
     survey = survey_of(
         *(service("db", "back", volume="data"), service("proxy", "front")),
         *(service("web", "front", "back"), service("dump", volume="data")),
@@ -113,7 +113,7 @@ def test_networks_and_volumes_tie_services_also_through_others() -> None:
         groups_of(survey, ["dunp"])
 
 
-def test_the_stale_volume_of_a_former_host_stays() -> None:
+def test_stale_volume_on_a_former_node_is_not_copied() -> None:
     survey = survey_of(
         service("db", volume="data"), tasks=(task("a", 1, "shutdown"), task("b"))
     )
@@ -121,27 +121,27 @@ def test_the_stale_volume_of_a_former_host_stays() -> None:
     assert not problems(survey)
 
 
-def test_a_service_without_tasks_takes_the_volumes_of_all_its_former_slots() -> None:
+def test_service_without_tasks_copies_volumes_of_all_former_slots() -> None:
     survey = survey_of(service("db", volume="v{{.Task.Slot}}", size=0), tasks=())
-    assert {one.name for one in only_group(survey).uncopied} == {"v1", "v2"}
+    assert {volume.name for volume in only_group(survey).uncopied} == {"v1", "v2"}
 
 
 @pytest.mark.parametrize(
     ("rule", "new"),
     [("node.id == id-a", "node.id==id-x"), ("node.hostname!=B", "node.hostname!=y")],
 )
-def test_names_of_hosts_follow_them(rule: str, new: str) -> None:
+def test_constraints_and_volume_names_use_the_new_node(rule: str, new: str) -> None:
     group = only_group(survey_of(service("db", volume="v{{.Node.Hostname}}", rule=rule)))
     assert placement_of(group.members[0].spec).constraints == (new,)
-    assert [(one.name, one.new_name) for one in group.uncopied] == [("va", "vx")]
+    assert [(volume.name, volume.new_name) for volume in group.uncopied] == [("va", "vx")]
 
 
-def test_a_host_that_does_not_exist_is_refused() -> None:
+def test_unknown_target_node_is_rejected() -> None:
     with pytest.raises(InvalidArgument, match="Shoal has no node z, only x"):
         successors(Inventory(nodes=nodes("a")), Inventory(nodes=nodes("x")), {"a": "z"})
 
 
-def test_a_volume_on_a_server_is_mounted_again() -> None:
+def test_nfs_volume_is_remounted_instead_of_copied() -> None:
     options = {"type": "nfs", "device": ":/srv"}
     engine = Engine(volumes={"data": Volume(name="data", options=options)})
     survey = replace(survey_of(service("db", volume="data")), engines={"id-a": engine})
@@ -152,7 +152,7 @@ def test_a_volume_on_a_server_is_mounted_again() -> None:
     assert "is not copied" in next(notes(survey, group))
 
 
-def test_what_would_lose_data_is_a_problem() -> None:
+def test_plan_reports_obstacles_that_would_lose_data() -> None:
     db = service("db", volume="data", size=2)
     both = survey_of(db, tasks=(task("a"), task("b", 2)))
     one_host = dict.fromkeys(both.successors, both.successors["id-a"])
@@ -173,7 +173,7 @@ def test_what_would_lose_data_is_a_problem() -> None:
         assert sentence in problems(survey)
 
 
-def test_a_port_that_the_swarm_chose_is_kept_and_must_be_free() -> None:
+def test_auto_assigned_swarm_port_is_kept_and_must_be_free() -> None:
     web, open_port = service("web"), EndpointSpec(ports=(WEB,))
     spec = replace(
         web.spec, endpoint_spec=EndpointSpec(ports=(replace(WEB, published_port=0),))
@@ -184,22 +184,24 @@ def test_a_port_that_the_swarm_chose_is_kept_and_must_be_free() -> None:
     assert "service x has port 30000/tcp" in problems(replace(survey, shoal=shoal))
 
 
-def test_a_repetition_copies_again_only_while_shoal_cannot_have_written() -> None:
+def test_rerun_copies_volumes_again_only_before_shoal_may_have_written() -> None:
     survey = survey_of(service("db", volume="data", size=3), service("dump", volume="data"))
     first, again = only_group(survey), only_group(after(survey, Phase.STOPPED, Phase.STOPPED))
     assert again.uncopied == first.uncopied != []
-    assert [one.spec for one in again.members] == [one.spec for one in first.members]
+    assert [member.spec for member in again.members] == [
+        member.spec for member in first.members
+    ]
     for phase in (Phase.COPIED, Phase.MOVED, Phase.RETURNING):
         assert not only_group(after(survey, phase, Phase.STOPPED)).uncopied
 
 
-def test_an_unfinished_way_back_is_remembered() -> None:
+def test_unfinished_return_to_swarm_marks_data_as_overwritten() -> None:
     progress = Progress().at(Phase.RETURNING).at(Phase.MOVED)
     assert progress.is_overwritten
     assert not progress.at(Phase.STOPPED).is_overwritten
 
 
-def test_stopping_is_undone_and_keeps_unknown_fields() -> None:
+def test_start_undoes_stop_and_keeps_unknown_fields() -> None:
     spec: dict[str, Any] = {
         "Labels": {},
         "Mode": {"Global": {}},
@@ -214,12 +216,14 @@ def test_stopping_is_undone_and_keeps_unknown_fields() -> None:
 
 
 @pytest.mark.parametrize(("rule", "added"), [("", ["node.id==id-a"]), ("node.hostname==a", [])])
-def test_the_swarm_has_to_start_a_service_at_its_volume(rule: str, added: list[str]) -> None:
+def test_return_to_swarm_constrains_service_to_its_volume_node(
+    rule: str, added: list[str]
+) -> None:
     survey = after(survey_of(service("db", volume="data", rule=rule)), Phase.MOVED)
     assert data_constraints(survey, only_group(survey).members[0]) == added
 
 
-def test_slots_find_their_volumes_on_whichever_host_the_swarm_starts_them() -> None:
+def test_per_slot_volumes_are_copied_to_all_swarm_nodes() -> None:
     survey = survey_of(
         service("db", volume="v{{.Task.Slot}}", size=2), tasks=(task("a"), task("b", 2))
     )
@@ -236,13 +240,13 @@ def with_job(volume: str, state: str = "complete") -> Survey:
     return replace(survey, swarm=replace(survey.swarm, tasks={"db": [task("a")], "job": [run]}))
 
 
-def test_a_job_brings_its_own_volume_but_no_namesake_of_a_services() -> None:
+def test_job_volume_is_copied_unless_a_service_has_the_same_name() -> None:
     for volume, host in (("v1", "id-b"), ("data", "id-a")):
         [group] = groups_of(with_job(volume), ["job"])
-        assert [(one.name, one.node) for one in group.uncopied] == [(volume, host)]
+        assert [(copy.name, copy.node) for copy in group.uncopied] == [(volume, host)]
 
 
 @pytest.mark.parametrize("state", ["pending", "running", "complete", "failed"])
-def test_a_group_waits_for_its_unfinished_job(state: str) -> None:
+def test_unfinished_job_blocks_its_group(state: str) -> None:
     said = "job job has not finished in the Swarm: wait for it, or remove it"
     assert problems(with_job("data", state)) == (said if state.endswith("ing") else "")

@@ -14,14 +14,14 @@ def test_a_new_file_is_private(tmp_path: Path) -> None:
     assert file.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_secret_that_shoal_has_is_read_but_not_asked_for(tmp_path: Path) -> None:
+def test_existing_secret_is_read_but_not_added_to_the_file(tmp_path: Path) -> None:
     (file := tmp_path / "secrets").write_text("a=corrected")
     assert ask_secrets(file, [], ["a", "b"]) == {"a": b"corrected"}
     assert file.read_text() == "a=corrected"
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_values_stand_as_written_and_survive_a_new_line(tmp_path: Path, encoding: str) -> None:
+def test_values_are_literal_and_survive_appended_entries(tmp_path: Path, encoding: str) -> None:
     (tmp_path / "key").write_bytes(b"\xff\n")
     (file := tmp_path / "secrets").write_bytes("a='ü$x #=\r\nb:file=key".encode(encoding))
     for _ in range(2):
@@ -40,7 +40,7 @@ def test_values_stand_as_written_and_survive_a_new_line(tmp_path: Path, encoding
         ("a=-----BEGIN\nMIIE\n", "line 2.*several lines"),
     ],
 )
-def test_a_mistake_is_named(tmp_path: Path, text: str, sentence: str) -> None:
+def test_invalid_line_is_reported(tmp_path: Path, text: str, sentence: str) -> None:
     (file := tmp_path / "secrets").write_text(text)
     with pytest.raises(InvalidArgument, match=sentence):
         ask_secrets(file, ["a"])

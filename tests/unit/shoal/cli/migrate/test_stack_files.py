@@ -30,7 +30,7 @@ def cluster_of(*stacks: str) -> Inventory:
     )
 
 
-def test_values_have_the_old_types_and_newer_keys_get_a_note() -> None:
+def test_export_uses_legacy_types_and_notes_newer_keys() -> None:
     result = export(cluster_of("shop"), [])
     document = yaml.safe_load(result.files["shop.yaml"])
     assert document["services"]["web"] == {
@@ -79,7 +79,7 @@ def test_project_files_get_a_note_and_volumes_lose_their_seed() -> None:
     assert any("/db must show only db of volume a_data" in note for note in result.notes)
 
 
-def test_the_name_of_a_stack_does_not_lead_out_of_the_directory() -> None:
+def test_stack_name_cannot_escape_the_directory() -> None:
     assert list(export(cluster_of("../x"), []).files) == ["..%2Fx.yaml"]
 
 

@@ -30,7 +30,7 @@ def test_hosts_have_names_roles_and_addresses() -> None:
     ]
 
 
-def test_files_lie_below_the_host() -> None:
+def test_host_files_are_under_the_host_directory() -> None:
     host = plan().host("w1")
     assert host.docker_host == "unix:///base/quick/w1/run/docker.sock"
     assert host.log == Path("/base/quick/w1/state/host.log")
@@ -53,23 +53,23 @@ def test_two_sandboxes_share_nothing() -> None:
     assert not {h.instance for h in one.hosts} & {h.instance for h in other.hosts}
 
 
-def test_an_unknown_host_is_told_with_those_there_are() -> None:
+def test_unknown_host_error_lists_existing_hosts() -> None:
     with pytest.raises(NotFound, match=r"has no host w9; its hosts are m1, m2, m3, w1, w2"):
         plan().host("w9")
 
 
 @pytest.mark.parametrize("name", ["", "A", "a_b", "-a", "a-", "a/b", "..", "a" * 25, "a\n"])
-def test_names_that_could_not_stand_in_a_path_are_refused(name: str) -> None:
+def test_names_unsafe_for_paths_are_rejected(name: str) -> None:
     with pytest.raises(InvalidArgument):
         check_name(name)
 
 
 @pytest.mark.parametrize("name", ["a", "a-b", "7", "a" * 24])
-def test_names(name: str) -> None:
+def test_valid_names_are_accepted(name: str) -> None:
     check_name(name)
 
 
 @pytest.mark.parametrize(("managers", "workers"), [(0, 1), (-1, 0), (90, 0), (1, -1), (1, 100)])
-def test_sizes_without_addresses_are_refused(managers: int, workers: int) -> None:
+def test_out_of_range_sizes_are_rejected(managers: int, workers: int) -> None:
     with pytest.raises(InvalidArgument):
         check_size(managers, workers)

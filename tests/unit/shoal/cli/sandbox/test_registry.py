@@ -11,7 +11,7 @@ def plan(base: Path, name: str) -> SandboxPlan:
     return SandboxPlan(name=name, subnet=3, managers=1, workers=0, uplink=False, base=base)
 
 
-def test_what_was_saved_is_found(tmp_path: Path) -> None:
+def test_saved_sandboxes_are_found_and_listed(tmp_path: Path) -> None:
     registry = Registry(tmp_path)
     registry.save(plan(tmp_path, "b"))
     registry.save(plan(tmp_path, "a"))
@@ -19,7 +19,7 @@ def test_what_was_saved_is_found(tmp_path: Path) -> None:
     assert [found.name for found in registry.list()] == ["a", "b"]
 
 
-def test_nothing_is_found_where_nothing_is(tmp_path: Path) -> None:
+def test_missing_directory_has_no_sandboxes(tmp_path: Path) -> None:
     registry = Registry(tmp_path / "none")
     assert registry.find("a") is None
     assert registry.list() == []
@@ -27,13 +27,13 @@ def test_nothing_is_found_where_nothing_is(tmp_path: Path) -> None:
         registry.get("a")
 
 
-def test_a_directory_without_a_record_is_no_sandbox(tmp_path: Path) -> None:
+def test_directory_without_a_record_is_ignored(tmp_path: Path) -> None:
     (tmp_path / "a").mkdir()
     (tmp_path / "b").write_text("")
     assert Registry(tmp_path).list() == []
 
 
-def test_a_broken_record_is_told_with_its_path(tmp_path: Path) -> None:
+def test_corrupt_record_error_names_its_path(tmp_path: Path) -> None:
     (tmp_path / "a").mkdir()
     (tmp_path / "a" / "sandbox.json").write_text("{")
     with pytest.raises(Internal, match=r"sandbox\.json cannot be read"):

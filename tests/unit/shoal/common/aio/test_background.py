@@ -1,4 +1,4 @@
-"""Tasks that end with the object that has started them."""
+"""Background tasks are cancelled with the object that started them."""
 
 import asyncio
 
@@ -6,7 +6,7 @@ from shoal.common.aio.background import TaskOwner
 
 
 class Waiting(TaskOwner):
-    """Starts what would never end by itself."""
+    """Starts tasks that wait forever."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -22,7 +22,7 @@ class Waiting(TaskOwner):
             self.ended += 1
 
 
-async def test_all_of_them_end_with_it() -> None:
+async def test_all_tasks_are_cancelled_when_their_owner_exits() -> None:
     async with asyncio.timeout(10), Waiting() as waiting:
         for _ in range(3):
             waiting.begin()

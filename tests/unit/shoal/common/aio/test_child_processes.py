@@ -1,4 +1,4 @@
-"""Programs that end with the block that runs them."""
+"""Child processes are killed when their `async with` block exits."""
 
 import asyncio
 from asyncio.subprocess import PIPE
@@ -9,7 +9,7 @@ from shoal.common.aio.child_processes import child_process
 
 
 @pytest.mark.parametrize("streams", [{"stdout": PIPE}, {"stdout": PIPE, "stderr": PIPE}])
-async def test_what_is_left_unread_keeps_nobody_waiting(streams: dict[str, int]) -> None:
+async def test_unread_output_does_not_block_exit(streams: dict[str, int]) -> None:
     async with asyncio.timeout(20):
         async with child_process("cat", "/dev/zero", **streams) as process:
             assert process.stdout is not None

@@ -1,4 +1,4 @@
-"""Blocking work that leaves the threads of all others alone."""
+"""Blocking work in dedicated threads does not occupy the shared thread pool."""
 
 import asyncio
 import socket
@@ -15,7 +15,7 @@ from shoal.common.aio.dedicated_thread import (
 MANY = 40
 
 
-async def test_a_silent_name_server_holds_up_nobody_else() -> None:
+async def test_hung_dns_lookups_do_not_block_the_thread_pool() -> None:
     loop, answer = asyncio.get_running_loop(), threading.Event()
 
     def silent(host: str, port: int, **wanted: int) -> object:
@@ -28,10 +28,10 @@ async def test_a_silent_name_server_holds_up_nobody_else() -> None:
             asked = [group.create_task(loop.getaddrinfo("a", 1, type=2)) for _ in range(MANY)]
             await asyncio.sleep(0)
             await asyncio.to_thread(answer.set)
-    answers: list[object] = [each.result() for each in asked]
+    answers: list[object] = [task.result() for task in asked]
     assert answers == [("a", 1, {"type": 2})] * MANY
 
 
-async def test_a_failure_is_its_callers() -> None:
+async def test_exception_is_raised_in_the_caller() -> None:
     with pytest.raises(ZeroDivisionError):
         await run_in_dedicated_thread(lambda: 1 // 0)

@@ -1,4 +1,4 @@
-"""A request is repeated while it is unanswered, and the first outcome counts."""
+"""A request is repeated until it gets a response, and the first outcome wins."""
 
 import asyncio
 
@@ -28,7 +28,7 @@ async def test_first_answer_wins(latencies: list[float], winner: int, sent: int)
     assert sorted(ended) == list(range(sent))
 
 
-async def test_error_is_raised_as_it_is() -> None:
+async def test_error_is_raised_unwrapped() -> None:
     async def request() -> None:
         raise ConnectionRefusedError
 

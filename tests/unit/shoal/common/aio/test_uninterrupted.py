@@ -1,4 +1,4 @@
-"""Work that outlives the cancellation of whoever waits for it."""
+"""Work that finishes even if its caller is cancelled."""
 
 import asyncio
 import io
@@ -8,11 +8,11 @@ import pytest
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
 
 
-async def test_the_result_comes_back() -> None:
+async def test_result_is_returned() -> None:
     assert await uninterrupted(asyncio.sleep(0, "done")) == "done"
 
 
-async def test_a_failure_comes_back() -> None:
+async def test_exception_is_propagated() -> None:
     async def failing() -> None:
         raise ValueError("no")
 
@@ -21,7 +21,7 @@ async def test_a_failure_comes_back() -> None:
 
 
 @pytest.mark.parametrize("times", [1, 3])
-async def test_a_cancellation_waits_for_the_end(times: int) -> None:
+async def test_cancellation_waits_for_the_work_to_finish(times: int) -> None:
     told: list[str] = []
 
     async def clearing() -> None:

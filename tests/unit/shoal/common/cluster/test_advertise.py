@@ -1,4 +1,4 @@
-"""Which address a host advertises that was told none."""
+"""How a host chooses the IP address to advertise."""
 
 import re
 from pathlib import Path
@@ -40,7 +40,9 @@ def test_the_only_address_is_taken() -> None:
         ([], "could not find the system's IP address"),
     ],
 )
-def test_where_it_is_unsure_it_asks(found: list[Interface], sentence: str) -> None:
+def test_ambiguous_or_missing_address_requires_advertise_addr(
+    found: list[Interface], sentence: str
+) -> None:
     with pytest.raises(InvalidArgument) as refused:
         only_address(found)
     assert sentence in str(refused.value)
@@ -58,7 +60,7 @@ LISTED = b"""[{},
  {"ifname": "shoal-l", "addr_info": [{"family": "inet", "local": "172.31.0.1"}]}]"""
 
 
-def test_interfaces_that_lead_to_other_hosts() -> None:
+def test_interfaces_exclude_bridges_and_temporary_addresses() -> None:
     assert parse_interfaces(LISTED, "shoal") == [ONE, Interface("eth1", ("2001:db8:1::1",))]
     assert parse_interfaces(b"", "shoal") == []
 
@@ -70,7 +72,7 @@ def chosen(path: Path, **wanted: str) -> HostConfig:
 
 
 @pytest.mark.parametrize("listen", ["", "0.0.0.0:2377", "0.0.0.0", "127.0.0.1"])
-def test_dockers_default_is_the_hosts_own_port(tmp_path: Path, listen: str) -> None:
+def test_default_listen_port_maps_to_the_configured_port(tmp_path: Path, listen: str) -> None:
     host = HostConfig(state=str(tmp_path), address="127.0.0.1", port=3377, join_port=3390)
     config = choose_addresses(host, RequestedAddresses(listen=listen))
     assert (config.port, config.join_port) == (3377, 3390)
@@ -78,7 +80,7 @@ def test_dockers_default_is_the_hosts_own_port(tmp_path: Path, listen: str) -> N
     assert with_advertised_addresses(host) == config
 
 
-def test_the_port_asked_for_lasts_until_the_host_leaves(tmp_path: Path) -> None:
+def test_requested_port_persists_until_the_node_leaves(tmp_path: Path) -> None:
     host = HostConfig(state=str(tmp_path), address="192.0.2.10")
     config = choose_addresses(
         host, RequestedAddresses(listen="0.0.0.0:14002", advertise="127.0.0.1:14002")
@@ -119,7 +121,7 @@ def test_the_port_asked_for_lasts_until_the_host_leaves(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_addresses_that_cannot_be_had(
+def test_unusable_addresses_are_rejected(
     tmp_path: Path, wanted: dict[str, str], field: str, sentence: str
 ) -> None:
     with pytest.raises(InvalidArgument, match=re.escape(sentence)) as refused:

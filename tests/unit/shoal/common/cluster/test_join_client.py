@@ -1,4 +1,4 @@
-"""Joining over real HTTPS: who gets in, and which managers are believed."""
+"""Joining over real HTTPS: which nodes are admitted, and which managers are trusted."""
 
 import asyncio
 import inspect
@@ -63,7 +63,9 @@ async def test_the_token_decides_the_role(door: RunningListener, role: Role) -> 
 
 
 @with_door
-async def test_what_the_newcomer_says_arrives(door: RunningListener) -> None:
+async def test_joining_node_address_and_availability_reach_the_manager(
+    door: RunningListener,
+) -> None:
     said = JoiningHost(hostname="host2", address="10.0.0.7", availability="drain")
     await join(door.manager, str(door.backend.tokens.worker), said, new_key_pem())
     (applicant,) = door.backend.nodes.values()
@@ -71,7 +73,9 @@ async def test_what_the_newcomer_says_arrives(door: RunningListener) -> None:
 
 
 @with_door
-async def test_the_same_key_is_the_same_node(door: RunningListener) -> None:
+async def test_joining_again_with_the_same_key_gives_the_same_node(
+    door: RunningListener,
+) -> None:
     token, key_pem = str(door.backend.tokens.worker), new_key_pem()
     first = await join(door.manager, token, NEWCOMER, key_pem)
     again = await join(door.manager, token, NEWCOMER, key_pem)
@@ -96,7 +100,7 @@ async def test_a_token_of_an_older_rotation_is_refused(door: RunningListener) ->
 
 
 @with_door
-async def test_a_token_for_another_root_is_not_even_sent(door: RunningListener) -> None:
+async def test_token_for_another_ca_is_never_sent(door: RunningListener) -> None:
     wrong = JoinToken(digest="0" * 50, secret=door.backend.tokens.worker.secret)
     with pytest.raises(Unauthenticated, match="remote CA does not match fingerprint"):
         await join(door.manager, str(wrong), NEWCOMER, new_key_pem())
@@ -104,7 +108,7 @@ async def test_a_token_for_another_root_is_not_even_sent(door: RunningListener) 
 
 
 @with_door
-async def test_an_impostor_with_its_own_root_learns_nothing(door: RunningListener) -> None:
+async def test_token_is_not_sent_to_impostor_with_its_own_ca(door: RunningListener) -> None:
     token = str(door.backend.tokens.manager)
     async with running_listener(FakeBackend(Trust())) as impostor:
         with pytest.raises(Unauthenticated, match="does not match fingerprint"):
@@ -113,7 +117,7 @@ async def test_an_impostor_with_its_own_root_learns_nothing(door: RunningListene
 
 
 @with_door
-async def test_an_impostor_that_passes_the_true_root_on_learns_nothing(
+async def test_token_is_not_sent_to_impostor_serving_the_real_root(
     door: RunningListener,
 ) -> None:
     token = str(door.backend.tokens.manager)
@@ -136,7 +140,7 @@ async def test_a_worker_cannot_pose_as_a_manager(door: RunningListener) -> None:
 
 
 @with_door
-async def test_refusals_come_as_themselves(door: RunningListener) -> None:
+async def test_server_errors_keep_their_type_and_fields(door: RunningListener) -> None:
     token = str(door.backend.tokens.worker)
     bad = JoiningHost(hostname="host2", address="example.com")
     with pytest.raises(InvalidArgument, match="not an IP address") as caught:
@@ -153,7 +157,7 @@ async def test_refusals_come_as_themselves(door: RunningListener) -> None:
         await join(door.manager, "token", NEWCOMER, new_key_pem())
 
 
-async def test_who_asks_too_often_is_told_when_to_come_back(monkeypatch) -> None:
+async def test_rate_limited_client_gets_a_retry_time(monkeypatch) -> None:
     monkeypatch.setattr(join_listener, "monotonic", lambda: 0.0)
     limits = Limits(rate=Rate(burst=3, per_second=0.1))
     async with running_listener(FakeBackend(Trust()), limits=limits) as made:
@@ -166,7 +170,7 @@ async def test_who_asks_too_often_is_told_when_to_come_back(monkeypatch) -> None
 
 
 @with_door
-async def test_nobody_there_and_nobody_of_ours(door: RunningListener) -> None:
+async def test_unreachable_or_non_tls_server_is_unavailable(door: RunningListener) -> None:
     token = str(door.backend.tokens.worker)
     with pytest.raises(Unavailable, match=r"cannot reach the manager at 127\.0\.0\.1:2"):
         await join("127.0.0.1:1", token, NEWCOMER, new_key_pem())
@@ -202,7 +206,7 @@ async def test_nobody_there_and_nobody_of_ours(door: RunningListener) -> None:
         (b"", Unavailable, "cannot reach"),
     ],
 )
-async def test_odd_answers_are_named(
+async def test_malformed_responses_give_clear_errors(
     answer: bytes, kind: type[Exception], sentence: str
 ) -> None:
     trust = Trust()
@@ -221,7 +225,7 @@ async def test_odd_answers_are_named(
 
 
 @with_door
-async def test_an_expired_node_comes_back_with_the_key_it_has(door: RunningListener) -> None:
+async def test_expired_certificate_is_renewed_with_the_same_key(door: RunningListener) -> None:
     trust = door.backend.trust
     expired = trust.identity("n7", Role.WORKER, signed=trust.now - timedelta(days=200))
     assert expired.not_after < trust.now

@@ -65,7 +65,7 @@ def same(one: ClusterError, other: ClusterError) -> bool:
 
 
 class Door:
-    """Handlers that echo, raise what the test wants, and tell how they ended."""
+    """Handlers that echo, raise a chosen error, and record when they finish."""
 
     def __init__(self) -> None:
         self.error: Exception | None = None
@@ -79,7 +79,7 @@ class Door:
         return request
 
     async def talk(self, requests: AsyncIterator[bytes], context: Any) -> None:
-        """As the dispatcher does: reads and writes in a group of its own."""
+        """Read and write in a separate task group, as the dispatcher does."""
         self.entered.set()
         try:
             async with asyncio.TaskGroup() as group:
@@ -119,7 +119,7 @@ class Door:
 
 
 class Lab:
-    """A served door and the means to knock at it."""
+    """A running test server and a client for it."""
 
     def __init__(self, trust: Trust, port: int, door: Door, clock: FixedClock) -> None:
         self.trust = trust
@@ -158,13 +158,13 @@ async def lab() -> AsyncIterator[Lab]:
         yield made
 
 
-def test_every_class_and_every_code_is_in_the_tables() -> None:
+def test_every_error_class_and_status_code_is_mapped() -> None:
     assert set(CODE_OF_ERROR) == set(KINDS)
     assert set(ERROR_OF_CODE) == set(grpc.StatusCode)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_every_error_of_a_call_comes_back_as_itself(
+async def test_every_error_round_trips_through_a_unary_call(
     lab: Lab, kind: type[ClusterError]
 ) -> None:
     lab.door.error = error_of(kind)
@@ -175,7 +175,7 @@ async def test_every_error_of_a_call_comes_back_as_itself(
 
 @pytest.mark.parametrize("method", ["Talk", "Yield"])
 @pytest.mark.parametrize("kind", KINDS)
-async def test_every_error_of_a_stream_comes_back_as_itself(
+async def test_every_error_round_trips_through_a_stream(
     lab: Lab, kind: type[ClusterError], method: str
 ) -> None:
     lab.door.error = error_of(kind)
@@ -193,19 +193,21 @@ async def test_every_error_of_a_stream_comes_back_as_itself(
 @pytest.mark.parametrize(
     "error", [ZeroDivisionError("secret"), ExceptionGroup("g", [OSError()])]
 )
-async def test_foreign_errors_stay_inside(lab: Lab, error: Exception) -> None:
+async def test_unexpected_errors_become_internal_without_details(
+    lab: Lab, error: Exception
+) -> None:
     lab.door.error = error
     with pytest.raises(Internal, match=r"/test\.Door/Say failed inside the manager"):
         await lab.call("Say")
 
 
-async def test_a_mixed_group_counts_as_ours_to_mend(lab: Lab) -> None:
+async def test_mixed_exception_group_is_an_internal_error(lab: Lab) -> None:
     lab.door.error = ExceptionGroup("g", [Conflict("c"), OSError("o")])
     with pytest.raises(Internal):
         await lab.call("Say")
 
 
-async def test_a_subclass_from_elsewhere_counts_as_its_ancestor(lab: Lab) -> None:
+async def test_unknown_error_subclass_maps_to_its_base_class(lab: Lab) -> None:
     class Odd(Conflict):
         pass
 
@@ -214,14 +216,14 @@ async def test_a_subclass_from_elsewhere_counts_as_its_ancestor(lab: Lab) -> Non
         await lab.call("Say")
 
 
-async def test_workers_may_call_what_is_theirs_and_nothing_else(lab: Lab) -> None:
+async def test_worker_cannot_call_manager_only_methods(lab: Lab) -> None:
     assert await lab.call("Say") == b"hello"
     with pytest.raises(PermissionDenied, match="node n2 is a worker and may not call"):
         await lab.call("Rule")
     assert await lab.call("Rule", lab.trust.identity("n3")) == b"hello"
 
 
-async def test_a_method_outside_the_table_is_nobodys(lab: Lab) -> None:
+async def test_method_missing_from_access_table_is_denied(lab: Lab) -> None:
     with pytest.raises(PermissionDenied, match=r"may not call /test\.Door/Unlisted"):
         await lab.call("Unlisted", lab.trust.identity("n3"))
     with pytest.raises(Unimplemented):
@@ -243,7 +245,7 @@ async def test_another_cluster_under_the_same_root_is_refused(lab: Lab) -> None:
     assert not lab.door.entered.is_set()
 
 
-async def test_a_server_that_is_no_manager_is_not_spoken_to(lab: Lab) -> None:
+async def test_client_rejects_server_with_wrong_role_name(lab: Lab) -> None:
     with pytest.raises(Unavailable):
         await lab.call("Say", name="worker.c1.shoal")
     assert await lab.call("Say", name="n1") == b"hello"
@@ -277,7 +279,7 @@ async def test_a_caller_without_a_certificate_is_refused(lab: Lab) -> None:
     assert not lab.door.entered.is_set()
 
 
-async def test_the_store_may_disown_a_good_certificate() -> None:
+async def test_peer_check_can_reject_a_valid_certificate() -> None:
     demoted: set[str] = set()
 
     def admit(peer: Peer) -> None:
@@ -297,7 +299,7 @@ async def test_the_store_may_disown_a_good_certificate() -> None:
 
 @pytest.mark.parametrize("method", ["Talk", "Yield"])
 @pytest.mark.parametrize("leave", ["cancel", "close"])
-async def test_a_client_that_leaves_ends_the_handler(lab: Lab, method: str, leave: str) -> None:
+async def test_client_disconnect_cancels_the_handler(lab: Lab, method: str, leave: str) -> None:
     async with channel(lab.address, lab.trust.identity()) as connection:
         call: Any = connection.stream_stream(f"/test.Door/{method}")()
         await call.write(b"one")
@@ -308,13 +310,13 @@ async def test_a_client_that_leaves_ends_the_handler(lab: Lab, method: str, leav
         await lab.door.ended.wait()
 
 
-async def test_a_write_to_a_broken_connection_is_no_internal_error(lab: Lab) -> None:
+async def test_write_to_broken_connection_is_unavailable_not_internal(lab: Lab) -> None:
     lab.door.error = ExceptionGroup("session", [grpc.aio.InternalError("execute_batch")])
     with pytest.raises(Unavailable, match="the connection broke"):
         await lab.call("Say")
 
 
-async def test_a_taken_port_is_named() -> None:
+async def test_port_in_use_error_names_the_address() -> None:
     async with serving(Trust()) as made:
         current = made.trust.current()
         other = server(current, ACCESS, made.clock)

@@ -1,4 +1,4 @@
-"""Request bodies that are no good: each a 400 that says what is wrong where."""
+"""Invalid request bodies give a 400 that says what is wrong and where."""
 
 import json
 
@@ -39,16 +39,16 @@ from shoal.model.spec.service import ServiceSpec
         (b'{"a":' * 20_000 + b"1" + b"}" * 20_000, "nested too deeply"),
     ],
 )
-def test_what_is_wrong_is_said(data: bytes, sentence: str) -> None:
+def test_invalid_body_error_explains_the_problem(data: bytes, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         decode(data, ServiceSpec)
 
 
-def test_null_says_nothing() -> None:
+def test_null_body_equals_empty_object() -> None:
     assert decode(b"null", ServiceSpec) == decode(b"{}", ServiceSpec)
 
 
-def test_a_key_of_a_map_counts_though_its_value_is_null() -> None:
+def test_map_key_with_null_value_is_kept() -> None:
     body = b"""{"ExposedPorts": {"80/tcp": null}, "Volumes": {"/v": null},
         "Labels": {"a": null}, "HostConfig": {"Tmpfs": {"/t": null}}}"""
     found = decode(body, ContainerCreate)
@@ -56,7 +56,7 @@ def test_a_key_of_a_map_counts_though_its_value_is_null() -> None:
     assert (found.labels, found.host_config.tmpfs) == ({"a": ""}, {"/t": ""})
 
 
-def test_a_body_says_that_it_is_json() -> None:
+def test_content_type_must_be_json() -> None:
     check_content_type("application/json; charset=utf-8")
     for other in ("", "text/plain"):
         with pytest.raises(InvalidArgument, match="must be 'application/json'"):
@@ -79,13 +79,13 @@ def test_a_body_says_that_it_is_json() -> None:
         ("aGVsbG8_", 7),
     ],
 )
-def test_broken_base64_is_refused_in_the_words_of_go(text: str, byte: int) -> None:
-    """The places are those of Go's `encoding/base64`."""
+def test_invalid_base64_error_matches_go(text: str, byte: int) -> None:
+    """The byte offsets match Go's `encoding/base64`."""
     with pytest.raises(InvalidArgument, match=f"^illegal base64 data at input byte {byte}$"):
         decode_base64(text)
 
 
-def test_base64_may_have_line_breaks_as_the_program_of_that_name_writes_them() -> None:
+def test_base64_may_contain_line_breaks() -> None:
     text = "aGVs\r\nbG8=\n"
     assert decode_base64(text) == b"hello"
     assert decode_base64("") == b""

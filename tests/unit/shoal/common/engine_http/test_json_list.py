@@ -1,4 +1,4 @@
-"""Lists of any length: one JSON array, made as it leaves, beside which others are served."""
+"""Lists of any length are streamed as one JSON array, generated on demand."""
 
 import asyncio
 import json
@@ -16,7 +16,7 @@ LARGE = 200 << 10
 
 
 class Lists:
-    """Answers lists of so many elements of so many characters."""
+    """Serves lists of `n` elements with `of` characters each."""
 
     def __init__(self) -> None:
         self.made = 0
@@ -25,16 +25,16 @@ class Lists:
         return await call.json_list(self._elements(call.number("n", 0), call.number("of", 0)))
 
     def _elements(self, number: int, size: int) -> Iterator[bytes]:
-        for one in range(number):
+        for index in range(number):
             self.made += 1
-            yield json.dumps([one, "x" * size]).encode()
+            yield json.dumps([index, "x" * size]).encode()
 
 
 @pytest.mark.parametrize(
     ("number", "size", "has_length"),
     [(0, 0, True), (1, 5, True), (500, 1000, True), (1, LARGE, True), (20, LARGE, False)],
 )
-async def test_the_whole_list_comes(
+async def test_whole_list_is_sent_with_length_or_chunked(
     tmp_path: Path, number: int, size: int, has_length: bool
 ) -> None:
     router = Router()
@@ -45,11 +45,11 @@ async def test_the_whole_list_comes(
             ClientSession(connector=UnixConnector(str(tmp_path / "s"))) as client,
             client.get(f"http://d/list?n={number}&of={size}") as answer,
         ):
-            assert [one for one, _ in await answer.json()] == list(range(number))
+            assert [index for index, _ in await answer.json()] == list(range(number))
             assert (answer.content_length is not None) is has_length
 
 
-async def test_a_client_that_does_not_read_has_nothing_made_for_it(tmp_path: Path) -> None:
+async def test_elements_are_not_generated_while_client_does_not_read(tmp_path: Path) -> None:
     lists, router = Lists(), Router()
     router.add("GET", "/list", lists.answer, stream=True)
     async with asyncio.timeout(10), EngineServer(router) as server:

@@ -14,9 +14,9 @@ PIECE = b"x" * 65536
 COUNT = 4 * MAX_LINE_BYTES // len(PIECE)
 
 
-def test_a_line_without_an_end_is_not_held() -> None:
+def test_endless_line_is_not_buffered() -> None:
     splitter = LineSplitter(terminal=True)
-    found = [each for _ in range(COUNT) for each in splitter.feed(PIECE)]
+    found = [part for _ in range(COUNT) for part in splitter.feed(PIECE)]
     found += [*splitter.feed(b"\nnext\nlast"), *splitter.last_line()]
     assert [stream for stream, _ in found] == [
         STDOUT,
@@ -34,7 +34,7 @@ def test_a_line_without_an_end_is_not_held() -> None:
 
 
 @pytest.mark.parametrize(("again", "told"), [(False, len(PIECE) * COUNT + 1), (True, 0)])
-def test_all_of_a_long_line_is_passed_on_or_none(again: bool, told: int) -> None:
+def test_long_line_is_forwarded_whole_or_skipped_whole(again: bool, told: int) -> None:
     options = LogOptions(
         follow=True,
         stdout=True,
@@ -48,7 +48,7 @@ def test_all_of_a_long_line_is_passed_on_or_none(again: bool, told: int) -> None
     reader = TaskLogReader(options, task_of(service_of(), 1, WORKER), WORKER, "c")
     splitter = LineSplitter(terminal=True)
     lines = [*splitter.feed(b"2026-11-24T10:00:00.000000000Z ")]
-    lines += [each for _ in range(COUNT) for each in splitter.feed(PIECE)]
+    lines += [part for _ in range(COUNT) for part in splitter.feed(PIECE)]
     lines += splitter.feed(b"\n")
     if again:
         b"".join(starmap(reader.client_line, lines))

@@ -1,4 +1,4 @@
-"""What the read-only socket leaves out of answers, and what dashboards still get."""
+"""What the read-only socket masks in responses, and what it keeps."""
 
 import json
 from typing import Any
@@ -65,7 +65,7 @@ OTHERS: list[Any] = [
 
 @pytest.mark.parametrize("answer", [{"Spec": SPEC, "PreviousSpec": SPEC}, CONTAINER, *OTHERS])
 @pytest.mark.parametrize("size", [1, 7, 1 << 16])
-def test_no_secret_leaves_however_an_answer_is_cut(answer: Any, size: int) -> None:
+def test_secrets_are_masked_however_the_response_is_split(answer: Any, size: int) -> None:
     encoded = json.dumps([answer, answer]).encode() + b"\n"
     stream = MaskedStream()
     parts = [stream.feed(encoded[at : at + size]) for at in range(0, len(encoded), size)]
@@ -83,7 +83,7 @@ def test_labels_of_hooks_are_masked_like_other_commands() -> None:
     assert KEPT.items() <= seen["Labels"].items()
 
 
-def test_names_labels_and_networks_stay() -> None:
+def test_names_labels_and_networks_are_not_masked() -> None:
     seen = masked(SPEC)
     task = seen["TaskTemplate"]
     assert (seen["Name"], seen["Labels"]) == ("db", KEPT)
@@ -109,11 +109,11 @@ def test_names_labels_and_networks_stay() -> None:
         {"message": "No such container: x"},
     ],
 )
-def test_what_holds_no_secret_is_as_it_was(harmless: Any) -> None:
+def test_objects_without_secrets_are_unchanged(harmless: Any) -> None:
     assert masked(harmless) == harmless
 
 
-def test_a_line_leaves_as_soon_as_it_is_there() -> None:
+def test_complete_line_is_emitted_immediately() -> None:
     stream = MaskedStream()
     first, second = b'{"a":"' + b"x" * 100_000, b'"}\n{"b":'
     assert stream.feed(first) == b""
@@ -122,14 +122,14 @@ def test_a_line_leaves_as_soon_as_it_is_there() -> None:
         stream.end()
 
 
-def test_an_object_without_end_is_not_held_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_object_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("shoal.common.engine_http.masking.MAX_CHARACTERS", 1000)
     stream = MaskedStream()
     with pytest.raises(ValueError, match="more than 1000"):
         stream.feed(b'{"a":"' + b"x" * 1000)
 
 
-def test_the_settings_of_a_plugin_keep_the_types_that_clients_decode() -> None:
+def test_masked_plugin_settings_keep_their_types() -> None:
     def plugin(secret: str) -> dict[str, Any]:
         setting = {"Name": "KEY", "Description": "what it is", "Settable": ["value"]}
         return {
@@ -143,6 +143,6 @@ def test_the_settings_of_a_plugin_keep_the_types_that_clients_decode() -> None:
     assert masked(plugin("hush")) == plugin("xxxxx")
 
 
-def test_what_a_plugin_says_about_a_volume_is_masked() -> None:
+def test_plugin_volume_status_is_masked() -> None:
     volume = {"Name": "data", "Mountpoint": "", "Status": {"password": "hush"}}
     assert masked(volume) == volume | {"Status": {"password": "xxxxx"}}

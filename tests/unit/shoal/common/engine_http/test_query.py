@@ -1,4 +1,4 @@
-"""Query values that are no good, and patterns that would keep the server busy for ever."""
+"""Invalid query values, and patterns that would hang the server."""
 
 import json
 
@@ -11,7 +11,7 @@ DEEP = "[" * 50_000
 
 
 @pytest.mark.parametrize("text", ["", "null", "{}", '{"name":null}', '{"name":[]}'])
-def test_no_filter(text: str) -> None:
+def test_empty_filter_matches_everything(text: str) -> None:
     assert parse_filters(text, {"name"}).pattern("name", "web")
 
 
@@ -27,12 +27,12 @@ def test_no_filter(text: str) -> None:
         ('{"name":[1]}', "invalid filter 'name'"),
     ],
 )
-def test_filters_that_are_none(text: str, sentence: str) -> None:
+def test_malformed_filters_are_rejected(text: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         parse_filters(text, {"name"})
 
 
-def test_values_that_a_filter_does_not_know() -> None:
+def test_invalid_filter_values_are_rejected() -> None:
     filters = parse_filters('{"mode":["a","x"],"exited":["-1","x"]}', {"mode", "exited"})
     assert filters.one_of("mode", {"x", "a"}) == ("a", "x")
     assert filters.one_of("type", {"x"}) == ()
@@ -48,13 +48,13 @@ def test_values_that_a_filter_does_not_know() -> None:
 @pytest.mark.parametrize(
     "pattern", ["(a+)+$", "(a|a)*$", "a*a*a*a*a*$", "a{1,9}" * 9, "a?" * 300]
 )
-def test_a_pattern_that_would_backtrack_is_answered(pattern: str) -> None:
+def test_backtracking_pattern_does_not_hang(pattern: str) -> None:
     filters = parse_filters(json.dumps({"name": [f"^(?:{pattern})$"]}), {"name"})
     assert not filters.pattern("name", "a" * 200 + "!")
 
 
 @pytest.mark.parametrize("pattern", ["(?=a)(a|aa)+$", "a{999999}", "." * 70_000])
-def test_a_pattern_that_never_ends_is_refused(pattern: str) -> None:
+def test_too_expensive_pattern_is_rejected(pattern: str) -> None:
     filters = parse_filters(json.dumps({"name": [pattern]}), {"name"})
     with pytest.raises(InvalidArgument, match=r"invalid filter 'name=.*takes too long"):
         filters.pattern("name", "a" * 200 + "!")
@@ -81,18 +81,18 @@ def test_a_pattern_that_never_ends_is_refused(pattern: str) -> None:
         ("a{99999999999}", False),
     ],
 )
-def test_patterns_find(pattern: str, found: bool) -> None:
+def test_name_filter_matches_regular_expressions(pattern: str, found: bool) -> None:
     text = json.dumps({"name": [pattern]})
     assert parse_filters(text, {"name"}).pattern("name", "web") is found
 
 
 @pytest.mark.parametrize("text", ["x", "1e3", "²", "9" * 5000, "--1", "1.5"])
-def test_what_is_no_number(text: str) -> None:
+def test_non_integer_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match=r"limit .* is not an integer"):
         number(text, "limit", 0)
 
 
-def test_numbers() -> None:
+def test_integer_is_parsed_or_defaults() -> None:
     assert (number(None, "limit", 7), number("", "limit", 7), number("-5", "limit", 0)) == (
         7,
         7,

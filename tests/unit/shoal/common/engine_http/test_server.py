@@ -1,4 +1,4 @@
-"""What is no request, or too much of one: a 400 in Docker's form, and the server lives on."""
+"""Malformed or oversized requests get a Docker-style 400, and the server survives."""
 
 import asyncio
 import errno
@@ -48,7 +48,7 @@ async def say(socket: Path, raw: bytes) -> bytes:
         b"GET /version HTTP/1.1\r\n" + HOST + b"X: " + b"a" * 5_000_000 + b"\r\n\r\n",
     ],
 )
-async def test_what_is_not_http_is_answered_in_dockers_form(tmp_path: Path, raw: bytes) -> None:
+async def test_malformed_http_gets_a_json_400(tmp_path: Path, raw: bytes) -> None:
     async with asyncio.timeout(10), EngineServer(router()) as server:
         await server.serve_unix(tmp_path / "s")
         head, _, body = (await say(tmp_path / "s", raw)).partition(b"\r\n\r\n")
@@ -80,7 +80,7 @@ async def test_long_registry_tokens_pass(tmp_path: Path) -> None:
         (f"/v{'9' * 5000}.1/version", 404, "page not found"),
     ],
 )
-async def test_versions_and_paths(
+async def test_api_version_and_path_determine_the_status(
     tmp_path: Path, path: str, status: int, sentence: str
 ) -> None:
     async with asyncio.timeout(10), EngineServer(router()) as server:
@@ -92,7 +92,7 @@ async def test_versions_and_paths(
             assert header in said
 
 
-async def test_any_path_may_be_asked_for_its_options(tmp_path: Path) -> None:
+async def test_options_request_succeeds_for_any_path(tmp_path: Path) -> None:
     async with asyncio.timeout(10), EngineServer(router()) as server:
         await server.serve_unix(tmp_path / "s")
         said = await say(tmp_path / "s", b"OPTIONS /any/where HTTP/1.1\r\n" + HOST + b"\r\n")
@@ -100,7 +100,7 @@ async def test_any_path_may_be_asked_for_its_options(tmp_path: Path) -> None:
         assert b"Api-Version: 1.50" in said
 
 
-async def test_unfinished_requests_hold_nobody_up(tmp_path: Path) -> None:
+async def test_incomplete_requests_do_not_block_others(tmp_path: Path) -> None:
     async with asyncio.timeout(20), EngineServer(router()) as server:
         await server.serve_unix(tmp_path / "s")
         waiting = [await asyncio.open_unix_connection(tmp_path / "s") for _ in range(200)]
@@ -130,7 +130,7 @@ async def breaking(call: Call) -> web.StreamResponse:
         (b"Content-Encoding: gzip\r\nContent-Length: 2", b"{}", b'{"size":2}'),
     ],
 )
-async def test_a_body_is_what_was_sent_within_bounds(
+async def test_body_is_size_limited_and_not_decompressed(
     tmp_path: Path, head: bytes, body: bytes, sentence: bytes
 ) -> None:
     table = router()
@@ -144,7 +144,7 @@ async def test_a_body_is_what_was_sent_within_bounds(
         writer.close()
 
 
-async def test_an_answer_that_has_begun_breaks_off(tmp_path: Path) -> None:
+async def test_error_after_response_start_aborts_the_connection(tmp_path: Path) -> None:
     table = router()
     table.add("GET", "/breaking", breaking, stream=True)
     async with asyncio.timeout(10), EngineServer(table) as server:
@@ -160,7 +160,7 @@ async def writing(call: Call) -> web.StreamResponse:
     raise OSError(errno.ENOSPC, "No space left on device", "/state/containers")
 
 
-async def test_a_full_disk_is_said(tmp_path: Path) -> None:
+async def test_full_disk_is_reported_to_the_client(tmp_path: Path) -> None:
     table = router()
     table.add("POST", "/writing", writing)
     async with asyncio.timeout(10), EngineServer(table) as server:
@@ -169,7 +169,7 @@ async def test_a_full_disk_is_said(tmp_path: Path) -> None:
         assert b"write /state/containers: no space left on device" in said
 
 
-async def test_a_step_that_timed_out_is_said(tmp_path: Path) -> None:
+async def test_handler_timeout_returns_503(tmp_path: Path) -> None:
     async def slow(_: Call) -> web.StreamResponse:
         raise TimeoutError
 
@@ -188,7 +188,7 @@ async def greet(call: Call) -> web.StreamResponse:
     return connection.close()
 
 
-async def test_a_client_can_read_the_head_by_itself(tmp_path: Path) -> None:
+async def test_hijack_headers_arrive_separately_from_the_stream(tmp_path: Path) -> None:
     """docker-py reads it through a buffer, and what follows from the bare socket."""
     table = Router()
     table.add("POST", "/attach", greet, stream=True)
@@ -207,10 +207,10 @@ async def test_a_client_can_read_the_head_by_itself(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("turns", range(8))
-async def test_a_listener_may_be_closed_while_the_server_ends(
+async def test_listener_can_be_closed_during_server_shutdown(
     tmp_path: Path, turns: int
 ) -> None:
-    """As when a host is stopped: whoever listens is cancelled while all listeners close."""
+    """As at host shutdown: the listening task is cancelled while all listeners close."""
     begun = asyncio.Event()
 
     async def listen(server: EngineServer) -> None:
@@ -231,7 +231,7 @@ async def test_a_listener_may_be_closed_while_the_server_ends(
         group.create_task(cancel_later(listener))
 
 
-async def test_a_client_that_follows_does_not_hold_the_end_up(
+async def test_streaming_client_does_not_delay_shutdown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("shoal.common.engine_http.server._SHUTDOWN_SECONDS", 3600)
