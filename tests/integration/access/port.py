@@ -1,4 +1,4 @@
-"""A manager on a simulated store, with its port for people on loopback."""
+"""A manager on a simulated store, with its user API port on loopback."""
 
 import ssl
 from datetime import datetime, timedelta
@@ -16,7 +16,7 @@ PASSWORD = "corréct horse"
 
 
 class SteppedClock(SystemClock):
-    """For rate limits, time passes only when a test says so."""
+    """A clock that tests advance by hand, for rate limits."""
 
     ahead = timedelta()
 
@@ -26,7 +26,7 @@ class SteppedClock(SystemClock):
 
 
 class Port:
-    """`root` is at the socket; `ask` comes from outside."""
+    """Test clients: `root` uses the unix socket, `ask` the user API port."""
 
     def __init__(
         self, manager: Manager, root: Client, http: ClientSession, number: int, directory: Path

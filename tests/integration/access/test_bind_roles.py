@@ -1,4 +1,4 @@
-"""Deployers use binds of the project's folder, but give no files to a privileged service."""
+"""Deployers may bind project files, but cannot supply files to a privileged service."""
 
 import json
 import ssl

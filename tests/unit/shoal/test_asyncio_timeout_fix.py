@@ -1,4 +1,4 @@
-"""A timeout is told as one on every Python, whatever became of its task before."""
+"""`asyncio.timeout` raises TimeoutError on every Python, even after a cancellation."""
 
 import asyncio
 
@@ -6,10 +6,10 @@ import pytest
 
 import shoal
 
-assert shoal.__version__  # to import it is to mend what this Python may have
+assert shoal.__version__  # importing shoal applies the fix
 
 
-async def test_in_a_task_that_was_cancelled_before() -> None:
+async def test_timeout_works_in_a_previously_cancelled_task() -> None:
     task = asyncio.current_task()
     assert task is not None
     task.cancel()
@@ -23,7 +23,7 @@ async def test_in_a_task_that_was_cancelled_before() -> None:
     task.uncancel()
 
 
-async def test_in_the_parent_of_a_group_whose_child_failed_at_its_end() -> None:
+async def test_timeout_works_after_a_task_group_child_failed() -> None:
     async def fails() -> None:
         raise ValueError
 
@@ -36,7 +36,7 @@ async def test_in_the_parent_of_a_group_whose_child_failed_at_its_end() -> None:
             await asyncio.sleep(5)
 
 
-async def test_who_is_cancelled_meanwhile_is_cancelled() -> None:
+async def test_cancellation_during_an_expired_timeout_still_cancels() -> None:
     async def waits() -> None:
         async with asyncio.timeout(0.01):
             try:
@@ -51,7 +51,7 @@ async def test_who_is_cancelled_meanwhile_is_cancelled() -> None:
     assert task.cancelled()
 
 
-async def test_what_is_in_time_goes_on() -> None:
+async def test_timeout_does_not_expire_if_work_finishes_in_time() -> None:
     async with asyncio.timeout(5) as limit:
         await asyncio.sleep(0)
     assert not limit.expired()

@@ -69,11 +69,11 @@ BARE = make_node("bare", description=None, addr="")
         ("node.labels==x", False),
     ],
 )
-def test_every_form(text: str, fits: bool) -> None:
+def test_constraint_matches_node_attributes(text: str, fits: bool) -> None:
     assert matches(parse(text), NODE) is fits
 
 
-def test_a_node_that_has_said_nothing_of_itself() -> None:
+def test_node_without_description_matches_only_negated_constraints() -> None:
     for text in ("node.hostname==x", "engine.labels.a==x", "node.platform.os==linux"):
         assert not matches(parse(text), BARE)
     assert not matches(parse("node.ip==10.1.2.3"), BARE)
@@ -94,7 +94,7 @@ def test_a_node_that_has_said_nothing_of_itself() -> None:
         ("node.role==ma{nager", "value 'ma{nager' is invalid"),
     ],
 )
-def test_wrong_ones_say_what_is_wrong(text: str, sentence: str) -> None:
+def test_invalid_constraint_is_explained(text: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         parse(text)
     assert sentence in str(caught.value)
@@ -107,7 +107,7 @@ def test_the_first_operator_counts_and_spaces_are_trimmed() -> None:
     assert found.text == "node.labels.a!=x y"
 
 
-def test_all_must_hold() -> None:
+def test_first_unmet_constraint_is_returned() -> None:
     both = parse_all(("node.role==manager", "node.labels.disk==hdd"))
     unmet = first_unmet(both, NODE)
     assert unmet is not None
@@ -116,7 +116,7 @@ def test_all_must_hold() -> None:
     assert isinstance(NODE, Node)
 
 
-def test_templates_that_differ_in_constraints_alone() -> None:
+def test_templates_compare_equal_without_constraints() -> None:
     bare, ruled = TaskSpec(), TaskSpec(placement=Placement(constraints=("a.b==c",)))
     assert without_constraints(bare) == without_constraints(ruled)
     other = TaskSpec(placement=Placement(constraints=("a.b==c",), max_replicas=1))
@@ -126,14 +126,14 @@ def test_templates_that_differ_in_constraints_alone() -> None:
 # -- resources ---------------------------------------------------------------------------------
 
 
-def test_what_a_task_reserves() -> None:
+def test_reservations_default_to_zero() -> None:
     assert reservations_of(TaskSpec()) == Resources()
     assert reservations_of(TaskSpec(resources=ResourceRequirements())) == Resources()
     some = make_resources(1, GIB)
     assert reservations_of(TaskSpec(resources=ResourceRequirements(reservations=some))) == some
 
 
-def test_what_is_missing_is_said_in_words() -> None:
+def test_missing_resource_is_named() -> None:
     free = FreeResources(nano_cpus=2_000_000_000, memory_bytes=GIB, discrete={"ssd": 1})
     assert missing_resource(make_resources(2, GIB), free) is None
     assert missing_resource(make_resources(3, 0), free) == "not enough CPU"
@@ -144,7 +144,7 @@ def test_what_is_missing_is_said_in_words() -> None:
     )
 
 
-def test_free_generic_resources_are_what_nobody_holds() -> None:
+def test_free_generic_resources_exclude_claimed_ones() -> None:
     has = (
         *make_generic("gpu", ("g2", "g1", "g3")),
         *make_generic("ssd", 3),
@@ -156,7 +156,7 @@ def test_free_generic_resources_are_what_nobody_holds() -> None:
     assert free_generic_resources((GenericResource(),), {}, {}) == FreeResources()
 
 
-def test_generic_resources_are_given_by_name_where_there_are_names() -> None:
+def test_generic_resources_are_claimed_by_name_or_count() -> None:
     free = FreeResources(named={"gpu": ["g1", "g2"]}, discrete={"ssd": 3})
     assert claim_generic((*make_generic("gpu", 2), *make_generic("ssd", 2)), free) == (
         *make_generic("gpu", ("g1", "g2")),
@@ -172,11 +172,13 @@ def test_generic_resources_are_given_by_name_where_there_are_names() -> None:
     assert claim_generic((GenericResource(),), free) == ()
 
 
-def test_a_host_declares_what_it_has_by_name_or_number() -> None:
+def test_generic_resources_are_parsed_as_names_or_counts() -> None:
     has = parse_generic_resources(("gpu=a", "gpu=b", "ssd=3"))
-    named = [one.named_resource_spec for one in has if one.named_resource_spec]
-    counted = [one.discrete_resource_spec for one in has if one.discrete_resource_spec]
-    assert [(one.kind, one.value) for one in named] == [("gpu", "a"), ("gpu", "b")]
-    assert [(one.kind, one.value) for one in counted] == [("ssd", 3)]
+    named = [resource.named_resource_spec for resource in has if resource.named_resource_spec]
+    counted = [
+        resource.discrete_resource_spec for resource in has if resource.discrete_resource_spec
+    ]
+    assert [(spec.kind, spec.value) for spec in named] == [("gpu", "a"), ("gpu", "b")]
+    assert [(spec.kind, spec.value) for spec in counted] == [("ssd", 3)]
     assert resource_environment(has) == ("DOCKER_RESOURCE_GPU=a,b", "DOCKER_RESOURCE_SSD=3")
     assert resource_environment(()) == ()

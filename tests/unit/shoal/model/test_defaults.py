@@ -1,4 +1,4 @@
-"""What holds where the user said nothing of the cluster."""
+"""Defaults for omitted cluster settings."""
 
 from shoal.common.engine_http.body import convert
 from shoal.model.defaults import with_cluster_defaults

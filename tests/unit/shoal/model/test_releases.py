@@ -1,4 +1,4 @@
-"""Which versions and formats go together."""
+"""Compatibility of versions and store formats."""
 
 import pytest
 
@@ -14,7 +14,7 @@ def manager(name: str, version: str = "0.2.0", newest: Format | None = NEW) -> N
     return NodeRelease(id=name, hostname=name, is_manager=True, version=version, member=member)
 
 
-def test_version_three_works_with_both_earlier_releases() -> None:
+def test_version_0_3_works_with_both_earlier_releases() -> None:
     for earlier in ("0.1.0", "0.2.0"):
         assert releases.admission_refusal("0.3.0", OLD, earlier, NEW) == ""
         releases.check_peer("0.3.0", "0.3.1", "m1", earlier)
@@ -30,7 +30,7 @@ def test_versions_one_minor_apart_work_together(other: str) -> None:
     ("wanted", "advice"),
     [("0.11.0", "install 0.10"), ("1.9.0", "0.10"), ("0.7.9", "goes back")],
 )
-def test_a_longer_step_is_refused(wanted: str, advice: str) -> None:
+def test_skipping_a_minor_version_is_rejected(wanted: str, advice: str) -> None:
     with pytest.raises(FailedPrecondition, match=advice):
         releases.check_step("0.9.2", wanted)
 
@@ -41,7 +41,7 @@ def test_a_host_may_catch_up_but_not_run_ahead() -> None:
         releases.check_peer("0.3.0", "0.4.0", "m1", "0.2.0")
 
 
-def test_the_format_rises_to_what_every_manager_has() -> None:
+def test_format_rises_to_the_newest_that_all_managers_support() -> None:
     worker = NodeRelease(id="w", hostname="w", is_manager=False)
     nodes = [manager("a"), manager("b", newest=Format(2, (3, 6))), worker]
     status = upgrade_status(nodes, Format())
@@ -54,13 +54,13 @@ def test_the_format_rises_to_what_every_manager_has() -> None:
     ("version", "obstacle"),
     [("", "not answer"), ("0.1.0", "runs 0.1.0"), ("0.2.0", "not ready")],
 )
-def test_one_manager_holds_the_format_back(version: str, obstacle: str) -> None:
+def test_one_manager_can_block_the_format_upgrade(version: str, obstacle: str) -> None:
     status = upgrade_status([manager("a"), manager("b", version, None)], Format())
     assert status.rises_to is None
     assert obstacle in status.obstacles[0]
 
 
-def test_a_manager_that_cannot_follow_a_rise_is_named() -> None:
+def test_manager_lacking_the_current_format_is_named() -> None:
     assert "a lacks format" in upgrade_status([manager("a", newest=OLD)], NEW).obstacles[0]
 
 

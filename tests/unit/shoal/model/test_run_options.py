@@ -1,4 +1,4 @@
-"""Flags of `docker run` for services: what each asks for, and what would be right instead."""
+"""`docker run` flags for services: their effect, and the errors for invalid values."""
 
 import pytest
 
@@ -14,7 +14,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.run_options import join_values, run_options, with_run_options
 
 
-def test_flags_are_those_of_labels_with_the_prefix() -> None:
+def test_run_options_come_from_shoal_run_labels() -> None:
     labels = {"shoal.run.pid": "host", "shoal.rebalance": "true", "a": "b"}
     assert run_options(labels) == {"pid": "host"}
 
@@ -36,13 +36,13 @@ def test_flags_are_those_of_labels_with_the_prefix() -> None:
         ("device-cgroup-rule", "c 1:3 r", HostConfig(device_cgroup_rules=("c 1:3 r",))),
     ],
 )
-def test_a_flag_means_what_it_means_for_docker_run(
+def test_flag_maps_to_the_same_host_config_as_docker_run(
     flag: str, value: str, expected: HostConfig
 ) -> None:
     assert with_run_options(HostConfig(), {flag: value}) == expected
 
 
-def test_devices_and_what_the_spec_has_asked_for_stays() -> None:
+def test_devices_are_parsed_and_existing_options_are_kept() -> None:
     asked = {
         "device": "/dev/fuse,/dev/a:/dev/b,/dev/c:r,/dev/d:/dev/e:rw",
         "security-opt": "x=y",
@@ -61,7 +61,7 @@ def test_devices_and_what_the_spec_has_asked_for_stays() -> None:
     )
 
 
-def test_devices_by_their_vendors_names() -> None:
+def test_cdi_device_names_become_device_requests() -> None:
     made = with_run_options(HostConfig(), {"device": "nvidia.com/gpu=all,/dev/fuse"})
     assert made.device_requests == (
         DeviceRequest(driver="cdi", device_ids=("nvidia.com/gpu=all",)),
@@ -95,12 +95,12 @@ def test_devices_by_their_vendors_names() -> None:
         ("publish", "127.0.0.1:80800:80", "is not a valid port mapping"),
     ],
 )
-def test_a_wrong_value_is_refused(flag: str, value: str, sentence: str) -> None:
+def test_invalid_value_is_rejected(flag: str, value: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         with_run_options(HostConfig(), {flag: value})
 
 
-def test_flags_whose_values_have_parts() -> None:
+def test_flags_with_compound_values_are_parsed() -> None:
     options = {
         "annotation": join_values(["list=a,b", "one=c"]),
         "blkio-weight-device": "/dev/sda:400",

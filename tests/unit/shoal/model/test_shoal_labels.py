@@ -1,4 +1,4 @@
-"""Labels that Shoal obeys: a slip of the pen is refused with what would be right."""
+"""Shoal's own labels: typos are rejected with a hint."""
 
 from datetime import timedelta
 
@@ -19,9 +19,10 @@ from shoal.model.validate.service import check_service
 from tests.builders import make_spec
 
 
-def test_lengths_of_time_and_switches() -> None:
+def test_duration_and_boolean_labels_are_parsed() -> None:
     assert update_deadline({UPDATE_DEADLINE: " 1h30m "}) == timedelta(minutes=90)
-    assert update_deadline({UPDATE_DEADLINE: "999999999h"}) is None  # once accepted
+    # earlier versions accepted it
+    assert update_deadline({UPDATE_DEADLINE: "999999999h"}) is None
     assert update_deadline({}) is None
     assert is_on({REBALANCE: "True"}, REBALANCE)
     assert not is_on({REBALANCE: "yes"}, REBALANCE)
@@ -40,13 +41,13 @@ def test_lengths_of_time_and_switches() -> None:
         ("shoal.rebalanced", "true", "there is no such label: .*shoal.rebalance"),
     ],
 )
-def test_what_cannot_be_obeyed_is_refused(name: str, value: str, sentence: str) -> None:
+def test_invalid_label_is_rejected_with_a_hint(name: str, value: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence) as refused:
         check_service(replace(make_spec(), labels={name: value}))
     assert refused.value.field == f"Labels.{name}"
 
 
-def test_only_replicated_services_move_tasks() -> None:
+def test_only_replicated_services_can_rebalance() -> None:
     check_service(make_spec(labels={REBALANCE: "true", "other.shoal": "x"}))
     everywhere = make_spec(mode=ServiceMode(global_=Global()), labels={REBALANCE: "true"})
     with pytest.raises(InvalidArgument, match="only replicated services"):

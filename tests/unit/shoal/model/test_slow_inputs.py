@@ -1,4 +1,4 @@
-"""Inputs that take a careless check hours."""
+"""Inputs that would take a naive validator hours."""
 
 import pytest
 
@@ -12,27 +12,27 @@ from shoal.model.validate.network import check_name
 from shoal.model.validate.service import check_service
 
 
-def test_a_long_name_with_a_wrong_end() -> None:
+def test_long_name_with_invalid_last_character_is_rejected_quickly() -> None:
     with pytest.raises(InvalidArgument, match="DNS name"):
         check_service(ServiceSpec(name="a" * 60 + "."))
     with pytest.raises(InvalidArgument, match="DNS name"):
         check_name("a" * 60 + ".")
 
 
-def test_a_tag_with_an_open_placeholder() -> None:
+def test_tag_with_unclosed_placeholder_is_checked_quickly() -> None:
     assert logging_fault("local", {"tag": "{{" + " " * 100_000}) is None
 
 
 @pytest.mark.parametrize(
     "text", ["{{A}}" * 99, "{{join" + " A" * 99 + "}}"], ids=["row", "join"]
 )
-def test_a_template_that_repeats_a_long_label(text: str) -> None:
+def test_template_output_size_is_limited(text: str) -> None:
     context = Context(service_labels={"a": "a" * 100_000})
     with pytest.raises(InvalidArgument, match="more than 8 MiB"):
         expand(text.replace("A", ".Service.Labels.a"), context)
 
 
-def test_expanded_variables_count_together() -> None:
+def test_size_limit_applies_to_all_expanded_variables_together() -> None:
     context = Context(service_labels={"a": "a" * 100_000})
     assert (
         expand_container(ContainerSpec(env=("A={{.Task.Slot}}",) * 9000), context).env[0]

@@ -1,4 +1,4 @@
-"""When a store counts as full, and when its file is worth copying."""
+"""When a store counts as full, and when it is worth defragmenting."""
 
 import pytest
 
@@ -15,11 +15,11 @@ def test_new_objects_leave_room_for_the_cluster() -> None:
     there = usage(32 * MIB, 28 * MIB, 28 * MIB)
     assert there.has_room(0)
     assert not there.has_room(MIB)
-    assert not usage(32 * MIB, 31 * MIB, 8 * MIB).has_room(1024)  # etcd looks at the file
-    assert usage(0, 31 * MIB, 31 * MIB).has_room(MIB)  # nobody knows
+    assert not usage(32 * MIB, 31 * MIB, 8 * MIB).has_room(1024)  # etcd checks the file size
+    assert usage(0, 31 * MIB, 31 * MIB).has_room(MIB)  # unknown quota
 
 
-def test_it_is_said_from_80_percent_on() -> None:
+def test_store_warning_starts_at_80_percent() -> None:
     assert not store_warning(usage(100 * MIB, 0, 79 * MIB), "m1")
     said = store_warning(usage(100 * MIB, 0, 81 * MIB), "m1")
     assert "81% full (81.0 of 100.0 MiB) on m1" in said
@@ -36,7 +36,7 @@ def test_it_is_said_from_80_percent_on() -> None:
         (usage(4 * GIB, 3900 * MIB, 3 * GIB), True),
     ],
 )
-def test_when_a_file_is_defragmented(found: StoreUsage, due: bool) -> None:
+def test_defragmentation_depends_on_size_and_quota(found: StoreUsage, due: bool) -> None:
     assert found.defragmentation_due is due
 
 

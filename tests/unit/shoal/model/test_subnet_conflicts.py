@@ -1,4 +1,4 @@
-"""What hosts route by themselves, and subnets that meet it."""
+"""Host routes, and cluster subnets that overlap them."""
 
 from ipaddress import ip_network
 
@@ -14,7 +14,7 @@ from shoal.model.subnet_conflicts import (
 
 
 def told(*routes: str) -> tuple[str, ...]:
-    return specific_routes(ip_network(each) for each in routes)
+    return specific_routes(ip_network(route) for route in routes)
 
 
 @pytest.mark.parametrize(
@@ -29,13 +29,13 @@ def told(*routes: str) -> tuple[str, ...]:
         (("10.0.0.0/9", "192.0.2.0/25", "192.0.2.128/25"), ("10.0.0.0/9", "192.0.2.0/24")),
     ],
 )
-def test_routes_that_say_where_somebody_is(
+def test_default_broad_and_link_local_routes_are_ignored(
     routes: tuple[str, ...], expected: tuple[str, ...]
 ) -> None:
     assert told(*routes) == expected
 
 
-def test_many_routes_become_fewer_and_wider_ones() -> None:
+def test_many_routes_are_aggregated() -> None:
     found = told(*(f"10.{n // 100}.{n % 100 * 2}.1/32" for n in range(5000)))
     assert 1 < len(found) <= MAX_ROUTES
     assert all(
@@ -44,8 +44,8 @@ def test_many_routes_become_fewer_and_wider_ones() -> None:
     )
 
 
-def test_the_widest_routes_give_way_first() -> None:
-    routes = [ip_network(each) for each in ("10.0.0.0/9", "10.1.0.0/16", "10.128.0.0/9")]
+def test_widest_routes_are_ignored_first() -> None:
+    routes = [ip_network(text) for text in ("10.0.0.0/9", "10.1.0.0/16", "10.128.0.0/9")]
     seen: list[list[str]] = []
 
     def find(met: list[AnyNetwork]) -> str | None:
@@ -57,7 +57,7 @@ def test_the_widest_routes_give_way_first() -> None:
     assert find_avoiding_routes(routes, lambda met: None) is None
 
 
-def test_a_sentence_for_each_route_that_a_subnet_meets() -> None:
+def test_each_overlapping_route_gets_one_warning() -> None:
     subnets = {
         "10.1.0.0/16": "network a",
         "10.1.2.0/24": "network b",

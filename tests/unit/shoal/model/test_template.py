@@ -1,4 +1,4 @@
-"""Placeholders: what they stand for, what is refused."""
+"""Template placeholders: their values, and invalid ones."""
 
 import pytest
 
@@ -25,12 +25,12 @@ def test_placeholders_are_replaced(text: str, expanded: str) -> None:
 @pytest.mark.parametrize(
     "text", ["{{.Nope}}", "{{.Service.Labels.nope}}", "{{if .Task.Slot}}x{{end}}", "{{env A}}"]
 )
-def test_what_is_not_understood_is_refused(text: str) -> None:
+def test_unsupported_template_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid template"):
         expand(text, CONTEXT, {"env": str})
 
 
-def test_a_payload_may_use_every_label_and_function() -> None:
+def test_secret_template_may_use_any_label_and_function() -> None:
     check_payload_template('{{.Service.Labels.any}} {{secret "a"}} {{config "b"}} {{env "c"}}')
     with pytest.raises(InvalidArgument):
         check_payload_template("{{range .Service.Labels}}{{end}}")

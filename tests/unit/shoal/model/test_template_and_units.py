@@ -1,4 +1,4 @@
-"""Placeholders in a container's spec, sizes, and what holds where nothing was said."""
+"""Container spec templates, sizes, durations and defaults."""
 
 from datetime import timedelta
 
@@ -59,7 +59,7 @@ CONTEXT = Context(
         ('{{`{{.Other}}`}} {{ "}}" }}', "{{.Other}} }}"),
     ],
 )
-def test_placeholders(text: str, expanded: str) -> None:
+def test_placeholders_are_expanded(text: str, expanded: str) -> None:
     assert expand(text, CONTEXT) == expanded
 
 
@@ -71,13 +71,13 @@ def test_placeholders(text: str, expanded: str) -> None:
         ("{{if .Task.Slot}}x{{end}}", "{{if .Task.Slot}} is not understood"),
     ],
 )
-def test_wrong_ones_say_what_is_wrong(text: str, sentence: str) -> None:
+def test_invalid_placeholder_is_explained(text: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         expand(text, CONTEXT)
     assert sentence in str(caught.value)
 
 
-def test_the_places_that_hold_placeholders() -> None:
+def test_only_hostname_env_values_and_mounts_are_expanded() -> None:
     slot = "{{.Task.Slot}}"
     spec = ContainerSpec(
         hostname=f"h{slot}",
@@ -113,12 +113,12 @@ def test_the_places_that_hold_placeholders() -> None:
     ("text", "size"),
     [("512", 512), ("10m", 10 << 20), ("1.5GiB", 3 << 29), (" 2 kb ", 2048), ("1T", 1 << 40)],
 )
-def test_sizes(text: str, size: int) -> None:
+def test_sizes_are_parsed(text: str, size: int) -> None:
     assert parse_size(text) == size
 
 
 @pytest.mark.parametrize("text", ["", "m", "1x", "-1m", "1,5g", "9" * 5000, "\u0661m"])
-def test_what_is_no_size(text: str) -> None:
+def test_invalid_size_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid size"):
         parse_size(text)
 
@@ -126,7 +126,7 @@ def test_what_is_no_size(text: str) -> None:
 # -- defaults ----------------------------------------------------------------------------------
 
 
-def test_modes() -> None:
+def test_mode_defaults_to_replicated() -> None:
     assert mode_of(make_spec()) is Mode.REPLICATED
     assert mode_of(make_spec(mode=ServiceMode(global_=Global()))) is Mode.GLOBAL
     assert mode_of(make_spec(mode=ServiceMode(global_job=GlobalJob()))) is Mode.GLOBAL_JOB
@@ -141,12 +141,14 @@ def test_modes() -> None:
         (ReplicatedJob(max_concurrent=0, total_completions=5), (5, 5)),
     ],
 )
-def test_the_size_of_a_job(job: ReplicatedJob, size: tuple[int, int]) -> None:
+def test_job_completions_and_concurrency_have_defaults(
+    job: ReplicatedJob, size: tuple[int, int]
+) -> None:
     found = job_size(make_spec(mode=ServiceMode(replicated_job=job)))
     assert (found.completions, found.concurrent) == size
 
 
-def test_restart_policy() -> None:
+def test_restart_policy_has_defaults() -> None:
     plain = restart_rule(make_spec())
     assert (plain.condition, plain.delay) == (RestartCondition.ANY, timedelta(seconds=5))
     assert (plain.max_attempts, plain.window) == (0, timedelta())
@@ -159,7 +161,7 @@ def test_restart_policy() -> None:
     assert restart_rule(job).delay == timedelta(seconds=5)
 
 
-def test_update_settings() -> None:
+def test_update_and_rollback_settings_have_defaults() -> None:
     absent = update_rule(make_spec())
     assert (absent.parallelism, absent.monitor) == (1, timedelta(seconds=5))
     zero = update_rule(make_spec(update=UpdateConfig()))
@@ -179,7 +181,7 @@ def test_update_settings() -> None:
     assert update_rule(wrong).deadline == timedelta(minutes=5, seconds=5)
 
 
-def test_grace_and_history() -> None:
+def test_grace_period_and_history_limit_have_defaults() -> None:
     assert stop_grace_period(TaskSpec()) == timedelta(seconds=10)
     given = TaskSpec(container_spec=ContainerSpec(stop_grace_period=2 * SECOND))
     assert stop_grace_period(given) == timedelta(seconds=2)
@@ -198,7 +200,7 @@ def test_grace_and_history() -> None:
         (7200, "2h0m0s"),
     ],
 )
-def test_a_length_of_time_as_go_prints_it(seconds: float, text: str) -> None:
+def test_duration_is_formatted_like_go(seconds: float, text: str) -> None:
     assert go_duration(seconds) == text
 
 
@@ -215,14 +217,14 @@ def test_a_length_of_time_as_go_prints_it(seconds: float, text: str) -> None:
         ("2562047h", 2562047 * 3600 * SECOND),
     ],
 )
-def test_durations(text: str, nanoseconds: int) -> None:
+def test_durations_are_parsed(text: str, nanoseconds: int) -> None:
     assert parse_duration(text) == nanoseconds
 
 
 @pytest.mark.parametrize(
     "text", ["", "5", "soon", "-1s", "1 h", "1x", ".s", "\u0661s", "9" * 10**6]
 )
-def test_what_is_no_duration(text: str) -> None:
+def test_invalid_duration_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="is no duration such as 500ms or 1h30m"):
         parse_duration(text)
 

@@ -49,7 +49,7 @@ def test_public_address_behind_nat_outlives_a_new_private_one(tmp_path: Path) ->
     assert config.own_address == config.listen_address == "127.0.0.5"
 
 
-def test_address_that_was_taken_for_nat_is_used_once_the_host_has_it(tmp_path: Path) -> None:
+def test_address_assumed_to_be_nat_is_used_once_the_host_has_it(tmp_path: Path) -> None:
     saved = Advertised(address="127.0.0.3", local_address="127.0.0.5")
     config, _ = start(tmp_path, "127.0.0.5", saved)
     assert (config.own_address, config.local_address) == ("127.0.0.3", "")

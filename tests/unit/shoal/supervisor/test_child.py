@@ -1,13 +1,13 @@
-"""How long a dead child stays dead."""
+"""The restart delay of a child that exits."""
 
 from shoal.supervisor.child import restart_delay
 
 
-def test_the_first_death_is_followed_at_once() -> None:
+def test_first_failure_restarts_immediately() -> None:
     assert restart_delay(1) == 0.0
 
 
-def test_pauses_grow_to_five_seconds_and_stay_there() -> None:
+def test_restart_delay_grows_to_at_most_five_seconds() -> None:
     pauses = [restart_delay(deaths) for deaths in range(2, 40)]
     assert pauses[:4] == [0.1, 0.2, 0.4, 0.8]
     assert pauses == sorted(pauses)

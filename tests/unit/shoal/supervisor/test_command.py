@@ -1,4 +1,4 @@
-"""Flags of `shoal host` that are more than one word."""
+"""`KEY=VALUE` flags of `shoal host`."""
 
 import argparse
 
@@ -13,9 +13,9 @@ def parse(*words: str) -> argparse.Namespace:
     return parser.parse_args(words)
 
 
-def test_pairs_are_collected(capsys: pytest.CaptureFixture[str]) -> None:
+def test_repeated_key_value_flags_are_collected(capsys: pytest.CaptureFixture[str]) -> None:
     flag = "--credential-helpers"
-    assert parse().credential_helpers is None  # so that the file's count
+    assert parse().credential_helpers is None  # so that the config file's value applies
     found = parse(flag, "r.example=ecr-login", f"{flag}=default=pass").credential_helpers
     assert found == {"r.example": "ecr-login", "default": "pass"}
     with pytest.raises(SystemExit):

@@ -1,4 +1,4 @@
-"""Roles survive, damage is named."""
+"""Saving and loading `roles.json`."""
 
 from pathlib import Path
 
@@ -19,22 +19,22 @@ def test_a_host_without_roles_is_a_worker(tmp_path: Path) -> None:
     )
 
 
-def test_roles_come_back_as_saved(tmp_path: Path) -> None:
+def test_roles_round_trip_through_the_file(tmp_path: Path) -> None:
     file = tmp_path / "roles.json"
     roles = DesiredProcesses(manager=True, etcd=EtcdCommand(("etcd", "--name=a"), {"A": "b"}))
     save_desired_processes(file, roles)
     assert load_desired_processes(file) == roles
 
 
-def test_damage_is_named(tmp_path: Path) -> None:
+def test_damaged_file_is_reported(tmp_path: Path) -> None:
     file = tmp_path / "roles.json"
     file.write_text("{")
     with pytest.raises(FailedPrecondition, match="is damaged"):
         load_desired_processes(file)
 
 
-def test_a_full_disk_keeps_no_manager_from_leaving(tmp_path: Path) -> None:
-    """What is written has its blocks already, as far as the file goes."""
+def test_saving_roles_uses_preallocated_disk_space(tmp_path: Path) -> None:
+    """So a manager can leave the cluster even if the disk is full."""
     file, spare = tmp_path / "roles.json", tmp_path / "roles.json.new"
     save_desired_processes(
         file, DesiredProcesses(manager=True, etcd=EtcdCommand(("etcd", "x" * 2000)))

@@ -1,4 +1,4 @@
-"""What the host process keeps for the agent."""
+"""File descriptors that the supervisor keeps for the agent."""
 
 import os
 import resource
@@ -19,7 +19,7 @@ def _many_descriptors() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("_many_descriptors")
-def test_a_bounded_number_is_kept() -> None:
+def test_number_of_kept_descriptors_is_limited() -> None:
     kept = KeptDescriptors()
     read, write = os.pipe()
     try:

@@ -1,4 +1,4 @@
-"""Names parse, print and fail as Docker's reference package has them."""
+"""Image references parse, print and fail as in Docker's reference package."""
 
 import contextlib
 
@@ -34,7 +34,7 @@ _HEX = "a" * 64
         ),
     ],
 )
-def test_forms(text: str, full: str, familiar: str) -> None:
+def test_reference_has_full_and_familiar_forms(text: str, full: str, familiar: str) -> None:
     parsed = parse_reference(text)
     assert parsed.full == full
     assert parsed.familiar == familiar
@@ -62,13 +62,13 @@ def test_forms(text: str, full: str, familiar: str) -> None:
         (f"x@md5:{'a' * 32}", "unsupported digest algorithm"),
     ],
 )
-def test_refused(text: str, sentence: str) -> None:
+def test_invalid_reference_is_rejected(text: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         parse_reference(text)
     assert sentence in str(caught.value)
 
 
-def test_the_default_tag_is_added_only_where_nothing_says_which() -> None:
+def test_default_tag_is_added_only_without_tag_or_digest() -> None:
     assert parse_reference("x").tagged().familiar == "x:latest"
     assert parse_reference("x:1").tagged().familiar == "x:1"
     assert parse_reference(f"x@sha256:{_HEX}").tagged().familiar == f"x@sha256:{_HEX}"
@@ -87,13 +87,13 @@ _references = st.builds(
 
 
 @given(_references)
-def test_both_forms_parse_back_to_the_same(reference: Reference) -> None:
+def test_full_and_familiar_forms_round_trip(reference: Reference) -> None:
     assert parse_reference(reference.full) == reference
     assert parse_reference(reference.familiar) == reference
 
 
 @given(st.text(max_size=40))
-def test_any_text_either_parses_or_is_refused_with_a_sentence(text: str) -> None:
+def test_any_text_parses_or_raises_invalid_argument(text: str) -> None:
     with contextlib.suppress(InvalidArgument):
         parsed = parse_reference(text)
         assert parse_reference(parsed.familiar) == parsed
@@ -111,5 +111,7 @@ def test_any_text_either_parses_or_is_refused_with_a_sentence(text: str) -> None
         (f"x@sha256:{_HEX}", "latest", f"x:latest@sha256:{_HEX}"),
     ],
 )
-def test_a_tag_beside_a_name_replaces_its_own(name: str, tag: str, meant: str) -> None:
+def test_separate_tag_or_digest_overrides_the_reference(
+    name: str, tag: str, meant: str
+) -> None:
     assert with_tag(name, tag) == meant

@@ -26,7 +26,9 @@ from shoal.model.formats.path_patterns import PathPattern
         ("a\\", ["a\\"], ["a"]),
     ],
 )
-def test_matches(pattern: str, matched: list[str], others: list[str]) -> None:
+def test_pattern_matches_only_the_expected_paths(
+    pattern: str, matched: list[str], others: list[str]
+) -> None:
     found = PathPattern(pattern)
     assert [path for path in (*matched, *others) if found.matches(path)] == matched
 
@@ -34,6 +36,6 @@ def test_matches(pattern: str, matched: list[str], others: list[str]) -> None:
 @pytest.mark.parametrize(
     "pattern", ["*a" * 500 + "b", "*" * 60_000 + "b", "**/" * 20_000 + "b"]
 )
-def test_no_pattern_takes_long(pattern: str) -> None:
-    """With a matcher that goes back and tries again, the first would not end."""
+def test_pathological_patterns_match_quickly(pattern: str) -> None:
+    """A backtracking matcher would never finish the first pattern."""
     assert not PathPattern(pattern).matches("a" * 4000 + "x")

@@ -30,11 +30,11 @@ def header(value: object) -> str:
         {"USERNAME": "me", "password": "päss?>", "identitytoken": None, "unknown": 7},
     ],
 )
-def test_keys_in_any_case_and_nulls(sent: object) -> None:
+def test_keys_are_case_insensitive_and_nulls_are_ignored(sent: object) -> None:
     assert decode_auth(header(sent)) == ME
 
 
-def test_both_alphabets_with_and_without_padding() -> None:
+def test_both_base64_alphabets_decode_with_or_without_padding() -> None:
     content = json.dumps({"username": "me", "password": "päss?>"}, ensure_ascii=False).encode()
     plain, safe = base64.b64encode(content).decode(), base64.urlsafe_b64encode(content).decode()
     assert "/" in plain or "+" in plain
@@ -42,24 +42,24 @@ def test_both_alphabets_with_and_without_padding() -> None:
         assert decode_auth(text) == ME
 
 
-def test_tokens() -> None:
+def test_identity_and_registry_tokens_are_decoded() -> None:
     assert decode_auth(header({"IdentityToken": "t"})) == RegistryAuth(identity_token="t")
     assert decode_auth(header({"registrytoken": "t"})) == RegistryAuth(registry_token="t")
 
 
 @pytest.mark.parametrize("sent", [{}, None, {"username": "", "email": "a@b"}, {"auth": ""}])
-def test_nobody_is_logged_in(sent: object) -> None:
+def test_empty_credentials_decode_to_none(sent: object) -> None:
     assert decode_auth(header(sent)) is None
     assert decode_auth("") is None
 
 
 @pytest.mark.parametrize("text", ["!!", "a", "e3t7", header([1]), header({"username": 7})])
-def test_what_cannot_be_read(text: str) -> None:
+def test_malformed_header_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid X-Registry-Auth header"):
         decode_auth(text)
 
 
-def test_a_registry_is_found_by_its_name_or_an_address() -> None:
+def test_credentials_are_found_by_registry_name_or_url() -> None:
     hub = RegistryAuth(username="hub")
     sent = {
         "https://index.docker.io/v1/": {"Username": "hub"},
@@ -74,7 +74,7 @@ def test_a_registry_is_found_by_its_name_or_an_address() -> None:
     assert registry_of("index.docker.io") == registry_of("") == "docker.io"
 
 
-def test_what_is_encoded_is_decoded_and_older_agents_read_it() -> None:
+def test_encoded_auth_round_trips_in_the_old_format() -> None:
     assert decode_auth(encode_auth(ME)) == ME
     fields = json.loads(base64.urlsafe_b64decode(encode_auth(ME)))
     assert fields == {"username": "me", "password": "päss?>"}

@@ -1,4 +1,4 @@
-"""Files of people, however their editors have saved them."""
+"""Decoding user files, whichever encoding an editor saved them in."""
 
 import pytest
 
@@ -15,11 +15,11 @@ TEXT = 'name = "Zoë"\r\n'
 @pytest.mark.parametrize(
     "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"]
 )
-def test_what_a_file_tells_of_itself(encoding: str) -> None:
+def test_unicode_encodings_are_detected(encoding: str) -> None:
     assert decode_text(TEXT.encode(encoding), "f") == TEXT
 
 
-def test_marks() -> None:
+def test_byte_order_marks_are_detected() -> None:
     assert has_byte_order_mark("a".encode("utf-16"))
     assert has_byte_order_mark("a".encode("utf-8-sig"))
     assert not has_byte_order_mark(b"a")
@@ -27,7 +27,7 @@ def test_marks() -> None:
     assert decode_text(b"", "f") == ""
 
 
-def test_a_code_page_is_named_not_guessed() -> None:
+def test_legacy_code_page_is_rejected_with_a_hint() -> None:
     with pytest.raises(InvalidArgument) as refused:
         decode_text(b"# a\n" + TEXT.encode("cp1252"), "host.toml")
     assert str(refused.value) == (
@@ -37,16 +37,16 @@ def test_a_code_page_is_named_not_guessed() -> None:
     assert decode_text(b"# \xeb\n", "Dockerfile", replace=True) == "# \ufffd\n"
 
 
-def test_half_a_character() -> None:
+def test_truncated_utf_16_is_rejected() -> None:
     with pytest.raises(InvalidArgument, match="f is marked as UTF-16 but cannot be decoded"):
         decode_text("a".encode("utf-16") + b"\0", "f")
 
 
-def test_ends_of_lines() -> None:
+def test_bare_cr_line_endings_are_converted_and_crlf_is_kept() -> None:
     assert decode_text(b"a\rb\r", "f") == "a\nb\n"
     assert decode_text(b"a\r\nb\r\n", "f") == "a\r\nb\r\n"
 
 
-def test_blanks_that_are_none() -> None:
+def test_no_break_space_gets_a_hint() -> None:
     assert "no-break space" in no_break_space_hint("a\u00a0b")
     assert no_break_space_hint("a b") == ""

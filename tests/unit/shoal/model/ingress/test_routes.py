@@ -1,4 +1,4 @@
-"""Labels as people write them, and the sentences for wrong ones."""
+"""Parsing of routing labels, and the errors for invalid ones."""
 
 import re
 
@@ -34,7 +34,7 @@ def test_domains_are_normalized_as_browsers_send_them() -> None:
         ("a," * 101, "at most 100"),
     ],
 )
-def test_a_wrong_domain_label_is_explained(text: str, sentence: str) -> None:
+def test_invalid_domain_label_is_explained(text: str, sentence: str) -> None:
     with pytest.raises(ValueError, match=re.escape(sentence)):
         parse_routes(text)
 
@@ -72,7 +72,7 @@ def test_domains_are_extracted_from_a_rule(text: str, targets: list[tuple[str, s
         ("routers.web.priority", "high", "whole number"),
     ],
 )
-def test_a_router_with_a_wrong_label_leads_nowhere(
+def test_router_with_invalid_label_has_no_backend(
     label: str, value: str, sentence: str
 ) -> None:
     routes = routes_of(labelled("web", http=RULE | {label: value}))
@@ -89,14 +89,14 @@ def test_a_router_with_a_wrong_label_leads_nowhere(
         ("http, https", ("http", "https")),
     ],
 )
-def test_entry_points_keep_their_usual_names(names: str, schemes: tuple[str, ...]) -> None:
+def test_common_entry_point_names_map_to_schemes(names: str, schemes: tuple[str, ...]) -> None:
     spec = labelled("web", http=RULE | {"routers.web.entrypoints": names})
     assert routes_of(spec).routers[0].schemes == schemes
     assert urls_of(spec) == (f"{schemes[-1]}://a.test",)
     assert certificate_names(spec) == ("a.test",) * ("https" in schemes)
 
 
-def test_domains_get_certificates_too() -> None:
+def test_tls_domains_get_certificates_too() -> None:
     spec = labelled("web", "b.test", RULE | {"routers.web.tls.domains[0].sans": "*.A.test"})
     assert certificate_names(spec) == ("*.a.test", "a.test", "b.test")
 

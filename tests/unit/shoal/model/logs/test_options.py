@@ -1,4 +1,4 @@
-"""Which ways to log there are, and what is said with a line."""
+"""Log drivers and options, and the details attached to each line."""
 
 import pytest
 
@@ -15,11 +15,11 @@ LOGGED = LogSource(
 
 
 @pytest.mark.parametrize("driver", ["", "json-file", "local", "none"])
-def test_drivers_that_there_are(driver: str) -> None:
+def test_builtin_drivers_are_accepted(driver: str) -> None:
     assert logging_fault(driver, {}) is None
 
 
-def test_rotation_and_details_pass() -> None:
+def test_rotation_and_detail_options_are_accepted() -> None:
     said = {"max-size": "10m", "max-file": "3", "compress": "true", "mode": "non-blocking"}
     said |= {"max-buffer-size": "4m", "labels": "a", "env-regex": "^A", "tag": "{{.Name}}"}
     for driver in ("", "json-file", "local", "none"):
@@ -47,7 +47,7 @@ def test_rotation_and_details_pass() -> None:
         ("json-file", "labels-regex", "(", "not a valid regular expression", False),
     ],
 )
-def test_what_is_refused(
+def test_invalid_local_log_option_is_rejected(
     driver: str, option: str, value: str, sentence: str, missing: bool
 ) -> None:
     found = logging_fault(driver, {option: value})
@@ -56,7 +56,7 @@ def test_what_is_refused(
     assert sentence in found.sentence
 
 
-def test_a_driver_that_there_is_not() -> None:
+def test_unsupported_driver_error_lists_the_supported_ones() -> None:
     found = logging_fault("splunk", {})
     assert found is not None
     assert found.unsupported
@@ -79,7 +79,7 @@ def test_a_driver_that_there_is_not() -> None:
         ("fluentd", {"fluentd-request-ack": "true", "fluentd-retry-wait": "1s500ms"}),
     ],
 )
-def test_lines_can_be_sent_elsewhere(driver: str, options: dict[str, str]) -> None:
+def test_remote_log_driver_options_are_accepted(driver: str, options: dict[str, str]) -> None:
     assert logging_fault(driver, options) is None
 
 
@@ -104,7 +104,7 @@ def test_lines_can_be_sent_elsewhere(driver: str, options: dict[str, str]) -> No
         ("journald", "syslog-address", "udp://a", "unknown log opt", False),
     ],
 )
-def test_what_is_refused_of_those(
+def test_invalid_remote_driver_option_is_rejected(
     driver: str, option: str, value: str, sentence: str, missing: bool
 ) -> None:
     found = logging_fault(driver, {option: value})
@@ -113,14 +113,14 @@ def test_what_is_refused_of_those(
     assert sentence in found.sentence
 
 
-def test_compression_is_for_datagrams() -> None:
+def test_gelf_compression_requires_udp() -> None:
     options = {"gelf-address": "tcp://a:1", "gelf-compression-type": "gzip"}
     found = logging_fault("gelf", options)
     assert found is not None
     assert "gelf-address=udp" in found.sentence
 
 
-def test_what_is_said_with_a_line() -> None:
+def test_details_contain_selected_labels_and_variables() -> None:
     assert log_details({}, LOGGED) == {}
     assert log_details({"labels": "tier,none", "env": "COLOR,BARE"}, LOGGED) == {
         "tier": "front",
@@ -132,13 +132,13 @@ def test_what_is_said_with_a_line() -> None:
     }
 
 
-def test_a_tag_may_name_labels() -> None:
+def test_tag_template_can_use_labels() -> None:
     tag = '{{index .ContainerLabels "tier"}}{{ index .ContainerLabels `no` }}{{.ContainerName}}'
     assert logging_fault("local", {"tag": tag}) is None
     assert log_details({"tag": tag}, LOGGED) == {"tag": "front/web"}
 
 
-def test_a_tag_is_a_template() -> None:
+def test_tag_template_expands_container_fields() -> None:
     tag = "{{.Name}}/{{ .ID }}/{{.ImageName}}/{{.ImageID}}"
     said = log_details({"tag": tag}, LOGGED)["tag"]
     assert said == "web/abababababab/demo/web:1/cdcdcdcdcdcd"
@@ -147,7 +147,7 @@ def test_a_tag_is_a_template() -> None:
     }
 
 
-def test_a_pattern_that_would_backtrack_selects() -> None:
+def test_backtracking_regex_still_selects_labels() -> None:
     labels = {"a" * 99: "all", "a" * 99 + "!": "nearly"}
     source = LogSource(id="", name="", image_id="", image="", labels=labels)
     assert list(log_details({"labels-regex": "(a+)+$"}, source).values()) == ["all"]
@@ -156,7 +156,7 @@ def test_a_pattern_that_would_backtrack_selects() -> None:
 @pytest.mark.parametrize(
     "pattern", ["^((?!IZ).)*$", "^(?:(?!IZ|KEY|PASS).)+$", "^(?!.*(IZ|TOKEN|PASSWORD|KEY)).*$"]
 )
-def test_the_usual_pattern_for_all_but_a_word(pattern: str) -> None:
+def test_negative_lookahead_regex_excludes_a_word(pattern: str) -> None:
     assert logging_fault("local", {"env-regex": pattern}) is None
     assert log_details({"env-regex": pattern}, LOGGED) == {"COLOR": "red"}
 
@@ -169,7 +169,7 @@ def test_a_match_that_times_out_is_reported_in_the_details() -> None:
     assert "takes too long" in details["labels-regex-error"]
 
 
-def test_a_stored_pattern_that_is_too_large_keeps_no_task_from_starting() -> None:
+def test_oversized_stored_regex_is_dropped_from_the_options() -> None:
     stored = {"env-regex": "a{999999}", "labels-regex": "^t", "tag": "("}
     assert logging_fault("local", stored) is not None
     assert usable_options(stored) == {"labels-regex": "^t", "tag": "("}

@@ -14,7 +14,7 @@ from shoal.model.validate.cluster import check_pools
         (("192.168.0.0/29",), 29),
     ],
 )
-def test_pools_that_networks_can_be_cut_from(pools: tuple[str, ...], size: int) -> None:
+def test_valid_address_pools_are_accepted(pools: tuple[str, ...], size: int) -> None:
     check_pools(pools, size)
 
 
@@ -40,7 +40,7 @@ def test_pools_that_networks_can_be_cut_from(pools: tuple[str, ...], size: int) 
         ),
     ],
 )
-def test_other_pools_are_refused_with_the_field(
+def test_invalid_pools_are_rejected_with_the_field(
     pools: tuple[str, ...], size: int, field: str, sentence: str
 ) -> None:
     with pytest.raises(InvalidArgument) as refused:

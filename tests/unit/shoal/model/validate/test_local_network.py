@@ -1,4 +1,4 @@
-"""What a network of one host may be asked to be."""
+"""Validation of host-local network specs."""
 
 from typing import Any
 
@@ -53,7 +53,7 @@ def spec(**more: Any) -> NetworkSpec:
         },
     ],
 )
-def test_what_a_host_makes(more: dict[str, Any]) -> None:
+def test_valid_local_networks_are_accepted(more: dict[str, Any]) -> None:
     check_local_network(spec(**more))
 
 
@@ -115,7 +115,7 @@ def test_what_a_host_makes(more: dict[str, Any]) -> None:
         ),
     ],
 )
-def test_what_is_wrong_is_named_in_plain_words(more: dict[str, Any], field: str) -> None:
+def test_invalid_spec_error_names_the_field(more: dict[str, Any], field: str) -> None:
     with pytest.raises(InvalidArgument) as refused:
         check_local_network(spec(**more))
     assert refused.value.field == field
@@ -132,7 +132,7 @@ def test_what_is_wrong_is_named_in_plain_words(more: dict[str, Any], field: str)
         ({"Options": {f"{BRIDGE}inhibit_ipv4": "true"}}, "inhibit_ipv4 is not supported"),
     ],
 )
-def test_what_is_not_there_says_so(more: dict[str, Any], sentence: str) -> None:
+def test_unsupported_options_are_unimplemented(more: dict[str, Any], sentence: str) -> None:
     with pytest.raises(Unimplemented, match=sentence):
         check_local_network(spec(**more))
 
@@ -143,12 +143,12 @@ def test_unknown_drivers_and_predefined_names_are_refused() -> None:
             check_local_network(spec(**more))
 
 
-def test_switches_have_defaults() -> None:
+def test_boolean_option_falls_back_to_its_default() -> None:
     assert bool_option({}, ICC, default=True)
     assert not bool_option({ICC: "false"}, ICC, default=True)
 
 
-def test_options_of_nobody_are_kept_and_warned_of() -> None:
+def test_unknown_options_are_accepted_with_a_warning() -> None:
     asked = spec(Options={"team": "blue", ICC: "false"})
     check_local_network(asked)
     assert local_warnings(asked) == ("Options.team has no effect on bridge networks",)
@@ -157,7 +157,7 @@ def test_options_of_nobody_are_kept_and_warned_of() -> None:
     assert local_warnings(other) == ("Options.x has no effect on ipvlan networks",)
 
 
-def test_a_subnet_of_a_family_that_the_network_has_not_is_warned_of() -> None:
+def test_ipv6_subnet_without_enable_ipv6_gets_a_warning() -> None:
     six = {"Config": [{"Subnet": "fd00::/64"}]}
     (said,) = local_warnings(spec(IPAM=six))
     assert said.startswith("IPAM.Config[0].Subnet fd00::/64 has no effect")

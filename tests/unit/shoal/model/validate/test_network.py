@@ -67,7 +67,7 @@ def net(subnet: str = "10.9.0.0/16", **more: Any) -> dict[str, Any]:
         ({"Ingress": True, "IPAM": config(net(Gateway="10.9.0.1"))}, "IPAM.Config[0]"),
     ],
 )
-def test_a_refusal_names_the_field(more: dict[str, Any], field: str) -> None:
+def test_invalid_spec_error_names_the_field(more: dict[str, Any], field: str) -> None:
     with pytest.raises(InvalidArgument) as refused:
         check_network(spec(**more))
     assert refused.value.field == field
@@ -97,14 +97,14 @@ def test_a_refusal_names_the_field(more: dict[str, Any], field: str) -> None:
         ({"Ingress": True, "Options": {MTU: "1400"}}, Unimplemented, MTU),
     ],
 )
-def test_what_is_not_there_is_said(
+def test_unsupported_drivers_and_options_are_rejected(
     more: dict[str, Any], kind: type[Exception], word: str
 ) -> None:
     with pytest.raises(kind, match=word):
         check_network(spec(**more))
 
 
-def test_a_network_on_a_link_of_each_host() -> None:
+def test_cluster_macvlan_network_is_accepted() -> None:
     asked = spec(Driver="macvlan", Options={"parent": "eth0.50", "macvlan_mode": "bridge"})
     check_network(asked)
     assert network_warnings(asked) == ()
@@ -112,7 +112,7 @@ def test_a_network_on_a_link_of_each_host() -> None:
     assert "Options.team has no effect: macvlan networks know only parent" in warning
 
 
-def test_an_option_without_effect_is_warned_of() -> None:
+def test_option_without_effect_gets_a_warning() -> None:
     assert network_warnings(spec(Options={MTU: "1400"})) == ()
     check_network(spec(Options={MTU: "0"}))
     asked = spec(Options={"com.docker.network.driver.overlay.dsr": ""})
@@ -123,7 +123,7 @@ def test_an_option_without_effect_is_warned_of() -> None:
     assert "IPAM.Options.a has no effect" in warning
 
 
-def test_the_right_spelling_of_a_subnet_is_said() -> None:
+def test_subnet_with_host_bits_gets_the_correct_form_suggested() -> None:
     with pytest.raises(InvalidArgument, match=r"it should be 10\.9\.0\.0/24"):
         check_network(spec(IPAM=config(net("10.9.0.77/24"))))
 

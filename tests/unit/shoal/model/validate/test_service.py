@@ -22,7 +22,7 @@ def secret(**file: Any) -> list[dict[str, Any]]:
 
 
 def spec_with(path: str, value: Any) -> ServiceSpec:
-    """A good spec with one thing set."""
+    """Return a valid spec with one field set."""
     raw: dict[str, Any] = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}
     *above, last = path.split(".")
     at = raw
@@ -86,7 +86,7 @@ def spec_with(path: str, value: Any) -> ServiceSpec:
         ("Mode.ReplicatedJob.TotalCompletions", 1 << 40, "Mode.ReplicatedJob.TotalCompletions"),
     ],
 )
-def test_a_refusal_names_the_field(path: str, value: Any, named: str) -> None:
+def test_invalid_spec_error_names_the_field(path: str, value: Any, named: str) -> None:
     with pytest.raises(InvalidArgument) as refused:
         check_service(spec_with(path, value))
     assert refused.value.field == named
@@ -105,7 +105,7 @@ def test_a_refusal_names_the_field(path: str, value: Any, named: str) -> None:
         (f"{C}.Privileges.CredentialSpec", {"File": "x"}),
     ],
 )
-def test_what_is_not_there_is_said(path: str, value: Any) -> None:
+def test_unsupported_features_are_unimplemented(path: str, value: Any) -> None:
     with pytest.raises(Unimplemented) as refused:
         check_service(spec_with(path, value))
     assert path.partition("[")[0].split(".")[-1] in str(refused.value)
@@ -125,7 +125,7 @@ def test_a_full_spec_passes() -> None:
         check_service(spec_with(path, value))
 
 
-def test_a_job_has_no_update_configuration() -> None:
+def test_job_cannot_have_an_update_config() -> None:
     spec = spec_with("Mode.ReplicatedJob", {})
     check_service(spec)
     with pytest.raises(InvalidArgument) as refused:
@@ -146,7 +146,7 @@ RESERVED = "TaskTemplate.Resources.Reservations.GenericResources"
         (f"{C}.Privileges", {"SELinuxContext": {"Disable": True}}),
     ],
 )
-def test_what_dockers_clients_send_is_taken(path: str, value: Any) -> None:
+def test_values_sent_by_docker_clients_are_accepted(path: str, value: Any) -> None:
     check_service(spec_with(path, value))
 
 
@@ -165,12 +165,14 @@ def test_what_dockers_clients_send_is_taken(path: str, value: Any) -> None:
         ),
     ],
 )
-def test_what_would_be_without_effect_is_not(path: str, value: Any, named: str) -> None:
+def test_options_that_would_have_no_effect_are_rejected(
+    path: str, value: Any, named: str
+) -> None:
     with pytest.raises(Unimplemented, match=named):
         check_service(spec_with(path, value))
 
 
-def test_a_spread_over_nothing_is_warned_of() -> None:
+def test_spread_over_non_label_gets_a_warning() -> None:
     path = "TaskTemplate.Placement.Preferences"
     over = [{"Spread": {"SpreadDescriptor": s}} for s in ("node.labels.a", "rack", "")]
     spec = spec_with(path, over)
