@@ -17,7 +17,9 @@ from shoal.model.api.probes import Probe, ProbeOutcome
         (["80/tcp unreachable", "81/tcp unreachable"], True),
     ],
 )
-def test_failed_probes(seen: list[str], fails: bool) -> None:
+def test_deploy_fails_on_bad_gateway_or_unreachable_probes(
+    seen: list[str], fails: bool
+) -> None:
     probes = [
         Probe(address=address, host="m1", outcome=ProbeOutcome(outcome))
         for address, outcome in map(str.split, seen)

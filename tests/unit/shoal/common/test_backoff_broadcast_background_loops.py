@@ -24,7 +24,7 @@ from shoal.model.errors import Conflict, InvalidArgument, Unavailable
 FAST = Backoff(first=0.001, cap=0.002)
 
 
-def test_delays_grow_to_the_cap_and_keep_below_it() -> None:
+def test_delays_grow_to_the_cap_and_jitter_only_shortens() -> None:
     plain = Backoff(first=1, factor=3, cap=10, jitter=0)
     assert list(itertools.islice(plain.delays(random.Random(1)), 5)) == [1, 3, 9, 10, 10]
     spread = Backoff(first=1, factor=3, cap=10, jitter=0.5).delays(random.Random(1))
@@ -45,7 +45,7 @@ async def test_readers_get_everything_in_order() -> None:
         broadcast.subscribe(0)
 
 
-async def test_slow_reader_is_told_to_list_again_and_goes_on() -> None:
+async def test_slow_reader_gets_relist_and_continues() -> None:
     broadcast: Broadcast[int] = Broadcast()
     with broadcast.subscribe(limit=2) as slow, broadcast.subscribe(limit=10) as quick:
         for number in range(5):
@@ -98,7 +98,7 @@ async def test_failing_loop_is_restarted_and_reported() -> None:
     assert [str(trouble.error) for trouble in seen] == ["run 1", "None", "run 3"]
 
 
-async def test_supervisor_gives_up_when_told_to() -> None:
+async def test_supervisor_gives_up_after_configured_failures() -> None:
     async def loop() -> None:
         raise Conflict("always")
 
@@ -129,7 +129,7 @@ async def test_a_loop_that_fails_while_it_is_cancelled_is_not_restarted() -> Non
             await supervisor.keep_running("loop", loop, RestartPolicy(give_up_after=2))
 
 
-async def test_healthy_run_starts_the_count_anew() -> None:
+async def test_healthy_run_resets_failure_count() -> None:
     seen: list[LoopFailure] = []
     runs = 0
     enough = asyncio.Event()
@@ -151,7 +151,7 @@ async def test_healthy_run_starts_the_count_anew() -> None:
     assert [trouble.in_a_row for trouble in seen] == [1, 1, 1]
 
 
-async def test_group_passes_other_failures_on() -> None:
+async def test_group_propagates_other_failures() -> None:
     async def fail() -> None:
         raise Conflict("mine")
 
@@ -180,13 +180,13 @@ async def test_group_can_be_cancelled_from_outside() -> None:
     assert task.cancelled()
 
 
-def test_rate_limit_refills_and_forgets() -> None:
+def test_rate_limit_refills_and_evicts_oldest_caller() -> None:
     limit = RateLimit(Rate(burst=2, per_second=0.5, max_callers=2))
     assert [limit.take("a", 0.0) for _ in range(3)] == [0, 0, 2.0]
     assert limit.take("a", 1.0) == 1.0
     assert limit.take("a", 2.0) == 0
     assert limit.take("b", 2.0) == 0
-    assert limit.take("c", 2.0) == 0  # forgets a
+    assert limit.take("c", 2.0) == 0  # evicts a
     assert [limit.take("a", 2.0) for _ in range(2)] == [0, 0]
 
 

@@ -27,11 +27,11 @@ async def joined(chunks: AsyncIterable[bytes]) -> bytes:
     return b"".join([chunk async for chunk in chunks])
 
 
-async def test_the_format_is_that_of_age() -> None:
+async def test_file_written_by_age_can_be_decrypted() -> None:
     assert await joined(decrypt(pieces(WRITTEN_BY_AGE), "pw", "f")) == b"hello"
 
 
-async def test_only_the_whole_file_opens_and_only_with_its_passphrase() -> None:
+async def test_decryption_needs_intact_file_and_right_passphrase() -> None:
     plain = b"PASSWORD" * (CHUNK // 4)
     file = await joined(encrypt(pieces(plain), "caf\u00e9"))
     assert b"PASSWORD" not in file
@@ -49,7 +49,7 @@ async def test_only_the_whole_file_opens_and_only_with_its_passphrase() -> None:
             await joined(decrypt(pieces(spoiled), "caf\u00e9", "f"))
 
 
-async def test_a_write_that_breaks_off_leaves_the_earlier_file(tmp_path: Path) -> None:
+async def test_interrupted_write_keeps_previous_file(tmp_path: Path) -> None:
     async def broken() -> AsyncIterator[bytes]:
         yield b"half"
         raise Unavailable("lost")

@@ -66,7 +66,7 @@ def test_saved_identity_is_loaded_again(tmp_path: Path, authority: ClusterAuthor
 
 
 @pytest.mark.parametrize("moved", [0, 1, 2, 3])
-def test_commit_cut_short_is_finished_by_the_next_load(
+def test_interrupted_commit_is_finished_by_next_load(
     tmp_path: Path, authority: ClusterAuthority, moved: int
 ) -> None:
     old, new = make_identity(authority, subject()), make_identity(authority, subject())
@@ -92,7 +92,7 @@ def test_crash_before_the_commit_keeps_the_old_identity(
     assert store.load() == new
 
 
-def test_parts_that_do_not_belong_together_are_refused(
+def test_mismatched_key_certificate_or_root_is_rejected(
     tmp_path: Path, authority: ClusterAuthority
 ) -> None:
     identity = make_identity(authority, subject())
@@ -119,14 +119,14 @@ def test_the_key_stays_out_of_the_repr(authority: ClusterAuthority) -> None:
     assert "PRIVATE" not in repr(make_identity(authority, subject()))
 
 
-def test_etcd_certificate_is_no_nodes() -> None:
+def test_etcd_certificate_is_not_accepted_as_node_certificate() -> None:
     etcd = EtcdAuthority.create(NOW)
     pem = etcd.sign(new_csr_pem(new_key_pem()), subject(role=Role.MANAGER), NOW)
     with pytest.raises(Unauthenticated, match="not a node's"):
         peer_of(load_chain(pem)[0])
 
 
-async def test_current_identity_tells_of_changes(authority: ClusterAuthority) -> None:
+async def test_current_identity_notifies_of_changes(authority: ClusterAuthority) -> None:
     first, second = make_identity(authority, subject()), make_identity(authority, subject())
     current = CurrentIdentity(first)
     current.replace(second)
@@ -136,7 +136,7 @@ async def test_current_identity_tells_of_changes(authority: ClusterAuthority) ->
     assert current.get() is second
 
 
-async def test_what_another_process_saves_is_taken_over_at_once(
+async def test_identity_saved_by_another_process_is_loaded_promptly(
     tmp_path: Path, authority: ClusterAuthority
 ) -> None:
     first, second, third = (make_identity(authority, subject()) for _ in range(3))
@@ -145,7 +145,7 @@ async def test_what_another_process_saves_is_taken_over_at_once(
     current = CurrentIdentity(first)
     async with asyncio.TaskGroup() as group:
         following = group.create_task(follow_identity(store, current))
-        await asyncio.sleep(0.05)  # it waits
+        await asyncio.sleep(0.05)  # let it start waiting
         for saved in (second, third):
             seen = current.get()
             await asyncio.to_thread(IdentityStore(tmp_path).save, saved)

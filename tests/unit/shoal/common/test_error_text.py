@@ -1,4 +1,4 @@
-"""What a refusal quotes may be anything; what is shown is a line for a terminal."""
+"""Errors may quote any input; they are displayed as one terminal-safe line."""
 
 import pytest
 
@@ -16,11 +16,11 @@ from shoal.common.error_text import MAX_LENGTH, printable, shortened
         ("\ud800", r"\ud800"),
     ],
 )
-def test_control_characters_are_written_out(sentence: str, shown: str) -> None:
+def test_control_characters_are_escaped(sentence: str, shown: str) -> None:
     assert printable(sentence) == shown
 
 
-def test_a_long_sentence_keeps_its_beginning_and_its_end() -> None:
+def test_long_message_is_shortened_in_the_middle() -> None:
     said = printable(f"Name: '{'x' * 1_000_000}' is no name")
     assert said.startswith("Name: 'xxx")
     assert said.endswith("xxx' is no name")

@@ -1,4 +1,4 @@
-"""Certificates for the tests of connections: a cluster's CA that signs whom the test wants."""
+"""Certificates for connection tests: a cluster CA that signs any subject."""
 
 from datetime import UTC, datetime, timedelta
 

@@ -1,4 +1,4 @@
-"""Which unused things a prune takes."""
+"""Which unused objects the prune filters select."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -25,12 +25,14 @@ LABELS = {"keep": "1", "team": "a"}
         ({"until": ("2026-11-25T09:00:00Z",)}, False),
     ],
 )
-def test_labels_and_age(filters: dict[str, tuple[str, ...]], taken: bool) -> None:
+def test_prune_filters_match_by_label_and_age(
+    filters: dict[str, tuple[str, ...]], taken: bool
+) -> None:
     chosen = PruneFilters(Filters(filters), NOW)
     assert chosen.matches(LABELS, NOW - timedelta(hours=2)) is taken
 
 
-def test_no_instant_is_refused() -> None:
+def test_invalid_until_filter_is_rejected() -> None:
     for given in (("foo",), ("1h", "2h")):
         with pytest.raises(InvalidArgument, match="until"):
             PruneFilters(Filters({"until": given}), NOW)

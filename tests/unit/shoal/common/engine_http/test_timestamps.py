@@ -22,7 +22,7 @@ NOW = datetime(2026, 11, 25, 12, tzinfo=UTC)
         ("2026-11-25", NOW - timedelta(hours=12)),
     ],
 )
-def test_times(text: str, at: datetime | None) -> None:
+def test_timestamps_durations_and_dates_are_parsed(text: str, at: datetime | None) -> None:
     assert parse_datetime(text, "since", NOW) == at
 
 
@@ -36,13 +36,13 @@ def test_times(text: str, at: datetime | None) -> None:
         "9999-12-31T23:59:59-01:00",
     ],
 )
-def test_what_is_no_time_is_refused(text: str) -> None:
+def test_invalid_or_out_of_range_time_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid value for 'until'") as refused:
         parse_datetime(text, "until", NOW)
     assert refused.value.field == "until"
 
 
-def test_a_range_does_not_end_before_it_begins() -> None:
+def test_since_after_until_is_rejected() -> None:
     assert parse_time_range("", "1", NOW) == (None, 1_000_000_000)
     with pytest.raises(InvalidArgument, match="cannot be after"):
         parse_time_range("1h", "2h", NOW)

@@ -55,7 +55,9 @@ def test_flags_win_over_the_file(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_mistakes_are_named(tmp_path: Path, text: str, sentence: str) -> None:
+def test_invalid_setting_gets_a_specific_error(
+    tmp_path: Path, text: str, sentence: str
+) -> None:
     file = tmp_path / "host.toml"
     file.write_text(text)
     with pytest.raises(InvalidArgument, match=sentence):
@@ -63,13 +65,13 @@ def test_mistakes_are_named(tmp_path: Path, text: str, sentence: str) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_of_another_editor(tmp_path: Path, encoding: str) -> None:
+def test_file_with_bom_or_utf_16_is_read(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "host.toml"
     file.write_bytes('address = "10.0.0.1"\r\nhostname = "zoë"\r\n'.encode(encoding))
     assert load_config(file, {}).hostname == "zoë"
 
 
-def test_a_file_in_a_code_page(tmp_path: Path) -> None:
+def test_file_in_legacy_code_page_is_rejected_with_line(tmp_path: Path) -> None:
     file = tmp_path / "host.toml"
     file.write_bytes('hostname = "zoë"\n'.encode("cp1252"))
     with pytest.raises(InvalidArgument, match=r"host.toml is not UTF-8 text: line 1 has"):
@@ -81,12 +83,12 @@ def test_a_named_file_must_exist(tmp_path: Path) -> None:
         load_config(tmp_path / "absent.toml", {})
 
 
-def test_the_api_on_tcp(tmp_path: Path) -> None:
+def test_tcp_hosts_and_tls_files_are_parsed(tmp_path: Path) -> None:
     file = tmp_path / "host.toml"
     file.write_text(f'hosts = ["tcp://10.0.0.1", "tcp://[::1]:2380"]\ntlsverify = true\n{TLS}')
     config = load_config(file, {"address": "10.0.0.1"})
     assert config.tls_files["tlskey"] == str(Path("key.pem").absolute())
-    assert [parse_host(each) for each in config.hosts] == [
+    assert [parse_host(url) for url in config.hosts] == [
         TcpHost("10.0.0.1", 2376),
         TcpHost("::1", 2380),
     ]

@@ -1,4 +1,4 @@
-"""What is read out of etcd's metrics."""
+"""Parsing etcd's metrics."""
 
 from shoal.common.host.etcd_metrics import parse_usage
 from shoal.model.store_usage import StoreUsage
@@ -14,7 +14,7 @@ go_memstats_heap_alloc_bytes_total 1
 """
 
 
-def test_usage() -> None:
+def test_store_usage_is_parsed_from_metrics() -> None:
     found = StoreUsage(quota=32 << 20, file=27 << 20, data=20480, heap=4_096_000, log=10**6)
     assert parse_usage(METRICS) == found
     assert parse_usage(b"") == StoreUsage(quota=0, file=0, data=0)

@@ -1,4 +1,4 @@
-"""A member keeps its minor version of etcd until the format rises."""
+"""A member keeps its minor version of etcd until the store format is raised."""
 
 from pathlib import Path
 
@@ -39,11 +39,13 @@ def bundle(tmp_path: Path) -> Path:
         ("silent", (), "silent"),
     ],
 )
-def test_choice(bundle: Path, previous: str, minimum: tuple[int, ...], chosen: str) -> None:
+def test_etcd_binary_depends_on_previous_and_minimum_version(
+    bundle: Path, previous: str, minimum: tuple[int, ...], chosen: str
+) -> None:
     found = choose_etcd(HostConfig(), previous and str(bundle / previous), minimum, bundle)
     assert found.path == str(bundle / chosen)
 
 
-def test_the_operators_program_comes_first(bundle: Path) -> None:
+def test_configured_etcd_binary_takes_precedence(bundle: Path) -> None:
     own = str(bundle / "debian-12")
     assert choose_etcd(HostConfig(etcd=own), bundle=bundle) == (own, (3, 4))

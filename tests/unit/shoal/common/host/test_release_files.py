@@ -1,4 +1,4 @@
-"""A version is refused by what the host has run and stored."""
+"""A version refuses to start if it is incompatible with the host's stored state."""
 
 import subprocess
 import sys
@@ -13,9 +13,9 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import Format, MemberFormat
 
 
-def test_a_host_of_a_distant_version_ends_before_it_touches_anything(tmp_path: Path) -> None:
+def test_host_with_distant_version_exits_without_changing_state(tmp_path: Path) -> None:
     (tmp_path / "release.json").write_text('{"version": "99.0.0"}')
-    # No host can start with this run directory, should the check ever let it pass.
+    # No host can start with this run directory, in case the check wrongly passes.
     flags = (f"--state={tmp_path}", "--run=/dev/null/run", "--address=127.0.0.1")
     command = (sys.executable, "-m", "shoal.cli", "host", *flags)
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -25,7 +25,9 @@ def test_a_host_of_a_distant_version_ends_before_it_touches_anything(tmp_path: P
 
 
 @pytest.mark.parametrize("older", [Format(1, (3, 5)), Format(2, (3, 4))])
-def test_there_is_no_way_back_once_the_format_has_risen(tmp_path: Path, older: Format) -> None:
+def test_downgrade_is_refused_after_store_format_is_raised(
+    tmp_path: Path, older: Format
+) -> None:
     config, risen = HostConfig(state=str(tmp_path)), Format(2, (3, 5))
     (tmp_path / "etcd").mkdir()
     save_member_format(config, MemberFormat(version=__version__, current=older, newest=risen))
@@ -35,7 +37,7 @@ def test_there_is_no_way_back_once_the_format_has_risen(tmp_path: Path, older: F
         check_release(config, newest=older)
 
 
-def test_a_python_that_cannot_supervise_is_refused(
+def test_python_without_pidfd_open_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delattr("os.pidfd_open")

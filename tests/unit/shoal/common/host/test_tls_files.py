@@ -1,4 +1,4 @@
-"""Certificates in files: what is wrong with one is said with its name."""
+"""TLS certificate files: errors name the file that is wrong."""
 
 import subprocess
 from collections.abc import Callable
@@ -60,7 +60,7 @@ def _encrypted(key: Path) -> None:
         ),
     ],
 )
-def test_the_file_that_is_wrong_is_named(
+def test_error_names_the_invalid_file(
     config: HostConfig, setting: str, spoil: Callable[[Path], object], sentence: str
 ) -> None:
     spoil(Path(getattr(config, setting)))
@@ -70,22 +70,24 @@ def test_the_file_that_is_wrong_is_named(
     assert found.level is Level.PROBLEM
 
 
-def test_the_key_is_in_no_error(config: HostConfig) -> None:
+def test_repr_does_not_contain_the_key(config: HostConfig) -> None:
     files = read_tls_files(config)
     assert repr(files) == f"tlscert {config.tlscert}"
 
 
-def test_files_of_other_editors(config: HostConfig) -> None:
+def test_utf_16_files_with_crlf_are_read(config: HostConfig) -> None:
     for path in map(Path, config.tls_files.values()):
         path.write_bytes(path.read_text().replace("\n", "\r\n").encode("utf-16"))
     read_tls_files(config).context()
 
 
-def test_the_doctor_tells_when_certificates_end(
+def test_doctor_reports_readable_key_and_expiring_certificate(
     config: HostConfig, authority: TlsAuthority
 ) -> None:
     def levels() -> list[str]:
-        return [each.level for each in remote_access.certificates(CheckedHost(config=config))]
+        return [
+            finding.level for finding in remote_access.certificates(CheckedHost(config=config))
+        ]
 
     assert levels() == ["problem", "ok", "ok"]  # others can read the key
     Path(config.tlskey).chmod(0o600)
@@ -96,7 +98,7 @@ def test_the_doctor_tells_when_certificates_end(
     assert levels() == ["ok", "ok", "problem"]
 
 
-def test_a_start_tells_of_an_expired_certificate(
+def test_expired_certificate_is_logged_at_startup(
     config: HostConfig, authority: TlsAuthority
 ) -> None:
     authority.sign("server", days=-1)

@@ -1,4 +1,4 @@
-"""A disk without room for another file is full, whatever it has in bytes."""
+"""A disk is full if it runs out of either bytes or inodes."""
 
 import os
 
@@ -11,12 +11,12 @@ from shoal.common.linux.disk_space import full_disk_warning
     ("blocks_free", "files", "files_free", "said"),
     [
         (500_000, 60_000, 50_000, ""),
-        (500_000, 0, 0, ""),  # as btrfs has it: it counts none
+        (500_000, 0, 0, ""),  # like btrfs, which reports no inodes
         (2_000, 60_000, 50_000, "8 MB free"),
         (500_000, 60_000, 3, "3 of 60000 inodes free"),
     ],
 )
-def test_a_full_disk_is_said(
+def test_low_space_or_inodes_cause_a_warning(
     monkeypatch: pytest.MonkeyPatch, blocks_free: int, files: int, files_free: int, said: str
 ) -> None:
     numbers = (4096, 4096, 10**6, blocks_free, blocks_free, files, files_free, files_free)

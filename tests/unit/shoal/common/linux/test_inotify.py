@@ -1,4 +1,4 @@
-"""Watching files: one kernel instance for all, each watcher told of its own."""
+"""Watching files: one inotify instance, and each watcher gets only its own events."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ def instances() -> int:
 
 
 async def told(changed: asyncio.Event) -> bool:
-    """Whether it is set, once the kernel has had its say."""
+    """Whether the event is set within 0.1 s; clears it."""
     try:
         async with asyncio.timeout(0.1):
             await changed.wait()
@@ -30,7 +30,7 @@ async def told(changed: asyncio.Event) -> bool:
     return True
 
 
-async def test_a_change_wakes_whoever_watches_it(tmp_path: Path) -> None:
+async def test_change_wakes_only_the_watcher_of_that_directory(tmp_path: Path) -> None:
     one, two = tmp_path / "one", tmp_path / "two"
     one.mkdir()
     two.mkdir()
@@ -41,7 +41,7 @@ async def test_a_change_wakes_whoever_watches_it(tmp_path: Path) -> None:
         assert not await told(second)
 
 
-async def test_watchers_of_one_directory_are_told_of_their_own_and_leave_apart(
+async def test_watchers_of_one_directory_have_independent_masks(
     tmp_path: Path,
 ) -> None:
     inotify = Inotify()
@@ -57,7 +57,7 @@ async def test_watchers_of_one_directory_are_told_of_their_own_and_leave_apart(
         assert await told(created)
 
 
-async def test_all_share_an_instance_that_ends_with_the_last(tmp_path: Path) -> None:
+async def test_watchers_share_one_instance_that_closes_with_the_last(tmp_path: Path) -> None:
     inotify = Inotify()
     before = instances()
     with inotify.watch(tmp_path, CREATE):
@@ -67,7 +67,7 @@ async def test_all_share_an_instance_that_ends_with_the_last(tmp_path: Path) -> 
     assert instances() == before
 
 
-async def test_what_is_not_there_cannot_be_watched(tmp_path: Path) -> None:
+async def test_watching_missing_path_raises_without_leak(tmp_path: Path) -> None:
     inotify = Inotify()
     before = instances()
     with (

@@ -1,4 +1,4 @@
-"""What is mounted, from the kernel's own lines."""
+"""Parsing the kernel's mountinfo."""
 
 from pathlib import Path
 
@@ -15,9 +15,9 @@ LINES = """\
 """
 
 
-def test_names_are_as_written_and_options_of_the_file_system() -> None:
+def test_mount_points_are_unescaped_and_options_parsed() -> None:
     found = mounts(LINES)
-    assert [str(each.mount_point) for each in found] == [
+    assert [str(mount.mount_point) for mount in found] == [
         *("/", "/proc", "/var/lib", "/var/lib"),
         "/mnt/with space",
     ]
@@ -35,20 +35,22 @@ def test_names_are_as_written_and_options_of_the_file_system() -> None:
         ("/mnt/with space/x", "tmpfs"),
     ],
 )
-def test_a_path_is_on_the_deepest_mount_and_there_on_the_last(path: str, kind: str) -> None:
+def test_path_belongs_to_deepest_and_latest_mount(path: str, kind: str) -> None:
     assert filesystem_at(Path(path), mounts(LINES)) == kind
 
 
-def test_nothing_is_known_of_a_root_that_is_no_mount() -> None:
+def test_filesystem_is_unknown_if_root_is_not_listed() -> None:
     assert filesystem_at(Path("/srv"), mounts(LINES.partition("\n")[2])) == ""
 
 
-def test_the_kernel_is_read() -> None:
+def test_is_mounted_reads_the_real_mount_table() -> None:
     assert is_mounted(Path("/proc"))
     assert not is_mounted(Path("/proc/self"))
 
 
-def test_a_name_may_have_any_bytes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mount_point_may_contain_any_bytes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "info").write_bytes(b"33 21 0:41 / /caf\xe9\r\x0c rw - fuse nas rw\n")
     monkeypatch.setattr("shoal.common.linux.mountinfo._MOUNTINFO", tmp_path / "info")
-    assert [bytes(each.mount_point) for each in mounts()] == [b"/caf\xe9\r\x0c"]
+    assert [bytes(mount.mount_point) for mount in mounts()] == [b"/caf\xe9\r\x0c"]

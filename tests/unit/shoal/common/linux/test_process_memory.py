@@ -1,4 +1,4 @@
-"""Which mappings may be given back."""
+"""Which memory mappings may be released."""
 
 from shoal.common.linux.process_memory import unchanged_libraries
 
@@ -22,6 +22,6 @@ Anonymous:             0 kB
 """
 
 
-def test_only_what_is_as_in_a_librarys_file() -> None:
+def test_only_unmodified_library_mappings_are_selected() -> None:
     found = list(unchanged_libraries(SMAPS.splitlines()))
     assert found == [(0x7F0000000000, 0x2000), (0x7F0000002000, 0x3000)]

@@ -1,4 +1,4 @@
-"""Which program is asked for a registry's credentials."""
+"""Which credential helper is used for a registry."""
 
 from collections.abc import Mapping
 
@@ -8,7 +8,7 @@ from shoal.common.outbound.credential_helpers import check_helpers, helper_for
 from shoal.model.errors import InvalidArgument
 
 
-def test_a_registry_may_be_named_as_docker_does() -> None:
+def test_helper_is_found_by_docker_style_registry_name() -> None:
     helpers = {
         "https://index.docker.io/v1/": "hub",
         "R.example:5000": "ecr-login",
@@ -17,7 +17,7 @@ def test_a_registry_may_be_named_as_docker_does() -> None:
     }
     check_helpers(helpers)
     names = ("docker.io", "r.example:5000", "open.example", "r.example")
-    assert [helper_for(each, helpers).removeprefix("docker-credential-") for each in names] == [
+    assert [helper_for(name, helpers).removeprefix("docker-credential-") for name in names] == [
         "hub",
         "ecr-login",
         "",
@@ -36,6 +36,8 @@ def test_a_registry_may_be_named_as_docker_does() -> None:
         ({"r.example": "/bin/x"}, "'/bin/x' must be what follows docker-credential-"),
     ],
 )
-def test_mistakes_are_named(helpers: Mapping[str, str], sentence: str) -> None:
+def test_invalid_helper_config_gets_a_specific_error(
+    helpers: Mapping[str, str], sentence: str
+) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         check_helpers(helpers)

@@ -1,4 +1,4 @@
-"""Servers outside are trusted as the machine says now, not as when aiohttp was loaded."""
+"""External servers are verified with the machine's current CAs, not those at import time."""
 
 import ssl
 from pathlib import Path
@@ -19,7 +19,7 @@ async def answer(request: web.Request) -> web.Response:
     return web.Response(text=request.path)
 
 
-async def test_the_machines_authorities_count(
+async def test_system_cas_are_loaded_for_each_session(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now, key = FixedClock().now(), new_key_pem()
@@ -53,7 +53,7 @@ async def test_the_machines_authorities_count(
         await runner.cleanup()
 
 
-def test_private_authorities_are_taken_as_they_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_strict_x509_checks_are_off_for_private_cas(monkeypatch: pytest.MonkeyPatch) -> None:
     make = ssl.create_default_context  # noqa: TID251 - what is looked at
 
     def of_python_3_13(**options: Any) -> ssl.SSLContext:
@@ -67,7 +67,7 @@ def test_private_authorities_are_taken_as_they_are(monkeypatch: pytest.MonkeyPat
     assert (trust.verify_mode, trust.check_hostname) == (ssl.CERT_REQUIRED, True)
 
 
-def test_the_usual_port_may_be_written_or_not() -> None:
+def test_same_server_check_ignores_explicit_default_port() -> None:
     own = URL("https://r.example")
     assert is_same_server(URL("https://R.example:443/v2/x", encoded=True), own)
     for other in ("http://r.example:443", "https://r.example:444", "https://s.example"):

@@ -1,4 +1,4 @@
-"""What is shown of URLs with credentials."""
+"""Masking credentials in URLs."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Which proxy leads where, by the variables that people set for Docker."""
+"""Choosing a proxy from the environment variables that Docker uses."""
 
 import pytest
 from yarl import URL
@@ -8,7 +8,7 @@ from shoal.common.outbound.proxies import Proxy, bypasses_proxy, proxy_for
 HUB = URL("https://registry.example/v2/")
 
 
-def test_the_proxy_of_a_scheme() -> None:
+def test_proxy_is_chosen_by_url_scheme() -> None:
     both = {"HTTPS_PROXY": "http://p.example:3128", "http_proxy": "q.example"}
     assert proxy_for(HUB, both) == Proxy(url=URL("http://p.example:3128"))
     assert proxy_for(URL("http://a.example"), both) == Proxy(url=URL("http://q.example"))
@@ -16,7 +16,7 @@ def test_the_proxy_of_a_scheme() -> None:
     assert proxy_for(HUB, {**both, "no_proxy": "a,.example"}) is None
 
 
-def test_its_credentials_go_into_a_header() -> None:
+def test_proxy_credentials_move_to_a_header() -> None:
     proxy = proxy_for(HUB, {"https_proxy": "http://me:p%40ss@p.example"})
     headers = {"Proxy-Authorization": "Basic bWU6cEBzcw=="}
     assert proxy == Proxy(url=URL("http://p.example"), headers=headers)
@@ -40,5 +40,7 @@ def test_its_credentials_go_into_a_header() -> None:
         ("11.1.2.3", 80, "not an address", False),
     ],
 )
-def test_who_is_asked_directly(host: str, port: int, spared: str, direct: bool) -> None:
+def test_no_proxy_matches_domains_ports_and_subnets(
+    host: str, port: int, spared: str, direct: bool
+) -> None:
     assert bypasses_proxy(host, port, spared) is direct

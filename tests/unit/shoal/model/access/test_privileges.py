@@ -33,11 +33,11 @@ BOUND = {"Type": "volume", "VolumeOptions": {"DriverConfig": {"Options": {"o": "
         ),
     ],
 )
-def test_privileges_of_a_container(host: Any) -> None:
+def test_each_privileged_container_option_is_detected(host: Any) -> None:
     assert len(list(privileges.of_host_config(convert(host, HostConfig)))) == 1
 
 
-def test_a_hardened_container_has_none() -> None:
+def test_hardened_container_has_no_privileges() -> None:
     host = {
         "Binds": ["data:/data"],
         "CapDrop": ["ALL"],
@@ -63,11 +63,11 @@ def test_a_hardened_container_has_none() -> None:
         {"TaskTemplate": {"ContainerSpec": {"Privileges": {"Seccomp": {"Mode": "custom"}}}}},
     ],
 )
-def test_privileges_of_a_service(spec: Any) -> None:
+def test_each_privileged_service_option_is_detected(spec: Any) -> None:
     assert len(list(privileges.of_service(convert(spec, ServiceSpec)))) == 1
 
 
-def test_networks_and_volumes_of_the_host() -> None:
+def test_host_level_networks_and_volumes_are_detected() -> None:
     assert list(privileges.of_network(NetworkSpec(driver="macvlan"))) == ["the driver macvlan"]
     assert privileges.is_host_volume("local", {"type": "nfs", "o": "rbind", "device": "/srv"})
     assert not privileges.is_host_volume("local", {"type": "nfs", "device": ":/srv"})

@@ -1,4 +1,4 @@
-"""One value changes, and the rest of the text stays."""
+"""Setting one value in YAML text preserves the rest."""
 
 import pytest
 
@@ -21,5 +21,7 @@ from shoal.model.compose.text_changes import ABSENT, with_value
         ("x: &x {b: 1}\na: *x", 2, "x: &x {b: 1}\na: *x"),
     ],
 )
-def test_a_value_is_set(text: str, value: object, wanted: str) -> None:
+def test_setting_a_value_preserves_formatting_and_comments(
+    text: str, value: object, wanted: str
+) -> None:
     assert with_value(text, ("a", "b"), value) == wanted

@@ -1,4 +1,4 @@
-"""Which build arguments are there, and with which value."""
+"""Which build arguments are in scope, and their values."""
 
 import pytest
 from msgspec.structs import replace
@@ -8,14 +8,14 @@ from shoal.model.dockerfile.instructions import Instruction, Pair
 from shoal.model.errors import InvalidArgument
 
 
-def test_what_is_given_stands_over_defaults() -> None:
+def test_given_values_override_defaults() -> None:
     found = BuildArgs({"a": "given", "b": None, "c": "never asked for"})
     found.declare([Pair("a", "1"), Pair("b", "2"), Pair("d", None)])
     assert found.values() == {"a": "given", "b": "2"}
     assert found.unused() == ["c"]
 
 
-def test_a_stage_names_them_anew() -> None:
+def test_stage_must_redeclare_global_arguments() -> None:
     found = BuildArgs({})
     found.declare_global([Pair("v", "1")])
     assert found.global_values() == {"v": "1"}
@@ -25,7 +25,7 @@ def test_a_stage_names_them_anew() -> None:
     assert stage.values() == {"v": "1"}
 
 
-def test_the_environment_of_commands() -> None:
+def test_run_environment_has_arguments_and_history_omits_proxies() -> None:
     found = BuildArgs({"HTTP_PROXY": "p", "b": "2"})
     found.declare([Pair("b", None), Pair("a", "1")])
     assert found.environment(["a=image's"]) == ("HTTP_PROXY=p", "b=2")
@@ -35,7 +35,7 @@ def test_the_environment_of_commands() -> None:
     assert not found.unused()
 
 
-def test_automatic_arguments() -> None:
+def test_platform_arguments_are_predefined_and_overridable() -> None:
     automatic = platform_arguments("TARGET", "linux/arm64")
     found = BuildArgs({"TARGETOS": "mine"}, automatic)
     found.declare_global([Pair("TARGETARCH", None)])
@@ -48,8 +48,10 @@ def test_automatic_arguments() -> None:
 
 
 @pytest.mark.parametrize(("automatic", "value"), [({}, "arg"), (None, "env")])
-def test_which_of_env_and_arg_counts(automatic: dict[str, str] | None, value: str) -> None:
-    """For BuildKit the later one, else always the ENV."""
+def test_precedence_of_env_and_arg_depends_on_builder(
+    automatic: dict[str, str] | None, value: str
+) -> None:
+    """With BuildKit the later one wins; otherwise always ENV."""
     found = BuildArgs({}, automatic)
     found.declare([Pair("a", "arg")])
     assert found.variables({"a": "env"}) == {"a": value}
@@ -59,7 +61,7 @@ def test_which_of_env_and_arg_counts(automatic: dict[str, str] | None, value: st
     assert found.environment(["a=env"]) == ()
 
 
-def test_defaults_see_the_arguments_before_them() -> None:
+def test_defaults_can_reference_earlier_arguments() -> None:
     pairs = (Pair("a", "1"), Pair("b", "$a"), Pair("c", "${none:?missing}"), Pair("d", "$c"))
     more = (Pair("OS", None), Pair("e", "$OS"))
     argument = Instruction(name="ARG", text="", pairs=pairs + more)

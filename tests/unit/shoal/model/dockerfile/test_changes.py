@@ -1,4 +1,4 @@
-"""`--change`: instructions one after the other, and only those that change no files."""
+"""`--change` applies instructions in order, and only those that change no files."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from shoal.model.errors import InvalidArgument
 BEFORE = ContainerConfig(cmd=("old",), env=("PATH=/bin",), working_dir="/srv")
 
 
-def test_they_come_one_after_the_other() -> None:
+def test_changes_are_applied_in_order() -> None:
     changes = ["CMD a", "ENV X=/1 PATH=$PATH:/x", "workdir $X", "# none", "ENTRYPOINT \\\n b"]
     after = apply_changes(BEFORE, changes)
     assert (after.working_dir, after.cmd) == ("/1", ("/bin/sh", "-c", "a"))
@@ -26,6 +26,6 @@ def test_they_come_one_after_the_other() -> None:
         ("EXPOSE http", "Invalid containerPort: http"),
     ],
 )
-def test_what_is_refused(change: str, reason: str) -> None:
+def test_invalid_change_is_rejected(change: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         apply_changes(BEFORE, ["USER a", change])

@@ -1,4 +1,4 @@
-"""What instructions do to a configuration."""
+"""How Dockerfile instructions change an image configuration."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def done(text: str, config: ContainerConfig | None = None) -> StageState:
     return state
 
 
-def test_environment_and_what_uses_it() -> None:
+def test_env_is_expanded_in_later_instructions() -> None:
     state = done(
         'ENV a=1 b=2\nENV a=3 c="$a$b"\nUSER $c\nWORKDIR /x\nWORKDIR y/$none\nLABEL l=$c'
     )
@@ -32,32 +32,32 @@ def test_environment_and_what_uses_it() -> None:
     assert state.history_text == "LABEL l=12"
 
 
-def test_commands_use_the_shell_of_their_time() -> None:
+def test_shell_applies_only_to_later_commands() -> None:
     config = done('CMD a $b\nSHELL ["sh", "-ec"]\nENTRYPOINT c').config
     assert (config.cmd, config.entrypoint) == (("/bin/sh", "-c", "a $b"), ("sh", "-ec", "c"))
 
 
-def test_an_entrypoint_takes_the_command_of_the_image_below() -> None:
+def test_entrypoint_resets_cmd_of_base_image() -> None:
     below = ContainerConfig(cmd=("old",))
     assert done('ENTRYPOINT ["a"]', below).config.cmd is None
     assert done('CMD ["new"]\nENTRYPOINT ["a"]', below).config.cmd == ("new",)
     assert done("ENTRYPOINT []", ContainerConfig(entrypoint=("a",))).config.entrypoint is None
 
 
-def test_ports_and_volumes() -> None:
+def test_expose_and_volume_accumulate_entries() -> None:
     config = done('ENV p="80 90-91/UDP"\nEXPOSE $p 7\nVOLUME /a /b\nVOLUME ["/c"]').config
     assert sorted(config.exposed_ports) == ["7/tcp", "80/tcp", "90/udp", "91/udp"]
     assert sorted(config.volumes or {}) == ["/a", "/b", "/c"]
 
 
-def test_health_check() -> None:
+def test_healthcheck_flags_are_parsed() -> None:
     config = done("HEALTHCHECK --interval=1m30s --start-interval=5s --retries=2 CMD a").config
     assert config.healthcheck == HealthConfig(
         test=("CMD-SHELL", "a"), interval=90 * 10**9, start_interval=5 * 10**9, retries=2
     )
 
 
-def test_the_rest() -> None:
+def test_maintainer_stopsignal_onbuild_and_arg_are_recorded() -> None:
     state = done("MAINTAINER me\nSTOPSIGNAL SIGINT\nONBUILD RUN $x\nARG y=1")
     assert (state.author, state.config.stop_signal) == ("me", "SIGINT")
     assert (state.config.on_build, state.history_text) == (("RUN $x",), "ARG y=1")
@@ -78,6 +78,6 @@ def test_the_rest() -> None:
         ("HEALTHCHECK --retries=-1 CMD a", "--retries must be"),
     ],
 )
-def test_refusals(text: str, reason: str) -> None:
+def test_invalid_instruction_value_is_rejected(text: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         done(text)

@@ -1,4 +1,4 @@
-"""Paths of the build context that have to travel."""
+"""Which paths of the build context have to be transferred."""
 
 import pytest
 
@@ -33,14 +33,14 @@ from shoal.model.dockerfile.stages import parse_dockerfile
         ("FROM a AS one\nCOPY b /\nFROM a\nRUN --mount=from=one,target=/c b", {"/b"}),
     ],
 )
-def test_paths(text: str, paths: set[str] | None) -> None:
+def test_only_referenced_context_paths_are_needed(text: str, paths: set[str] | None) -> None:
     stages = parse_dockerfile(text, is_buildkit=True).stages
     assert context_paths(stages, len(stages) - 1) == paths
 
 
 @pytest.mark.timeout(60)
-def test_many_stages() -> None:
-    """The time grows with their number, not with its square."""
+def test_context_paths_scale_to_many_stages() -> None:
+    """The time is linear in their number, not quadratic."""
     chain = "".join(f"FROM s{i} AS s{i + 1}\n" for i in range(20_000))
     stages = parse_dockerfile(
         f"FROM a AS s0\nCOPY b /\n{chain}FROM $x", is_buildkit=True

@@ -1,4 +1,4 @@
-"""`# syntax=`, `# check=`, and what the checks say."""
+"""`# syntax=`, `# check=`, and the warnings of build checks."""
 
 import pytest
 
@@ -37,12 +37,12 @@ def warnings(text: str, **build_args: str) -> list[str]:
         ("FROM a\nEXPOSE 80/TCP", "ExposeProtoCasing"),
     ],
 )
-def test_checks(text: str, rule: str | None) -> None:
+def test_each_build_check_warns_only_on_its_violation(text: str, rule: str | None) -> None:
     found = warnings(text)
-    assert [each.startswith(rule or "") for each in found] == [True] * (rule is not None)
+    assert [warning.startswith(rule or "") for warning in found] == [True] * (rule is not None)
 
 
-def test_checks_that_are_skipped_or_strict() -> None:
+def test_check_directive_skips_checks_or_makes_them_errors() -> None:
     text = "FROM a AS One\nENV b c"
     assert warnings(f"# check=skip=StageNameCasing\n{text}") == [
         "LegacyKeyValueFormat: write ENV NAME=VALUE instead of ENV NAME VALUE (line 3)"
@@ -59,15 +59,15 @@ def test_checks_that_are_skipped_or_strict() -> None:
     "name",
     ["docker/dockerfile", "docker.io/docker/dockerfile:1", "docker/dockerfile:1.7.0-labs"],
 )
-def test_the_built_in_syntax(name: str) -> None:
+def test_docker_dockerfile_syntax_is_accepted(name: str) -> None:
     assert warnings(f"#syntax = {name}\n\nFROM a") == []
 
 
-def test_warnings_have_a_bound() -> None:
+def test_warnings_are_limited_to_100() -> None:
     assert len(warnings("FROM a\n" + "ENV b c\n" * 1000)) == 100
 
 
-def test_refusals() -> None:
+def test_unsupported_syntax_or_check_directive_is_rejected() -> None:
     for text, reason in (
         ("# syntax=docker/dockerfile:2\n{}", "syntax docker/dockerfile:2 is not supported"),
         ("# escape=`\n# syntax=x/y\n{}", "syntax x/y is not supported"),

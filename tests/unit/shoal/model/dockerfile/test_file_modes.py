@@ -31,9 +31,11 @@ _FILE, _DIRECTORY = 0o100000, 0o040000
         ("a=", _FILE | 0o777, 0),
     ],
 )
-def test_modes(text: str, before: int, after: int) -> None:
+def test_octal_and_symbolic_modes_are_applied(text: str, before: int, after: int) -> None:
     parsed = parse_file_mode(text)
-    changes = [(each.affected, each.operator, each.permissions) for each in parsed.changes]
+    changes = [
+        (change.affected, change.operator, change.permissions) for change in parsed.changes
+    ]
     status = os.stat_result((before, *[0] * 9))
     assert oct(Copier(None, parsed.mode, changes).new_mode(status)) == oct(after)
 
@@ -41,6 +43,6 @@ def test_modes(text: str, before: int, after: int) -> None:
 @pytest.mark.parametrize(
     "text", ["", "64a", "10000", "x", "u", "+x,", "u=q", "+x," * 100 + "+x"]
 )
-def test_what_is_no_mode(text: str) -> None:
+def test_invalid_mode_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid chmod parameter"):
         parse_file_mode(text)

@@ -1,4 +1,4 @@
-"""Patterns of a shell on a variable's value."""
+"""Shell patterns in variable expansion."""
 
 import time
 
@@ -21,7 +21,9 @@ from shoal.model.errors import InvalidArgument
         ("ab", "*", True, ""),
     ],
 )
-def test_a_beginning_taken_away(value: str, pattern: str, longest: bool, left: str) -> None:
+def test_shortest_or_longest_matching_prefix_is_removed(
+    value: str, pattern: str, longest: bool, left: str
+) -> None:
     assert globs.without_prefix(value, pattern, longest=longest) == left
 
 
@@ -34,18 +36,20 @@ def test_a_beginning_taken_away(value: str, pattern: str, longest: bool, left: s
         ("ab", "ab", False, ""),
     ],
 )
-def test_an_end_taken_away(value: str, pattern: str, longest: bool, left: str) -> None:
+def test_shortest_or_longest_matching_suffix_is_removed(
+    value: str, pattern: str, longest: bool, left: str
+) -> None:
     assert globs.without_suffix(value, pattern, longest=longest) == left
 
 
-def test_a_part_replaced() -> None:
+def test_first_or_all_matches_are_replaced() -> None:
     assert globs.replace_matches("a-b-c", "-", "_", all_matches=False) == "a_b-c"
     assert globs.replace_matches("a-b-c", "-", "_", all_matches=True) == "a_b_c"
     assert globs.replace_matches("abc", "b*", "x", all_matches=True) == "ax"
     assert globs.replace_matches("abc", "", "x", all_matches=True) == "abc"
 
 
-def test_a_pattern_made_to_take_for_ever_does_not() -> None:
+def test_pathological_pattern_does_not_backtrack_forever() -> None:
     begun = time.process_time()
     assert globs.without_prefix("a" * 2000, "*a" * 200 + "b", longest=True) == "a" * 2000
     assert time.process_time() - begun < 5
@@ -54,7 +58,7 @@ def test_a_pattern_made_to_take_for_ever_does_not() -> None:
 
 
 @pytest.mark.timeout(60)
-def test_many_starts_take_no_time() -> None:
+def test_pathological_replace_pattern_is_fast() -> None:
     for _ in range(100):
         found = globs.replace_matches("a" * 2000, "*a*a*a*a*b", "x", all_matches=True)
         assert found == "a" * 2000

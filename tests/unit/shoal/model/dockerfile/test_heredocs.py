@@ -1,4 +1,4 @@
-"""Here-documents behind RUN, COPY, ADD and ONBUILD."""
+"""Here-documents after RUN, COPY, ADD and ONBUILD."""
 
 import pytest
 
@@ -29,29 +29,29 @@ def only_step(text: str) -> Instruction:
         ("ONBUILD RUN <<EOF\na\nEOF", "RUN <<EOF\na\nEOF"),
     ],
 )
-def test_commands(text: str, command: str) -> None:
+def test_run_heredoc_becomes_the_command(text: str, command: str) -> None:
     assert only_step(text).words == (command,)
 
 
-def test_a_script_names_its_interpreter() -> None:
+def test_heredoc_with_shebang_runs_as_script() -> None:
     step = only_step("RUN <<-EOF\n\t#!/bin/awk -f\n\tBEGIN\n\tEOF")
     assert step.words == ("/dev/pipes/EOF",)
-    assert [each.content for each in step.documents] == ["#!/bin/awk -f\nBEGIN\n"]
+    assert [document.content for document in step.documents] == ["#!/bin/awk -f\nBEGIN\n"]
     assert step.text == "RUN <<-EOF (#!/bin/awk -f...)"
 
 
-def test_files() -> None:
+def test_copy_heredocs_expand_variables_unless_quoted() -> None:
     step = only_step("COPY --chmod=644 <<EOF x <<'E2' /d/\n${a}'\\$\nEOF\n$a\nE2")
     assert step.words == ("x", "/d/")
     expanded = expand_variables(step, {"a": "1"}, "\\", Expander())
-    found = [(each.name, each.content) for each in expanded.documents]
+    found = [(document.name, document.content) for document in expanded.documents]
     assert found == [("EOF", "1'$\n"), ("E2", "$a\n")]
 
 
-def test_a_trigger_has_its_documents() -> None:
+def test_onbuild_trigger_keeps_its_heredocs() -> None:
     [trigger] = only_step("ONBUILD COPY <<-A <<B /d/\n\ta\n\tA\nb\nB").words
     found = parse_trigger(trigger, is_buildkit=True)
-    assert [each.content for each in found.documents] == ["a\n", "b\n"]
+    assert [document.content for document in found.documents] == ["a\n", "b\n"]
 
 
 @pytest.mark.parametrize(
@@ -63,12 +63,12 @@ def test_a_trigger_has_its_documents() -> None:
         ("RUN <<..\n#!/x\n..", "cannot have this file name"),
     ],
 )
-def test_refusals(text: str, reason: str) -> None:
+def test_invalid_heredoc_is_rejected(text: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         only_step(text)
 
 
-def test_documents_with_variables_have_a_bound() -> None:
+def test_expanded_heredoc_and_its_error_message_are_bounded() -> None:
     with pytest.raises(InvalidArgument, match="quote its name"):
         words.expand_document("x" * (1 << 21), {})
     with pytest.raises(InvalidArgument, match=r'"\$\{a x+\.\.\.": unsupported'):

@@ -1,4 +1,4 @@
-"""What instructions say, and how wrong ones are refused."""
+"""Parsing instructions, and rejecting invalid ones."""
 
 import pytest
 
@@ -30,12 +30,14 @@ def read(text: str) -> Instruction:
         ("WORKDIR /a b", ("/a b",), False),
     ],
 )
-def test_arguments(text: str, found: tuple[str, ...], is_list: bool) -> None:
+def test_arguments_are_parsed_in_shell_and_json_form(
+    text: str, found: tuple[str, ...], is_list: bool
+) -> None:
     instruction = read(text)
     assert (instruction.words, instruction.is_list) == (found, is_list)
 
 
-def test_names_and_values() -> None:
+def test_env_arg_and_label_pairs_are_parsed() -> None:
     assert read("ENV a=b c='d e'").pairs == (Pair("a", "b"), Pair("c", "'d e'"))
     assert read("ENV a  b c=d").pairs == (Pair("a", "b c=d"),)
     assert read("ARG a b=").pairs == (Pair("a", None), Pair("b", ""))
@@ -73,6 +75,6 @@ def test_names_and_values() -> None:
         ("USER", "USER requires exactly one argument"),
     ],
 )
-def test_refusals(text: str, reason: str) -> None:
+def test_invalid_instruction_is_rejected(text: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         read(text)

@@ -6,7 +6,7 @@ from shoal.model.dockerfile import lines
 from shoal.model.errors import ClusterError, InvalidArgument, Unimplemented
 
 
-def test_comments_and_continued_lines() -> None:
+def test_comments_are_dropped_and_continued_lines_joined() -> None:
     text = (
         "\ufeff# a comment\nFROM a\n\nRUN b \\\n  # no part of it\n  c \\  \n d\n  CMD e\\\\\n"
     )
@@ -19,18 +19,18 @@ def test_comments_and_continued_lines() -> None:
     assert not found.warnings
 
 
-def test_an_empty_line_in_a_continued_one_is_warned_of() -> None:
+def test_empty_continuation_line_causes_warning() -> None:
     found = lines.read_lines("RUN a \\\n\n b")
     assert found.lines[0].rest == "a  b"
     assert found.warnings == ("Empty continuation line found in: RUN a  b",)
 
 
-def test_text_of_a_code_page_is_warned_of_once() -> None:
+def test_non_utf_8_text_causes_one_warning() -> None:
     found = lines.read_lines("RUN a\ufffd\nRUN b\ufffd")
     assert found.warnings == ("This is not UTF-8 text: RUN a\ufffd",)
 
 
-def test_directives_stand_first() -> None:
+def test_directives_count_only_at_top_of_file() -> None:
     found = lines.read_lines("# syntax=x\n# escape=`\nRUN a `\nb\\\n")
     assert (found.escape, found.lines[0].rest) == ("`", "a b\\")
     assert lines.read_lines("# why\n# escape=`\nRUN a").escape == "\\"
@@ -46,7 +46,7 @@ def test_directives_stand_first() -> None:
         ("RUN " + "a" * 70_000, "greater than max allowed size"),
     ],
 )
-def test_what_is_refused(text: str, reason: str) -> None:
+def test_empty_file_bad_directive_or_long_line_is_rejected(text: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         lines.read_lines(text)
 
@@ -54,7 +54,7 @@ def test_what_is_refused(text: str, reason: str) -> None:
 @pytest.mark.parametrize(
     "text", ["RUN <<EOF\na\nEOF", "COPY <<EOF /a", "ONBUILD RUN cat <<-'E'"]
 )
-def test_here_documents_are_another_builders(text: str) -> None:
+def test_classic_builder_rejects_heredocs(text: str) -> None:
     with pytest.raises(Unimplemented, match="line 1: here-documents"):
         lines.read_lines(text)
 
@@ -72,7 +72,7 @@ def test_here_documents_are_another_builders(text: str) -> None:
         "RUN cat << EOF",
     ],
 )
-def test_what_only_looks_like_a_here_document(text: str) -> None:
+def test_heredoc_lookalikes_are_ordinary_text(text: str) -> None:
     try:
         found = lines.read_lines(text)
     except ClusterError as error:
@@ -85,17 +85,17 @@ def test_flags_are_unquoted() -> None:
     assert (line.flags, line.rest) == (("--chown=a b", "--from=x"), "--y /z")
 
 
-def test_where_instructions_end() -> None:
+def test_instructions_record_first_and_last_line() -> None:
     text = "FROM a\n\n# note\nRUN b \\\n  # note\n  c\nRUN <<E\nd\nE\nCMD e\n"
     found = lines.read_lines(text, has_heredocs=True).lines
-    assert [(each.number, each.last_number) for each in found] == [
+    assert [(line.number, line.last_number) for line in found] == [
         *((1, 1), (4, 6), (7, 9), (10, 10)),
     ]
 
 
 @pytest.mark.timeout(60)
-def test_many_flags() -> None:
-    """The time to read them grows with their number, not with its square."""
+def test_flag_parsing_scales_to_many_flags() -> None:
+    """The time is linear in their number, not quadratic."""
     rows = "".join("--mount=a " * 5000 + "\\\n" for _ in range(40))
     [line] = lines.read_lines(f"RUN {rows} b").lines
     assert (len(line.flags), line.rest) == (200_000, "b")

@@ -1,4 +1,4 @@
-"""What `--mount` and `--network` of a RUN say, and how wrong ones are refused."""
+"""Parsing `RUN --mount` and `--network`, and rejecting invalid values."""
 
 import re
 
@@ -76,13 +76,13 @@ def mount(text: str) -> RunMount:
         ),
     ],
 )
-def test_a_mount(text: str, found: RunMount) -> None:
+def test_mount_options_are_parsed_for_each_type(text: str, found: RunMount) -> None:
     assert mount(text) == found
 
 
-def test_all_options_count_for_the_cache_with_their_variables_replaced() -> None:
+def test_cache_key_includes_all_options_with_variables_expanded() -> None:
     found = read("--network=none --mount=type=cache,dst=/$A --mount=target=/y", A="x")
-    assert [each.target for each in found.mounts] == ["/x", "/y"]
+    assert [entry.target for entry in found.mounts] == ["/x", "/y"]
     assert found.network == "none"
     assert found.written == (
         "--mount=type=cache,target=/x",
@@ -123,24 +123,24 @@ def test_all_options_count_for_the_cache_with_their_variables_replaced() -> None
         (" ".join(["--mount=type=ssh"] * 101), "100 mounts at most"),
     ],
 )
-def test_refusals(flags: str, reason: str) -> None:
+def test_invalid_run_flag_is_rejected(flags: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=re.escape(reason)):
         read(flags)
 
 
 @pytest.mark.parametrize("flag", ["--security=insecure", "--device=vendor.com/gpu"])
-def test_what_is_missing_is_refused_by_name(flag: str) -> None:
+def test_unsupported_run_flag_is_rejected_by_name(flag: str) -> None:
     with pytest.raises(Unimplemented, match=f"RUN {flag} is not supported"):
         read(flag)
 
 
-def test_mistakes_are_found_before_the_build_with_their_line() -> None:
+def test_invalid_flag_is_reported_with_line_before_the_build() -> None:
     check_run_options([instruction("--mount=type=$T,target=/x"), parse(parse_line("CMD a"))])
     with pytest.raises(ClusterError, match="dockerfile parse error on line 3: unknown flag"):
         check_run_options([instruction("--foo=1")])
 
 
-def test_fields_before_their_variables_are_known() -> None:
+def test_mount_fields_are_readable_before_expansion() -> None:
     flags = "--mount=from=a,type=$T --mount=dst=/x --network=none --mount=wrong"
     assert list(mount_fields(instruction(flags))) == [
         {"from": "a", "type": "$T"},

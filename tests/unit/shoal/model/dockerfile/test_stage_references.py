@@ -20,16 +20,16 @@ _STAGES = parse_dockerfile("FROM a AS one\nFROM b\nFROM c AS one\nFROM d AS two"
         ('RUN --mount="type=bind,from=x" true', ["x"]),
     ],
 )
-def test_references(text: str, names: list[str]) -> None:
+def test_copy_and_mount_from_are_stage_references(text: str, names: list[str]) -> None:
     assert list(references(parse(parse_line(text)))) == names
 
 
-def test_names_and_numbers() -> None:
+def test_stage_is_found_by_name_or_number() -> None:
     found = [find_stage(_STAGES, name) for name in ("one", "TWO", "1", "9", "other", "")]
     assert found == [2, 3, 1, 9, None, None]
 
 
-def test_what_counts_as_a_step() -> None:
+def test_only_run_copy_add_and_workdir_change_files() -> None:
     texts = ("RUN a", "COPY a b", "ADD a b", "WORKDIR /a", "ENV a=b", "USER a")
     assert [changes_files(parse(parse_line(text))) for text in texts] == [True] * 4 + [
         False

@@ -39,7 +39,7 @@ _GIVEN = {"foo": "bar", "empty": "", "two": "a  b", "path": "x/y/z"}
         ("two  words", "two  words"),
     ],
 )
-def test_what_a_word_means(written: str, means: str) -> None:
+def test_quotes_escapes_and_variables_are_expanded(written: str, means: str) -> None:
     assert words.expand(written, _GIVEN) == means
 
 
@@ -58,23 +58,23 @@ def test_what_a_word_means(written: str, means: str) -> None:
         ("${none:-" * 1000 + "}" * 1000, "nested over 100 deep"),
     ],
 )
-def test_what_cannot_be_read(written: str, reason: str) -> None:
+def test_malformed_word_is_rejected(written: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         words.expand(written, _GIVEN)
 
 
-def test_another_escape() -> None:
+def test_custom_escape_character_is_honored() -> None:
     assert words.expand("`$foo c:\\x", _GIVEN, "`") == "$foo c:\\x"
 
 
-def test_values_that_are_several_words() -> None:
+def test_unquoted_variable_is_split_into_words() -> None:
     assert words.expand_words("$two 'c d'", _GIVEN) == ["a", "b", "c d"]
 
 
-def test_words_as_they_are_written() -> None:
+def test_split_keeps_quotes_and_escapes() -> None:
     assert words.split(r"""a='b c' d="e \" f" g\ h""") == ["a='b c'", r'd="e \" f"', r"g\ h"]
 
 
-def test_variables_that_grow_beyond_all_bounds() -> None:
+def test_oversized_expansion_is_rejected() -> None:
     with pytest.raises(InvalidArgument, match="expand to more than"):
         words.expand("$a$a$a", {"a": "x" * (1 << 19)})

@@ -25,5 +25,5 @@ from shoal.model.formats.dockerignore import is_ignored
         ("a" * 40 + "x", ["*a" * 10 + "b"], False),
     ],
 )
-def test_ignored(path: str, lines: list[str], ignored: bool) -> None:
+def test_patterns_match_paths_as_in_docker(path: str, lines: list[str], ignored: bool) -> None:
     assert is_ignored(path, lines) is ignored
