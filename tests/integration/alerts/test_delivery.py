@@ -1,4 +1,4 @@
-"""Messages to real HTTP and SMTP servers on the loopback."""
+"""Alert delivery to real HTTP and SMTP servers on loopback."""
 
 import asyncio
 import base64
@@ -60,7 +60,7 @@ async def send(kind: str, url: str, **more: Any) -> None:
     await deliver(sealer, channel, None if kind == "heartbeat" else message, START)
 
 
-async def test_a_webhook_gets_fields_and_a_text_that_calls_nobody() -> None:
+async def test_webhook_gets_fields_and_text_without_mentions() -> None:
     with http_receiver() as server:
         await send("webhook", f"{server.url}/hook?sig=a%2Fb%3D", secret="t0ken ")
     (request,), (alert,) = server.requests, server.alerts("service/web")
@@ -68,7 +68,7 @@ async def test_a_webhook_gets_fields_and_a_text_that_calls_nobody() -> None:
     assert request.headers["Authorization"] == "Bearer t0ken"
     assert (alert["id"], alert["status"], alert["exit_code"]) == ("a1", "firing", 3)
     assert (alert["logs"][-1], alert["link"]) == ("no database", LINK)
-    assert not any(each in alert["text"] for each in ("<!channel>", "@all", "\x1b"))
+    assert not any(unsafe in alert["text"] for unsafe in ("<!channel>", "@all", "\x1b"))
     assert len(alert["content"]) <= 2000
 
 
@@ -91,12 +91,12 @@ async def test_ntfy_gets_the_last_lines_and_the_link_within_its_limit() -> None:
 
 
 @pytest.mark.parametrize("status", [302, 404, 500])
-async def test_a_refusal_is_told_without_the_address(status: int) -> None:
+async def test_http_error_is_reported_without_the_url(status: int) -> None:
     with http_receiver() as server:
         server.status = status
         with pytest.raises(Unavailable, match=f"^it answers with status {status}[^/]*$"):
             await send("heartbeat", f"{server.url}/t0ken")
-    assert [one.method for one in server.requests] == ["GET"]
+    assert [request.method for request in server.requests] == ["GET"]
 
 
 async def posted(kind: str, path: str = "/hook", **more: Any) -> tuple[str, Any]:
@@ -172,7 +172,7 @@ async def test_telegram_gets_the_chat_and_plain_text(path: str, more: dict[str, 
     ],
     ids=range(8),
 )
-async def test_receivers_error_is_shown_without_credentials(
+async def test_receiver_error_is_shown_without_credentials(
     kind: str, status: int, body: bytes, reason: str
 ) -> None:
     with http_receiver() as server:
@@ -182,7 +182,7 @@ async def test_receivers_error_is_shown_without_credentials(
     assert str(failure.value) == f"it answers with status {status}: {reason}"
 
 
-async def test_a_closed_port_is_named() -> None:
+async def test_closed_port_is_reported_as_connection_refused() -> None:
     with pytest.raises(Unavailable, match=r"connection refused$"):
         await send("webhook", f"http://127.0.0.1:{free_port()}/t0ken")
     with pytest.raises(Unavailable, match=r"connection refused$"):
@@ -250,7 +250,7 @@ async def mail_server(
 
 
 @pytest.mark.parametrize("scheme", ["smtp", "smtps"])
-async def test_mail_goes_over_tls_with_a_login(scheme: str, tmp_path: Path) -> None:
+async def test_mail_is_sent_over_tls_with_login(scheme: str, tmp_path: Path) -> None:
     authority = TlsAuthority(tmp_path)
     given = {
         "to": ("a@b.test, c@d.test",),
@@ -268,7 +268,7 @@ async def test_mail_goes_over_tls_with_a_login(scheme: str, tmp_path: Path) -> N
     assert {"  no database", LINK} <= set(mail.get_content().splitlines())
 
 
-async def test_a_password_goes_in_plain_text_only_if_that_is_asked_for() -> None:
+async def test_password_is_sent_unencrypted_only_with_no_tls() -> None:
     given = {"to": ("a@b.test",), "user": "me", "secret": "pä ss"}
     async with mail_server() as box:
         with pytest.raises(Unavailable, match="STARTTLS"):

@@ -1,4 +1,4 @@
-"""Steps that were done before, found among the images of a real store."""
+"""Build cache lookups among the images of a real store."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -54,7 +54,9 @@ async def content(name: str) -> AsyncIterator[bytes]:
     yield tar(entry(name, b"x"))
 
 
-async def test_the_same_step_on_the_same_image(images: ImageStore, maker: ImageMaker) -> None:
+async def test_same_step_on_same_parent_is_a_cache_hit(
+    images: ImageStore, maker: ImageMaker
+) -> None:
     first = await maker.make(step(None, "a"), content("a"))
     second = await maker.make(step(first, "b", user="me"), None)
     cache = BuildCache(images, maker, None)
@@ -93,7 +95,9 @@ async def test_steps_of_earlier_versions_are_not_used(
     assert OwnSteps(images).newest() == []
 
 
-async def test_admins_take_no_step_of_a_deployer(images: ImageStore, maker: ImageMaker) -> None:
+async def test_admin_build_does_not_reuse_deployer_steps(
+    images: ImageStore, maker: ImageMaker
+) -> None:
     first = await maker.make(step(None, "a"), None)
     with acting_as(Caller(kind=CallerKind.PERSON, name="ci", role="deployer")):
         second = await maker.make(step(first, "b"), None)
@@ -105,7 +109,9 @@ async def test_admins_take_no_step_of_a_deployer(images: ImageStore, maker: Imag
     assert await cache.find(first, step(first, "b")) is None
 
 
-async def test_steps_of_an_image_from_elsewhere(images: ImageStore, maker: ImageMaker) -> None:
+async def test_steps_of_loaded_image_are_used_only_with_cache_from(
+    images: ImageStore, maker: ImageMaker
+) -> None:
     base = await maker.make(step(None, "a"), content("a"))
     middle = await maker.make(step(base, "b"), content("b"))
     last = await maker.make(step(middle, "c"), None)

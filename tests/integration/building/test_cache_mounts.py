@@ -1,4 +1,4 @@
-"""Cache mounts on a real disk: who shares them, who waits, and what remains."""
+"""Cache mounts on a real disk: sharing, locking and persistence."""
 
 import asyncio
 import os
@@ -26,8 +26,8 @@ async def used(caches: CacheMounts, *sharing: Sharing) -> list[Path]:
     """Return the directories that steps with the same key get at the same time."""
     async with AsyncExitStack() as stack:
         return [
-            await stack.enter_async_context(caches.use("k", "text", each, nothing))
-            for each in sharing
+            await stack.enter_async_context(caches.use("k", "text", mode, nothing))
+            for mode in sharing
         ]
 
 
@@ -80,7 +80,7 @@ async def test_only_unused_caches_are_removed(caches: CacheMounts, tmp_path: Pat
     assert len(await caches.usage()) == len(os.listdir(tmp_path / "caches")) == 1
 
 
-async def test_a_cache_that_cannot_be_filled_leaves_nothing(
+async def test_failed_cache_initialization_leaves_nothing(
     caches: CacheMounts, tmp_path: Path
 ) -> None:
     async def fail(directory: Path) -> None:

@@ -1,4 +1,4 @@
-"""Contexts as they are sent."""
+"""Receiving and fetching build contexts."""
 
 import io
 import tarfile
@@ -32,7 +32,7 @@ async def sent(
     yield packed.getvalue()[: -cut or None]
 
 
-async def test_a_compressed_one(tmp_path: Path) -> None:
+async def test_compressed_context_is_unpacked_inside_its_root(tmp_path: Path) -> None:
     files = {"Dockerfile": "FROM a", "x/./y": "1", "../z": "2"}
     found = await context.receive(sent(files, "w:gz"), tmp_path, "")
     assert found.root is not None
@@ -41,7 +41,7 @@ async def test_a_compressed_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-async def test_files_of_other_editors(tmp_path: Path, encoding: str) -> None:
+async def test_dockerfile_with_bom_or_utf_16_is_read(tmp_path: Path, encoding: str) -> None:
     files = {"Dockerfile": "FROM a\r\n", ".dockerignore": "Docker*\r\n"}
     found = await context.receive(sent(files, encoding=encoding), tmp_path, "")
     assert found.dockerfile == "FROM a\r\n"
@@ -49,12 +49,12 @@ async def test_files_of_other_editors(tmp_path: Path, encoding: str) -> None:
     assert [file.name for file in found.root.iterdir()] == [".dockerignore"]
 
 
-async def test_one_whose_end_is_missing(tmp_path: Path) -> None:
+async def test_archive_without_end_marker_is_accepted(tmp_path: Path) -> None:
     archive = sent({"Dockerfile": "FROM a"}, cut=10240 - 512 - 6)
     assert (await context.receive(archive, tmp_path, "")).dockerfile == "FROM a"
 
 
-async def test_the_dockerfile_by_another_name(tmp_path: Path) -> None:
+async def test_custom_dockerfile_path_is_read_even_if_ignored(tmp_path: Path) -> None:
     files = {"dockerfile": "FROM a", "sub/df": "FROM b", ".dockerignore": "\ufeffsub/df\n.*"}
     found = await context.receive(sent(files), tmp_path, "sub/df")
     assert found.root is not None
@@ -63,18 +63,18 @@ async def test_the_dockerfile_by_another_name(tmp_path: Path) -> None:
     assert not (found.root / "sub" / "df").exists()
 
 
-async def test_the_dockerfile_in_small_letters(tmp_path: Path) -> None:
+async def test_lowercase_dockerfile_is_found(tmp_path: Path) -> None:
     found = await context.receive(sent({"dockerfile": "FROM a"}), tmp_path, "")
     assert (found.dockerfile, found.name) == ("FROM a", "dockerfile")
 
 
 @pytest.mark.parametrize("target", ["/etc/hostname", "../../../../../../etc/hostname"])
-async def test_a_dockerfile_that_is_the_hosts(tmp_path: Path, target: str) -> None:
+async def test_dockerfile_symlink_to_host_file_is_rejected(tmp_path: Path, target: str) -> None:
     with pytest.raises(InvalidArgument, match="Cannot locate specified Dockerfile: Dockerfile"):
         await context.receive(sent({"Dockerfile": f"-> {target}"}), tmp_path, "")
 
 
-async def test_no_archive_at_all(tmp_path: Path) -> None:
+async def test_non_tar_context_is_rejected(tmp_path: Path) -> None:
     async def noise() -> AsyncIterator[bytes]:
         yield b"FROM busybox\n" * 100
 
@@ -83,7 +83,9 @@ async def test_no_archive_at_all(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
-async def test_a_dockerfile_by_http(tmp_path: Path, encoding: str) -> None:
+async def test_dockerfile_is_fetched_over_http_with_redirect(
+    tmp_path: Path, encoding: str
+) -> None:
     async def answer(request: web.Request) -> web.Response:
         if request.path == "/old":
             raise web.HTTPFound("/new")
@@ -96,7 +98,7 @@ async def test_a_dockerfile_by_http(tmp_path: Path, encoding: str) -> None:
     assert (found.root, found.dockerfile) == (None, "FROM a\n")
 
 
-async def test_a_refusal_keeps_the_password_of_an_address(tmp_path: Path) -> None:
+async def test_fetch_error_masks_password_in_url(tmp_path: Path) -> None:
     async with TestServer(web.Application(), host="127.0.0.1") as server:
         place = f"127.0.0.1:{server.port}/a@b"
         with pytest.raises(NotFound, match=f"GET http://me:xxxxx@{place} with status 404"):

@@ -1,4 +1,4 @@
-"""A context out of a repository on a plain web server."""
+"""A build context from a git repository on a plain web server."""
 
 import subprocess
 import threading
@@ -40,7 +40,7 @@ def address(tmp_path: Path) -> Iterator[str]:
         server.shutdown()
 
 
-async def test_what_is_meant_of_it(address: str, tmp_path: Path) -> None:
+async def test_url_fragment_selects_ref_and_subdirectory(address: str, tmp_path: Path) -> None:
     for part, text in (("", "FROM c\n"), ("#v1", "FROM a\n"), ("#:inner", "FROM b\n")):
         place = tmp_path / f"at{len(part)}"
         place.mkdir()
@@ -50,7 +50,7 @@ async def test_what_is_meant_of_it(address: str, tmp_path: Path) -> None:
         assert not (found.root / ".git").exists()
 
 
-async def test_what_it_has_not(address: str, tmp_path: Path) -> None:
+async def test_missing_ref_or_subdirectory_is_rejected(address: str, tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match=r"error fetching: .*v9"):
         await context.fetch(f"{address}#v9", tmp_path, "")
     (tmp_path / "again").mkdir()
@@ -58,12 +58,16 @@ async def test_what_it_has_not(address: str, tmp_path: Path) -> None:
         await context.fetch(f"{address}#:none", tmp_path / "again", "")
 
 
-async def test_its_links_stay_in_it(address: str, tmp_path: Path) -> None:
+async def test_symlinks_are_resolved_inside_the_repository(
+    address: str, tmp_path: Path
+) -> None:
     found = await context.fetch(f"{address}#:inner/up/inner", tmp_path, "")
     assert found.root == tmp_path / "context" / "inner"
 
 
-async def test_submodules(address: str, tmp_path: Path) -> None:
+async def test_submodules_are_fetched_except_from_local_paths(
+    address: str, tmp_path: Path
+) -> None:
     found = await context.fetch(f"{address}#relative:s", tmp_path / "with", "")
     assert found.dockerfile == "FROM a\n"
     assert not list((tmp_path / "with").rglob(".git"))

@@ -1,4 +1,4 @@
-"""Copies of a client's directory on a real disk: what travels, and what is refused."""
+"""Cached copies of a client's directory: which files are transferred or rejected."""
 
 import os
 from collections import deque
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.root
 def file(
     path: str, kind: int = 0, *, time: int = 1, size: int = 2, link: str = "", change: str = "1"
 ) -> Stat:
-    """Return an entry of a list. With an empty `change`, it is one of buildx."""
+    """Return a file list entry. An empty `change` makes it look like buildx's."""
     attributes = {CHANGE_ID: change.encode()} if change else {}
     return Stat(
         path=path, mode=kind | 0o750, size=size, modTime=time, linkname=link, xattrs=attributes
@@ -40,7 +40,7 @@ class Client:
     """A `DiffCopy` stream whose files all have the same content."""
 
     def __init__(self, *files: Stat, content: bytes = b"hi") -> None:
-        self.packets = deque([*(Packet(stat=each) for each in files), Packet()])
+        self.packets = deque([*(Packet(stat=stat) for stat in files), Packet()])
         self.requested: list[str] = []
         self._files = files
         self._content = content
@@ -68,7 +68,7 @@ async def receive(
         return await kept.receive("context", ("key",), FileTransfer(client), lambda _: None)
 
 
-async def test_each_kind_of_file_can_become_each_other(caches: CacheMounts) -> None:
+async def test_any_file_type_can_be_replaced_by_any_other(caches: CacheMounts) -> None:
     forms = [
         [],
         [file("x")],
@@ -157,7 +157,7 @@ async def test_unreadable_file_is_not_copied_as_empty(caches: CacheMounts) -> No
         await receive(caches, Client(file("a"), content=b""))
 
 
-async def test_old_copies_go_and_cache_mounts_stay(caches: CacheMounts) -> None:
+async def test_trim_removes_old_copies_and_keeps_cache_mounts(caches: CacheMounts) -> None:
     async with caches.use("key", "mount", "shared") as mount:
         first, second = [await receive(caches, Client(file("a")), name) for name in "12"]
     await caches.trim(LOCAL_SOURCE, 1, timedelta(days=1))
@@ -180,7 +180,7 @@ async def test_old_copies_go_and_cache_mounts_stay(caches: CacheMounts) -> None:
         ([file("a" * 300)], "name too long"),
     ],
 )
-async def test_wrong_lists_leave_nothing(
+async def test_invalid_file_list_is_rejected_and_leaves_nothing(
     caches: CacheMounts, tmp_path: Path, files: list[Stat], reason: str
 ) -> None:
     with pytest.raises(ClusterError, match=reason):
@@ -188,7 +188,7 @@ async def test_wrong_lists_leave_nothing(
     assert os.listdir(tmp_path / "caches") == []
 
 
-async def test_a_client_that_ends_the_transfer(caches: CacheMounts) -> None:
+async def test_transfer_aborted_by_client_is_an_error(caches: CacheMounts) -> None:
     client = Client()
     client.packets = deque([Packet(type=Packet.PACKET_ERR, data=b"no access")])
     for reason in ("cannot send its files: no access", "has ended the transfer"):

@@ -1,4 +1,4 @@
-"""Steps of other managers: real stores, served over mutual TLS."""
+"""Build steps cached on other managers: real stores, served over mutual TLS."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -41,7 +41,7 @@ class Managers(OtherHosts):
     async def built_steps(self) -> list[BuiltStep]:
         self.calls.append("list")
         steps = OwnSteps(self.theirs).newest()
-        return [replace(each, address=at) for at in self.addresses for each in steps]
+        return [replace(built, address=at) for at in self.addresses for built in steps]
 
     @override
     def endpoint(self, address: str) -> Endpoint:
@@ -79,7 +79,9 @@ async def found(cache: BuildCache, parent: Image | None = None) -> str | None:
     return image.manifest_digest if image is not None else None
 
 
-async def test_a_build_asks_once_and_tries_a_lost_host_once(managers: Managers) -> None:
+async def test_build_lists_steps_once_and_tries_unreachable_node_once(
+    managers: Managers,
+) -> None:
     first = await run(managers.theirs, "a")
     second = await run(managers.theirs, "b", first)
     managers.addresses = ["lost", "up"]
@@ -90,21 +92,23 @@ async def test_a_build_asks_once_and_tries_a_lost_host_once(managers: Managers) 
     assert managers.calls == ["list", "lost", "up", "up"]
 
 
-async def test_the_result_that_was_built_last_counts(managers: Managers) -> None:
+async def test_most_recently_built_result_wins(managers: Managers) -> None:
     mine, theirs = managers.mine, managers.theirs
     for store, writes in ((mine, "a"), (theirs, "b"), (mine, "c"), (theirs, "a"), (mine, "b")):
         last = await run(store, writes)
         assert await found(managers.cache()) == last.manifest_digest
 
 
-async def test_a_damaged_layer_is_not_taken(managers: Managers) -> None:
+async def test_step_with_damaged_layer_is_not_used(managers: Managers) -> None:
     own, newer = await run(managers.mine, "a"), await run(managers.theirs, "b")
     other_layer = managers.mine.blob_path(own.layers[0]).read_bytes()
     managers.theirs.blob_path(newer.layers[0]).write_bytes(other_layer + bytes(512))
     assert await found(managers.cache()) == own.manifest_digest
 
 
-async def test_what_does_not_count(managers: Managers) -> None:
+async def test_other_managers_are_skipped_for_no_cache_or_other_steps(
+    managers: Managers,
+) -> None:
     await run(managers.theirs, "a")
     assert await found(managers.cache(disabled=True)) is None
     assert await found(managers.cache(sources=[])) is None

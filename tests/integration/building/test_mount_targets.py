@@ -1,4 +1,4 @@
-"""Where mounts are in an image whose paths have links."""
+"""Resolving mount targets in an image whose paths contain symlinks."""
 
 from pathlib import Path
 
@@ -42,7 +42,9 @@ def test_links_are_followed_inside_the_image(root: Path, target: str, found: str
         ("/file/below", True, "nothing can be mounted at /file/below: Not a directory"),
     ],
 )
-def test_places_that_do_not_fit(root: Path, target: str, is_file: bool, reason: str) -> None:
+def test_target_of_wrong_file_type_is_rejected(
+    root: Path, target: str, is_file: bool, reason: str
+) -> None:
     source = root / "file" if is_file else root
     with pytest.raises(InvalidArgument, match=reason):
         with_real_targets(root, [Mount(type="bind", source=str(source), target=target)])

@@ -1,4 +1,4 @@
-"""ADD and COPY on real trees, some of them made to lead the copier astray."""
+"""ADD and COPY on real directory trees, some with malicious symlinks."""
 
 import os
 import stat
@@ -33,7 +33,7 @@ def context(tmp_path: Path) -> Path:
 
 @pytest.fixture
 async def image(tmp_path: Path) -> AsyncIterator[MountedImage]:
-    """An image whose links lead up and out."""
+    """An image whose symlinks point outside its root."""
     layer = tmp_path / "layer"
     (layer / "there").mkdir(parents=True)
     (layer / "there" / "old").write_text("old")
@@ -45,14 +45,14 @@ async def image(tmp_path: Path) -> AsyncIterator[MountedImage]:
 
 def copy_items(context: Path, wanted: str, destination: str) -> list[CopyItem]:
     found = sources.find_sources(context, wanted)
-    return [CopyItem(root=context, source=each, destination=destination) for each in found]
+    return [CopyItem(root=context, source=source, destination=destination) for source in found]
 
 
 def names(found: list[Source]) -> list[str]:
     return [source.path for source in found]
 
 
-def test_paths_and_patterns(context: Path) -> None:
+def test_sources_are_found_by_path_and_glob(context: Path) -> None:
     assert names(sources.find_sources(context, "/a.txt")) == ["a.txt"]
     assert names(sources.find_sources(context, "./d/../*.txt")) == ["a.txt", "b.txt"]
     assert names(sources.find_sources(context, "[^a]*")) == ["b.txt", "d"]
@@ -65,12 +65,12 @@ def test_paths_and_patterns(context: Path) -> None:
 
 
 @pytest.mark.parametrize("wanted", ["none", "d/link", "a.txt/x"])
-def test_what_is_not_in_the_context(context: Path, wanted: str) -> None:
+def test_source_missing_from_context_is_not_found(context: Path, wanted: str) -> None:
     with pytest.raises(NotFound, match=f"stat {wanted}: file does not exist"):
         sources.find_sources(context, wanted)
 
 
-def test_what_is_no_source(context: Path) -> None:
+def test_path_outside_context_or_fifo_is_rejected(context: Path) -> None:
     with pytest.raises(InvalidArgument, match="forbidden path outside the build context"):
         sources.find_sources(context, "d/../../layer")
     os.mkfifo(context / "pipe")
@@ -78,7 +78,7 @@ def test_what_is_no_source(context: Path) -> None:
         sources.find_sources(context, "pipe")
 
 
-def test_the_digest_is_of_content_and_mode_but_not_of_time(context: Path) -> None:
+def test_digest_covers_content_and_mode_but_not_mtime(context: Path) -> None:
     [before] = sources.find_sources(context, "d")
     os.utime(context / "d" / "inner" / "c", (1, 1))
     assert sources.find_sources(context, "d") == [before]
@@ -87,7 +87,9 @@ def test_the_digest_is_of_content_and_mode_but_not_of_time(context: Path) -> Non
     assert after.digest != before.digest
 
 
-async def test_copying(context: Path, image: MountedImage) -> None:
+async def test_copy_places_files_with_owner_and_keeps_symlinks(
+    context: Path, image: MountedImage
+) -> None:
     await image.copy(copy_items(context, "*.txt", "/new/"), (7, 8))
     await image.copy(copy_items(context, "a.txt", "/there"), (0, 0))
     await image.copy(copy_items(context, "d", "/there"), None)
@@ -102,7 +104,7 @@ async def test_copying(context: Path, image: MountedImage) -> None:
     assert (root / "renamed").read_text() == "b"
 
 
-async def test_links_of_the_image_stay_in_it(
+async def test_destination_symlinks_resolve_inside_the_image(
     context: Path, image: MountedImage, tmp_path: Path
 ) -> None:
     await image.copy(copy_items(context, "a.txt", "/out/"), (0, 0))
@@ -112,7 +114,9 @@ async def test_links_of_the_image_stay_in_it(
     assert (image.root / tmp_path.relative_to("/") / "outside" / "a.txt").read_text() == "a"
 
 
-async def test_holes_and_links_among_files_are_kept(context: Path, image: MountedImage) -> None:
+async def test_sparse_files_and_hard_links_are_preserved(
+    context: Path, image: MountedImage
+) -> None:
     with (context / "d" / "sparse").open("wb") as sparse:
         sparse.truncate(1 << 40)
         sparse.write(b"begin")
@@ -131,7 +135,7 @@ async def test_a_device_is_refused(context: Path, image: MountedImage) -> None:
         await image.copy(copy_items(context, "d", "/all"), (0, 0))
 
 
-async def test_what_was_written_is_a_layer(context: Path, image: MountedImage) -> None:
+async def test_layer_contains_only_written_files(context: Path, image: MountedImage) -> None:
     async with image.layer() as nothing:
         assert nothing is None
     await image.copy(copy_items(context, "a.txt", "/new/"), (0, 0))

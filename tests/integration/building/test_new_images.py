@@ -57,6 +57,6 @@ async def test_only_changed_settings_count_towards_the_limit(tmp_path: Path) -> 
         limit.check(parent, replace(step(parent, "b"), config=changed))
 
 
-def test_configuration_that_no_host_could_pull_is_refused() -> None:
+def test_config_too_large_to_pull_is_rejected() -> None:
     with pytest.raises(InvalidArgument, match="configuration would exceed 8 MiB"):
         ConfigLimit().check(None, step(None, "x" * (5 << 20)))

@@ -1,4 +1,4 @@
-"""Sources of ADD on a server that wants to know who asks."""
+"""ADD sources on a server that requires authentication."""
 
 import subprocess
 import threading
@@ -65,7 +65,9 @@ def server(tmp_path: Path) -> Iterator[str]:
         serving.shutdown()
 
 
-async def test_files(server: str, tmp_path: Path) -> None:
+async def test_http_download_uses_auth_token_secret_of_its_host(
+    server: str, tmp_path: Path
+) -> None:
     url = f"{server}/work/file"
     header = await http_authorization(Secrets(**{"HTTP_AUTH_TOKEN_127.0.0.1": "t\n"}), url)
     assert await http_sources.download(url, tmp_path / "a", header) == "file"
@@ -74,7 +76,9 @@ async def test_files(server: str, tmp_path: Path) -> None:
         await http_sources.download(url, tmp_path / "b")
 
 
-async def test_repositories(server: str, tmp_path: Path) -> None:
+async def test_git_checkout_uses_token_but_not_after_redirect(
+    server: str, tmp_path: Path
+) -> None:
     repository = GitRepository(address=f"{server}/x.git")
     client = Secrets(GIT_AUTH_TOKEN="t")
     found = await check_out(repository, tmp_path / "a", client)
@@ -86,7 +90,7 @@ async def test_repositories(server: str, tmp_path: Path) -> None:
         await check_out(away, tmp_path / "c", client)
 
 
-async def test_which_secret_counts() -> None:
+async def test_host_specific_git_secret_takes_precedence() -> None:
     named = Secrets(**{"GIT_AUTH_TOKEN": "a", "GIT_AUTH_HEADER.h:1": "Digest b"})
     assert await git_authorization(named, "https://me@h:1/x.git") == "Digest b"
     assert await git_authorization(named, "git://h/x.git") == ""
@@ -94,11 +98,13 @@ async def test_which_secret_counts() -> None:
         await git_authorization(Secrets(GIT_AUTH_HEADER="a\nb: c"), "https://h/x.git")
 
 
-async def test_a_login_in_the_address_is_not_kept(server: str, tmp_path: Path) -> None:
+async def test_credentials_in_url_are_not_kept_in_git_directory(
+    server: str, tmp_path: Path
+) -> None:
     address = f"{server}/x.git".replace("//", "//x-access-token:t@")
     found = await check_out(
         GitRepository(address=address, keeps_git_directory=True), tmp_path / "a"
     )
-    files = [each for each in (found.root / ".git").rglob("*") if each.is_file()]
+    files = [path for path in (found.root / ".git").rglob("*") if path.is_file()]
     assert files
-    assert not [each for each in files if b"x-access-token" in each.read_bytes()]
+    assert not [path for path in files if b"x-access-token" in path.read_bytes()]

@@ -1,4 +1,4 @@
-"""A leader's work on certificates, with a clock that tests move, and an ingress host."""
+"""A leader's certificate controllers, with a movable clock and an ingress node."""
 
 import asyncio
 import contextlib
@@ -53,7 +53,7 @@ class MovableClock(SystemClock):
 
 
 class Leader:
-    """`hides_from_authority`: the name leads to another server than the ingress host."""
+    """With `hides_from_authority`, the CA's challenge requests get a 404."""
 
     def __init__(self, manager: Manager) -> None:
         self.manager = manager

@@ -1,4 +1,4 @@
-"""The leader against a real ACME server, which really looks for the challenges' responses."""
+"""The leader against a real ACME server that really validates the challenges."""
 
 import base64
 import contextlib
@@ -99,7 +99,7 @@ async def test_a_certificate_is_issued_sealed_and_renewed(
     assert (pebble.count(ACCOUNTS), pebble.count(ORDERS)) == (1, 2)
 
 
-async def test_hosts_apps_and_leaders_come_and_go_without_an_order(
+async def test_node_app_and_leader_changes_cause_no_new_order(
     leader: Leader, pebble: Pebble
 ) -> None:
     async with leader.leading():
@@ -118,7 +118,7 @@ async def test_hosts_apps_and_leaders_come_and_go_without_an_order(
 
 
 class DeposedAfter(Commit):
-    """The commit of a leader that is replaced after so many writes, and does not know it."""
+    """The commit of a leader that is deposed after `writes` writes, without noticing."""
 
     def __init__(self, leader: Leader, epoch: int, writes: int) -> None:
         super().__init__(leader.manager.kv, leader.memory, SystemIds(), (LEADER_KEY, epoch))
@@ -133,7 +133,7 @@ class DeposedAfter(Commit):
 
 
 @pytest.mark.parametrize("writes", range(9))
-async def test_the_next_leader_goes_on_after_any_step(
+async def test_next_leader_resumes_order_after_any_step(
     leader: Leader, pebble: Pebble, writes: int
 ) -> None:
     records = Records(leader.memory, DeposedAfter(leader, await leader.new_epoch(), writes))
@@ -149,7 +149,9 @@ async def test_the_next_leader_goes_on_after_any_step(
     assert pebble.count(ORDERS) == (2 if writes == 5 else 1)
 
 
-async def test_the_authority_is_away_for_a_day(leader: Leader, pebble: Pebble) -> None:
+async def test_day_long_ca_outage_backs_off_and_keeps_old_certificate(
+    leader: Leader, pebble: Pebble
+) -> None:
     async with leader.leading():
         await leader.issued(NAME)
         served = leader.delivery().certificates
@@ -165,13 +167,13 @@ async def test_the_authority_is_away_for_a_day(leader: Leader, pebble: Pebble) -
         assert leader.status(NAME).state == "failing"
         assert "connection refused" in leader.status(NAME).message
 
-        pebble.start()  # and has forgotten the account
+        pebble.start()  # it has forgotten the account
         await leader.jump_to(next_try)
         await leader.until(lambda: leader.status(NAME).state == "ready")
     assert leader.delivery().certificates != served
 
 
-async def test_nothing_is_ordered_until_every_host_answers(
+async def test_nothing_is_ordered_until_every_node_serves_challenge(
     leader: Leader, pebble: Pebble
 ) -> None:
     await leader.move_host(WORKER, SILENT)
@@ -196,7 +198,9 @@ async def test_nothing_is_ordered_until_every_host_answers(
         ("", "down", ""),
     ],
 )
-async def test_hosts_that_only_forward_are_checked(label: str, host: str, problem: str) -> None:
+async def test_forwarding_only_nodes_are_checked_too(
+    label: str, host: str, problem: str
+) -> None:
     async def answer(request: web.BaseRequest) -> web.Response:
         is_right = request.get_extra_info("sockname")[0] == ADDRESS
         return web.Response(text="response" if is_right else "Welcome")
@@ -221,7 +225,7 @@ async def test_hosts_that_only_forward_are_checked(label: str, host: str, proble
 
 
 @pytest.mark.parametrize("dns", [(ADDRESS,), ("192.0.2.7",), (ADDRESS, "2001:db8::7")])
-async def test_closed_port_of_a_host_outside_the_dns_blocks_nothing(
+async def test_closed_port_on_node_outside_dns_does_not_block_order(
     leader: Leader, dns: tuple[str, ...]
 ) -> None:
     await leader.move_host(WORKER, SILENT)
@@ -238,7 +242,7 @@ async def test_unresolved_domain_is_ordered_at_the_second_try(leader: Leader) ->
         await leader.issued(NAME)
 
 
-async def test_host_in_the_dns_must_answer(leader: Leader, pebble: Pebble) -> None:
+async def test_node_in_dns_must_serve_challenge(leader: Leader, pebble: Pebble) -> None:
     await leader.move_host(WORKER, SILENT)
     leader.check = ChallengeCheck(leader.memory, HTTP_PORT, 0, resolving_to(ADDRESS, SILENT))
     async with leader.leading():
@@ -261,7 +265,7 @@ async def with_renewal_info(
     async def answer(request: web.BaseRequest) -> web.Response:
         if request.path == "/dir":
             return web.json_response(directory | {"renewalInfo": str(server.make_url("/ari/"))})
-        known = {ari_id(each.chain) for each in leader.memory.all_keyed(Certificate)}
+        known = {ari_id(cert.chain) for cert in leader.memory.all_keyed(Certificate)}
         assert request.path.removeprefix("/ari/") in known
         start = began + days["all"] * DAY
         window = {"start": start.isoformat(), "end": (start + HOUR).isoformat()}
@@ -280,7 +284,7 @@ async def with_renewal_info(
 
 async def test_revoked_certificate_is_renewed_once(leader: Leader, pebble: Pebble) -> None:
     def renewals() -> list[datetime]:
-        return [each.renew_at for each in leader.memory.all_keyed(CertificateRenewal)]
+        return [renewal.renew_at for renewal in leader.memory.all_keyed(CertificateRenewal)]
 
     days = {"all": 50}
     async with with_renewal_info(leader, pebble, days), leader.leading():
@@ -318,7 +322,7 @@ async def test_neither_users_nor_new_leaders_cause_five_failures_in_an_hour(
         await leader.issued(NAME)
 
 
-async def test_retry_after_holds_back_all_names(leader: Leader) -> None:
+async def test_retry_after_delays_orders_for_all_domains(leader: Leader) -> None:
     requests = []
 
     async def overloaded(request: web.BaseRequest) -> web.Response:
@@ -336,7 +340,7 @@ async def test_retry_after_holds_back_all_names(leader: Leader) -> None:
     assert requests == ["/dir"]
 
 
-async def test_a_directory_that_is_not_trusted_is_named(leader: Leader, pebble: Pebble) -> None:
+async def test_untrusted_acme_directory_is_reported(leader: Leader, pebble: Pebble) -> None:
     await leader.configure(acme_ca="")
     async with leader.leading():
         await leader.failed(NAME)
@@ -361,7 +365,7 @@ async def test_a_wildcard_is_issued_through_the_dns_hook(
     )
 
 
-async def test_a_failing_hook_is_quoted_and_other_names_use_http(
+async def test_dns_hook_error_is_shown_and_other_domains_use_http(
     leader: Leader, pebble: Pebble, tmp_path: Path
 ) -> None:
     hook, wildcard = tmp_path / "hook", "*.example.org"

@@ -100,7 +100,7 @@ def test_archive_keeps_owners_modes_times_links_and_raw_names(tmp_path: Path) ->
     ]
 
 
-def test_single_file_is_the_image_if_read_only_and_in_a_directory_if_writable(
+def test_single_file_is_packed_bare_if_read_only_else_in_directory(
     tmp_path: Path,
 ) -> None:
     write_files(tmp_path, {"real.json": ""})
@@ -185,7 +185,7 @@ def test_clone_of_another_user_has_the_same_digest_until_a_chown(tmp_path: Path)
         lambda data: data.chmod(0o777),
     ],
 )
-def test_change_alters_the_digest_and_fails_a_copy(
+def test_any_change_alters_digest_and_fails_copy_in_progress(
     tmp_path: Path, change: Callable[[Path], object]
 ) -> None:
     write_files(tmp_path, {"data/a": "1"})
@@ -373,7 +373,7 @@ async def test_older_manager_takes_only_binds_that_become_configs(tmp_path: Path
 
 
 @pytest.mark.root
-def test_folder_user_is_found_by_its_mounts(tmp_path: Path) -> None:
+def test_process_using_a_folder_is_found_by_its_mounts(tmp_path: Path) -> None:
     write_files(tmp_path, {"my data/db/rows": "", "other/a": "", "target/a": ""})
     script = "mount --bind 'my data/db' target; echo ready; exec cat"
     with subprocess.Popen(

@@ -1,4 +1,4 @@
-"""What the client makes of `build`, and which of its files and keys a builder can get."""
+"""How the client interprets `build`, and which files and keys a builder can access."""
 
 import os
 import subprocess
@@ -46,7 +46,9 @@ def settings_of(directory: Path, build: str) -> BuildSettings:
         ("additional_contexts: [a=service:Web]", "cycle: Web -> Web"),
     ],
 )
-def test_refused_keys(tmp_path: Path, build: str, sentence: str) -> None:
+def test_unsupported_or_invalid_build_key_is_rejected(
+    tmp_path: Path, build: str, sentence: str
+) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         settings_of(tmp_path, build)
 
@@ -72,7 +74,9 @@ _URL = "https://example.test/a.git"
         ),
     ],
 )
-def test_attributes(tmp_path: Path, build: str, attributes: dict[str, str]) -> None:
+def test_build_keys_become_frontend_attributes(
+    tmp_path: Path, build: str, attributes: dict[str, str]
+) -> None:
     request = solve_request(settings_of(tmp_path, build), {}, control_pb2.WorkerRecord(), "")
     always = {"filename": "Dockerfile", "label:io.shoal.built-by": "deploy"}
     assert dict(request.FrontendAttrs) == always | attributes
@@ -80,17 +84,17 @@ def test_attributes(tmp_path: Path, build: str, attributes: dict[str, str]) -> N
     assert request.Exporters[0].Attrs["name"] == "app-web"
 
 
-def test_a_context_over_ssh_uses_the_agent(tmp_path: Path) -> None:
+def test_ssh_git_context_enables_default_ssh_agent(tmp_path: Path) -> None:
     assert settings_of(tmp_path, "context: 'git@example.test:a.git'").ssh == ("default",)
 
 
-def test_only_the_dockerfile_and_its_patterns_leave_its_directory(tmp_path: Path) -> None:
+def test_only_dockerfile_and_its_ignore_file_are_served(tmp_path: Path) -> None:
     files = {"file": "FROM a", "file.dockerignore": "own", "app/.dockerignore": "other"}
     write_files(tmp_path, files)
     served = served_directories(
         settings_of(tmp_path, "context: app, dockerfile: ../file"), tmp_path
     )
-    copies = {each.name: each.read_text() for each in served["dockerfile"].iterdir()}
+    copies = {path.name: path.read_text() for path in served["dockerfile"].iterdir()}
     assert copies == {"file": "FROM a", "file.dockerignore": "own"}
 
 
@@ -106,7 +110,9 @@ def test_only_the_dockerfile_and_its_patterns_leave_its_directory(tmp_path: Path
         ("", "loop/x out/secret ../secret", "loop out"),
     ],
 )
-def test_listing(tmp_path: Path, ignored: str, only: str, listed: str) -> None:
+def test_file_list_honors_ignore_and_include_patterns(
+    tmp_path: Path, ignored: str, only: str, listed: str
+) -> None:
     root = tmp_path / "context"
     write_files(root, dict.fromkeys(("a/b/c.go", "a/d", "a.txt", "../secret"), ""))
     os.mkfifo(root / "pipe")
@@ -115,7 +121,7 @@ def test_listing(tmp_path: Path, ignored: str, only: str, listed: str) -> None:
     assert list(list_files(root, [FileFilter(ignored.split())], only.split())) == listed.split()
 
 
-def test_an_exception_elsewhere_opens_no_ignored_directory() -> None:
+def test_unrelated_exception_does_not_open_ignored_directory() -> None:
     patterns = FileFilter(["node_modules", "docs", "!README.md", "!docs/*/index.md"])
     assert patterns.ignores_all_in("node_modules")
     assert not patterns.ignores_all_in("docs/a")
@@ -163,7 +169,9 @@ async def test_a_builder_can_use_a_key_but_not_read_it(work: Path) -> None:
 @pytest.mark.parametrize(
     ("entry", "sentence"), [("default", "SSH_AUTH_SOCK"), ("a={}/key.pub", "not a private key")]
 )
-async def test_ssh_without_a_key(work: Path, entry: str, sentence: str) -> None:
+async def test_ssh_without_agent_or_private_key_is_rejected(
+    work: Path, entry: str, sentence: str
+) -> None:
     with pytest.raises(FailedPrecondition, match=sentence):
         await ssh_agents([entry.format(work)], {}, work).__aenter__()
 
@@ -175,7 +183,9 @@ async def test_ssh_without_a_key(work: Path, entry: str, sentence: str) -> None:
         ("ssh://a", {"NO_PROXY": "a.test", "no_proxy": "a.test"}),
     ],
 )
-def test_proxies_of_the_docker_cli(tmp_path: Path, host: str, proxies: dict[str, str]) -> None:
+def test_proxy_variables_come_from_docker_cli_config(
+    tmp_path: Path, host: str, proxies: dict[str, str]
+) -> None:
     (tmp_path / "config.json").write_text(
         '{"proxies": {"default": {"httpProxy": "http://p.test"},'
         ' "ssh://a": {"noProxy": "a.test"}}}'
