@@ -1,4 +1,4 @@
-"""Deployers get no route, network or volume password of a privileged service."""
+"""Deployers cannot use a privileged service's routes, networks or volume passwords."""
 
 from typing import Any
 
@@ -32,7 +32,9 @@ def named(name: str, labels: dict[str, str], **container: Any) -> dict[str, Any]
     return service(**container) | {"Name": name, "Labels": labels}
 
 
-async def test_labels_do_not_take_the_routes_of_a_privileged_service(port: Port) -> None:
+async def test_deployer_labels_cannot_take_over_routes_of_privileged_service(
+    port: Port,
+) -> None:
     await port.as_root("POST /services/create", named("auth", LOGIN, Mounts=BIND))
     await port.as_root("POST /services/create", named("ops_admin", ADMIN_LABELS, Mounts=BIND))
     deployer = await port.certificate("deployer")
@@ -57,7 +59,7 @@ async def test_labels_do_not_take_the_routes_of_a_privileged_service(port: Port)
         ] == 201
 
 
-async def test_a_deployer_updates_but_does_not_reroute_a_shared_domain(port: Port) -> None:
+async def test_deployer_can_update_but_not_reroute_a_shared_domain(port: Port) -> None:
     await port.as_root("POST /services/create", named("a", {HOST: "a.test/admin"}, Mounts=BIND))
     await port.as_root("POST /services/create", named("web", {HOST: "a.test"}))
     deployer = await port.certificate("deployer")
@@ -113,7 +115,7 @@ async def test_deployers_do_not_join_a_network_on_a_host_interface(
     assert (status, f"the {driver} network lan" in answer.get("message", "")) == (403, True)
 
 
-async def test_a_deployers_domain_does_not_turn_the_ingress_on(port: Port) -> None:
+async def test_deployer_domain_does_not_enable_the_ingress(port: Port) -> None:
     stopped = {"Mode": {"Replicated": {"Replicas": 0}}}
     await port.as_root("POST /services/create", named("web", {HOST: "a.test:80"}) | stopped)
     url, deployer = (

@@ -1,4 +1,4 @@
-"""Ways to log in, and what ends a session."""
+"""Login methods and session expiry."""
 
 import asyncio
 import socket
@@ -21,7 +21,7 @@ async def add_alice(port: Port) -> None:
     await port.as_root("POST /shoal/v1/access/users", {"name": "alice", "password": PASSWORD})
 
 
-async def test_a_code_works_once_and_not_for_long(port: Port, clock: SteppedClock) -> None:
+async def test_login_code_is_single_use_and_expires(port: Port, clock: SteppedClock) -> None:
     first, second = await port.invite(), await port.invite()
     shown = await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", port.number))
     assert fingerprint(shown) == first["fingerprint"] == second["fingerprint"]
@@ -50,7 +50,7 @@ async def test_only_wrong_passwords_are_throttled(port: Port, clock: SteppedCloc
     assert (await port.log_in(**typed))[0] == 200
 
 
-async def test_what_ends_a_session(port: Port) -> None:
+async def test_logout_password_change_and_user_removal_end_sessions(port: Port) -> None:
     await add_alice(port)
     one, other, admin = await port.token("alice"), await port.token("alice"), await port.token()
     await port.ask("POST /auth/logout", one)
@@ -67,7 +67,7 @@ async def test_what_ends_a_session(port: Port) -> None:
     assert (await port.ask(NODES, admin))[0] == 401
 
 
-async def test_a_lesser_role_ends_open_streams(port: Port) -> None:
+async def test_role_downgrade_closes_open_streams(port: Port) -> None:
     await port.certificate("admin")
     token = await port.token("admin")
     async with port.http.ws_connect(f"{port.url}/stream", ssl=port.tls()) as stream:
@@ -78,7 +78,7 @@ async def test_a_lesser_role_ends_open_streams(port: Port) -> None:
     assert (await port.ask("GET /api/swarm", token))[0] == 403
 
 
-async def test_without_a_quorum_people_log_in_and_read(port: Port) -> None:
+async def test_login_and_reads_work_without_quorum(port: Port) -> None:
     await add_alice(port)
     port.manager.etcd.quorum = False
     by_password = (await port.log_in(name="alice", password=PASSWORD))[1]["token"]
@@ -86,7 +86,7 @@ async def test_without_a_quorum_people_log_in_and_read(port: Port) -> None:
         assert len((await port.ask(NODES, token))[1]) == 3
 
 
-async def test_only_the_last_certificate_of_a_user_counts(port: Port) -> None:
+async def test_only_the_newest_certificate_of_a_user_is_valid(port: Port) -> None:
     old = await port.certificate("viewer")
     assert (await port.ask("GET /v1.44/nodes", old))[0] == 200
     new = await port.certificate("viewer", "/shoal/v1/access/users/viewer")
@@ -99,7 +99,7 @@ async def test_only_the_last_certificate_of_a_user_counts(port: Port) -> None:
         await port.ask("GET /nodes", stranger)
 
 
-async def test_other_pages_cannot_use_the_certificate_of_a_browser(port: Port) -> None:
+async def test_cross_origin_requests_cannot_use_the_browser_certificate(port: Port) -> None:
     admin = await port.certificate("admin")
     for headers in ({"Origin": "https://127.0.0.1:8443"}, {"Sec_Fetch_Site": "same-site"}):
         for route in ("POST /auth/login", "POST /networks/prune", "GET /swarm", "GET /stream"):
@@ -107,7 +107,7 @@ async def test_other_pages_cannot_use_the_certificate_of_a_browser(port: Port) -
     assert (await port.ask(NODES, admin))[0] == 401
 
 
-async def test_the_port_is_open_only_while_somebody_can_use_it(port: Port) -> None:
+async def test_user_api_port_closes_without_dashboard_and_users(port: Port) -> None:
     def is_closed() -> bool:
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", port.number)) != 0
@@ -120,7 +120,7 @@ async def test_the_port_is_open_only_while_somebody_can_use_it(port: Port) -> No
     await asyncio.to_thread(eventually, is_closed, bool)
 
 
-async def test_a_taken_port_is_named_and_the_old_one_stays(port: Port) -> None:
+async def test_port_in_use_is_reported_and_old_port_is_kept(port: Port) -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         request = {"port": other.getsockname()[1]}
         assert (
@@ -130,6 +130,6 @@ async def test_a_taken_port_is_named_and_the_old_one_stays(port: Port) -> None:
     assert (await port.root.get("/shoal/v1/access"))["port"] == port.number
 
 
-async def test_only_files_of_the_page_are_served(port: Port) -> None:
+async def test_only_dashboard_files_are_served(port: Port) -> None:
     for path in ("/assets/..%2f..%2fweb%2fsrc%2findex.html", "/assets/%00.js", "/nosuch.js"):
         assert (await port.ask(f"GET {path}"))[0] == 404

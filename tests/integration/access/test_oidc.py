@@ -1,4 +1,4 @@
-"""Login at an OpenID Connect provider."""
+"""Login through an OpenID Connect provider."""
 
 from collections.abc import AsyncIterator
 from typing import Any
@@ -36,7 +36,7 @@ async def log_in(port: Port, **changed: str) -> tuple[int, Any]:
     return await port.log_in(**{"ticket": started["ticket"], **query, **changed})
 
 
-async def test_groups_and_verified_addresses_give_roles(port: Port, provider: Provider) -> None:
+async def test_groups_and_verified_emails_grant_roles(port: Port, provider: Provider) -> None:
     provider.claims = {"email": "alice@example.com"}
     assert (await log_in(port))[0] == 403
     provider.documents["/userinfo"]["groups"] = ["staff"]
@@ -61,7 +61,7 @@ async def test_tokens_of_other_logins_are_refused(port: Port, provider: Provider
     assert "Signature" in (await log_in(port))[1]["message"]
 
 
-async def test_unverified_address_counts_only_while_it_is_trusted(
+async def test_unverified_email_is_accepted_only_with_trust_email(
     port: Port, provider: Provider
 ) -> None:
     provider.claims = {"email": "alice@example.com", "email_verified": False}

@@ -1,4 +1,4 @@
-"""What viewers see, and what deployers may write into the store."""
+"""Read access of viewers and write access of deployers."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ async def update(port: Port) -> str:
     return f"POST /services/web/update?version={version}"
 
 
-async def test_the_table_holds_for_certificates_and_sessions(port: Port) -> None:
+async def test_route_roles_are_enforced_for_certificates_and_sessions(port: Port) -> None:
     for role in (Role.VIEWER, Role.DEPLOYER):
         certificate, token = await port.certificate(role), await port.token(role)
         for row in (row for row in ROUTES if not role.includes(row.role)):
@@ -59,7 +59,7 @@ async def test_request_that_resembles_an_allowed_route_is_refused(
     assert (await port.ask(request_line, await port.certificate(role)))[0] == 403
 
 
-async def test_a_stream_carries_one_checked_request(port: Port) -> None:
+async def test_stream_request_is_validated_and_authorized(port: Port) -> None:
     await port.certificate("viewer")
     token = await port.token("viewer")
     requests: list[tuple[dict[str, Any], int]] = [
@@ -112,7 +112,7 @@ async def test_no_route_gives_a_deployer_a_privileged_service(port: Port) -> Non
     assert (await port.ask(await update(port), deployer, service(Args=["mine"])))[0] == 200
 
 
-async def test_an_image_that_a_deployer_has_named_gets_no_privileges(port: Port) -> None:
+async def test_image_tagged_by_a_deployer_cannot_run_privileged(port: Port) -> None:
     theirs, other = (f"@sha256:{digit * 64}" for digit in "ab")
     await port.as_root("POST /internal/image-names", {"made": [f"tool:latest{theirs}"]})
     await port.as_root("POST /services/create", service(Image="tool"))
@@ -130,7 +130,7 @@ async def test_an_image_that_a_deployer_has_named_gets_no_privileges(port: Port)
     assert (await status("tool:own"), await status(f"tool:0{theirs}")) == (200, 403)
 
 
-async def test_deployers_keep_secrets_and_logins_where_they_are(port: Port) -> None:
+async def test_deployers_cannot_reuse_secrets_or_registry_logins_elsewhere(port: Port) -> None:
     deployer = await port.certificate("deployer")
     secret = await port.as_root("POST /secrets/create", {"Name": "s", "Data": "YQ=="})
     secrets = [{"SecretID": secret["ID"], "SecretName": "s", "File": {"Name": "s"}}]
@@ -145,14 +145,16 @@ async def test_deployers_keep_secrets_and_logins_where_they_are(port: Port) -> N
     assert (await port.ask(await update(port), deployer, moved, X_Registry_Auth=own))[0] == 200
 
 
-async def test_deployers_leave_the_cluster_its_ports(port: Port) -> None:
+async def test_deployers_cannot_take_cluster_ports_or_remove_ingress_network(
+    port: Port,
+) -> None:
     deployer = await port.certificate("deployer")
     ports = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": port.number}]}}
     assert (await port.ask("POST /services/create", deployer, service() | ports))[0] == 403
     assert (await port.ask("DELETE /networks/ingress", deployer))[0] == 403
 
 
-async def test_a_volume_waits_for_hosts_that_do_not_say_what_it_is(port: Port) -> None:
+async def test_deployer_volume_is_rejected_until_nodes_report_host_mounts(port: Port) -> None:
     spec = service(Mounts=[{"Type": "volume", "Source": "data", "Target": "/data"}])
     _, answer = await port.ask(
         "POST /services/create", await port.certificate("deployer"), spec

@@ -46,14 +46,14 @@ DEADLINE = 30.0
 
 
 async def until(condition: Callable[[], bool], seconds: float = DEADLINE) -> None:
-    """Return as soon as something holds."""
+    """Wait until the condition is true."""
     async with asyncio.timeout(seconds):
         while not condition():  # noqa: ASYNC110 - of several parts, not one event
             await asyncio.sleep(0.01)
 
 
 class Lab:
-    """One cluster: a store, an authority, and managers that can be started and ended."""
+    """A test cluster: a store, a CA, and managers that can be started and stopped."""
 
     def __init__(self) -> None:
         self.etcd = SimulatedEtcd(random.Random(1))
@@ -140,7 +140,7 @@ class Lab:
         return present.status if present is not None else TaskStatus()
 
     async def feed(self, ready: asyncio.Event) -> None:
-        """Memory follows the store until cancelled."""
+        """Keep the in-memory state in sync with the store until cancelled."""
         feed = Feed(self.etcd.client(), self.memory, random.Random(2))
         async with asyncio.TaskGroup() as group:
             group.create_task(feed.run(), name="feed")
@@ -149,7 +149,7 @@ class Lab:
 
     @asynccontextmanager
     async def manager(self) -> AsyncIterator[tuple[ManagerAddress, Sessions]]:
-        """A dispatcher on a port of its own."""
+        """Run a dispatcher on its own port."""
         node = NodeID(self.ids.new())
         current = CurrentIdentity(self.identity(node, Role.MANAGER))
         store = self.etcd.client()

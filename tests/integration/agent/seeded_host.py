@@ -76,7 +76,7 @@ class SeededHost:
         yield self.image(name)
 
     async def start(self, seed: Seed, service: str = "web", *mount_points: str) -> None:
-        """Do what a task does before its container starts."""
+        """Seed the volume as a task does before its container starts."""
         request = SeedRequest(
             volume="data", path="./data", seed=seed, service_id=service, service_name=service
         )
@@ -91,7 +91,7 @@ class SeededHost:
         return await self.seeder.state(self.volumes.get("data"))
 
     async def replace_by_copy(self, *, is_move: bool) -> None:
-        """Do what the archive route does. A restore does not pass the volume's labels."""
+        """Replace the volume like the archive route. A restore omits its labels."""
         volume, staged = self.volumes.get("data"), self.volumes.new_staging_directory()
         labels = await self.seeder.labels(volume) if is_move else {}
         shutil.copytree(self.root, staged, symlinks=True, dirs_exist_ok=True)

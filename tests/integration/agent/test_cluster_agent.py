@@ -39,7 +39,7 @@ from tests.integration.agent.cluster import CLOCK, Lab, until
 
 
 class Network:
-    """Remembers what it was told."""
+    """A fake network that records its configuration."""
 
     def __init__(self) -> None:
         self.mesh = MeshPart()
@@ -62,7 +62,7 @@ class Network:
 
 
 class Host(FakeHost):
-    """One that fails unforeseen for some tasks."""
+    """A fake host that raises an unexpected error for some tasks."""
 
     def __init__(self) -> None:
         super().__init__(CLOCK)
@@ -81,7 +81,7 @@ class Payloads:
 
 
 class Rig:
-    """A host whose agent can be ended and begun again."""
+    """A host whose agent can be stopped and restarted."""
 
     def __init__(self, lab: Lab, state: Path) -> None:
         self.lab = lab
@@ -130,7 +130,7 @@ class Rig:
 @pytest.fixture
 async def lab() -> AsyncIterator[Lab]:
     lab, ready = Lab(), asyncio.Event()
-    # A fixture begins and ends in different tasks, which no TaskGroup allows.
+    # Fixture setup and teardown run in different tasks, which TaskGroup forbids.
     feeding = asyncio.get_running_loop().create_task(lab.feed(ready))
     await ready.wait()
     await lab.begin()
@@ -173,14 +173,16 @@ async def test_a_task_runs_is_reported_and_is_shut_down(lab: Lab, rig: Rig) -> N
         await until(lambda: not agent.worker.statuses())
 
 
-async def test_the_manager_hears_when_the_network_is_as_told(lab: Lab, rig: Rig) -> None:
+async def test_agent_acknowledges_assignments_once_network_is_applied(
+    lab: Lab, rig: Rig
+) -> None:
     async with lab.manager() as (manager, sessions), rig.running(manager):
         await until(lambda: sessions.of(rig.node) is not None)
         session = sessions.of(rig.node)
         assert session is not None
         await until(lambda: 0 < session.sequence == session.progress.sequence)
         rig.network.broken = True
-        task = await lab.add_task(rig.node)  # that is no matter of the network
+        task = await lab.add_task(rig.node)  # a task does not depend on the network update
         await until(lambda: lab.status(task).state is TaskState.RUNNING)
         await until(lambda: session.sequence == session.progress.sequence)
         cluster = lab.memory.cluster()
@@ -192,7 +194,7 @@ async def test_the_manager_hears_when_the_network_is_as_told(lab: Lab, rig: Rig)
         await until(lambda: session.progress.sequence == session.sequence)
 
 
-async def test_removal_is_obeyed_and_reported(lab: Lab, rig: Rig) -> None:
+async def test_removed_task_is_stopped_reported_and_deleted(lab: Lab, rig: Rig) -> None:
     async with lab.manager() as (manager, _), rig.running(manager):
         task = await lab.add_task(rig.node)
         await until(lambda: lab.status(task).state is TaskState.RUNNING)
@@ -201,7 +203,7 @@ async def test_removal_is_obeyed_and_reported(lab: Lab, rig: Rig) -> None:
         await until(lambda: task not in rig.host.containers)
 
 
-async def test_a_failing_task_says_why(lab: Lab, rig: Rig) -> None:
+async def test_failed_task_reports_error_and_exit_code(lab: Lab, rig: Rig) -> None:
     rig.host = FakeHost(CLOCK, lambda _: Behaviour(runs=0.05, exit_code=3))
     async with lab.manager() as (manager, _), rig.running(manager):
         task = await lab.add_task(rig.node)
@@ -212,7 +214,7 @@ async def test_a_failing_task_says_why(lab: Lab, rig: Rig) -> None:
         assert status.container.exit_code == 3
 
 
-async def test_a_task_that_fails_unforeseen_keeps_no_other_waiting(lab: Lab, rig: Rig) -> None:
+async def test_unexpected_error_in_one_task_does_not_block_others(lab: Lab, rig: Rig) -> None:
     async with lab.manager() as (manager, _), rig.running(manager):
         first = await lab.add_task(rig.node)
         await until(lambda: lab.status(first).state is TaskState.RUNNING)
@@ -232,7 +234,7 @@ async def test_a_task_that_fails_unforeseen_keeps_no_other_waiting(lab: Lab, rig
         await until(lambda: lab.status(bad).state is TaskState.RUNNING)
 
 
-async def test_another_manager_is_found(lab: Lab, rig: Rig) -> None:
+async def test_agent_fails_over_to_another_manager(lab: Lab, rig: Rig) -> None:
     async with AsyncExitStack() as stack:
         second, _ = await stack.enter_async_context(lab.manager())
         ending = AsyncExitStack()
@@ -247,8 +249,10 @@ async def test_another_manager_is_found(lab: Lab, rig: Rig) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_a_manager_that_hangs_is_left_for_another(lab: Lab, rig: Rig, seed: int) -> None:
-    """Its store lost a moment ago, it lets agents wait: longer than a node may be away."""
+async def test_agent_leaves_a_hanging_manager_for_another(
+    lab: Lab, rig: Rig, seed: int
+) -> None:
+    """A manager that just lost its store blocks agents beyond the node timeout."""
     rig.seed = seed
     async with lab.manager() as (hanging, _), lab.manager() as (other, _):
         lab.stores[hanging.address].reachable = False
@@ -269,7 +273,7 @@ async def test_a_killed_session_is_opened_again(lab: Lab, rig: Rig) -> None:
         assert agent.state().error == ""
 
 
-async def test_tasks_go_on_and_are_adopted_without_any_manager(lab: Lab, rig: Rig) -> None:
+async def test_tasks_keep_running_and_are_adopted_without_a_manager(lab: Lab, rig: Rig) -> None:
     async with lab.manager() as (manager, _):
         async with rig.running(manager):
             task = await lab.add_task(rig.node)
@@ -283,7 +287,7 @@ async def test_tasks_go_on_and_are_adopted_without_any_manager(lab: Lab, rig: Ri
         assert agent.state().local_state == "active"
         assert [m.address for m in agent.state().managers] == [manager.address]
         assert rig.host.containers[task].state.pid == pid
-        rig.host.containers[task].end(7)  # it ends while no manager is there
+        rig.host.containers[task].end(7)  # exits while no manager is reachable
         await until(lambda: agent.worker.statuses()[task].state is TaskState.FAILED)
     async with lab.manager() as (other, _):
         stored = Journal(rig.state).load()
@@ -297,7 +301,7 @@ async def test_tasks_go_on_and_are_adopted_without_any_manager(lab: Lab, rig: Ri
             group.stop()
 
 
-async def test_it_leaves_a_manager_for_a_later_incarnation_only(lab: Lab, rig: Rig) -> None:
+async def test_agent_switches_managers_only_for_a_later_incarnation(lab: Lab, rig: Rig) -> None:
     restored = ManagerAddress(node_id=NodeID("restored"), address="127.0.0.1:1")
     async with lab.manager() as (manager, _), stoppable_group() as group:
         agent = rig.make([manager])
@@ -312,7 +316,7 @@ async def test_it_leaves_a_manager_for_a_later_incarnation_only(lab: Lab, rig: R
         group.stop()
 
 
-async def test_a_removed_node_is_told_so(lab: Lab, rig: Rig) -> None:
+async def test_removed_node_gets_permission_denied(lab: Lab, rig: Rig) -> None:
     stranger = Rig(lab, rig.state / "stranger")
     async with lab.manager() as (manager, _):
         agent = stranger.make([manager])
@@ -322,7 +326,7 @@ async def test_a_removed_node_is_told_so(lab: Lab, rig: Rig) -> None:
         assert agent.state().local_state == "error"
 
 
-async def test_an_older_word_is_refused(lab: Lab, rig: Rig) -> None:
+async def test_applied_stamp_is_saved_in_the_journal(lab: Lab, rig: Rig) -> None:
     async with lab.manager() as (manager, sessions), rig.running(manager) as agent:
         task = await lab.add_task(rig.node)
         await until(lambda: lab.status(task).state is TaskState.RUNNING)
@@ -332,7 +336,7 @@ async def test_an_older_word_is_refused(lab: Lab, rig: Rig) -> None:
         assert Journal(rig.state).load().stamp == applied
 
 
-async def test_a_renewed_identity_makes_a_new_connection(lab: Lab, rig: Rig) -> None:
+async def test_agent_reconnects_after_certificate_renewal(lab: Lab, rig: Rig) -> None:
     async with lab.manager() as (manager, sessions), rig.running(manager):
         await until(lambda: sessions.of(rig.node) is not None)
         first = sessions.of(rig.node)
@@ -340,7 +344,7 @@ async def test_a_renewed_identity_makes_a_new_connection(lab: Lab, rig: Rig) -> 
         await until(lambda: sessions.of(rig.node) not in (None, first))
 
 
-async def test_a_changed_description_is_told(lab: Lab, rig: Rig) -> None:
+async def test_changed_node_description_is_reported(lab: Lab, rig: Rig) -> None:
     async with lab.manager() as (manager, sessions), rig.running(manager) as agent:
         await until(lambda: sessions.of(rig.node) is not None)
         rig.hostname = "renamed"
@@ -365,7 +369,7 @@ async def test_leaving_removes_everything(lab: Lab, rig: Rig) -> None:
     assert not list(rig.state.iterdir())
 
 
-async def test_a_task_waits_for_a_forgotten_one_that_still_writes_its_volume(rig: Rig) -> None:
+async def test_task_waits_for_unassigned_task_that_still_writes_its_volume(rig: Rig) -> None:
     rig.host = FakeHost(CLOCK, lambda _: Behaviour(stop=0.3))
     container = ContainerSpec(mounts=(Mount(type="volume", source="data", target="/data"),))
     worker = rig.make(()).worker

@@ -1,4 +1,4 @@
-"""What an agent reports about host paths, on a real file system."""
+"""The agent's host path reports, on a real file system."""
 
 import os
 import socket
@@ -39,7 +39,7 @@ def create_files(root: Path) -> None:
         listener.bind(os.fspath(root / "socket"))
 
 
-async def test_kinds_and_reasons_against_creation(tmp_path: Path) -> None:
+async def test_path_kinds_and_creation_errors_are_reported(tmp_path: Path) -> None:
     create_files(tmp_path)
     missing = PathKind.MISSING
     expected = {

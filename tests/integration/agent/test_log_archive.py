@@ -1,4 +1,4 @@
-"""Archived logs give way when a real disk fills."""
+"""Archived logs are deleted when a real disk fills up."""
 
 import shutil
 import subprocess
@@ -20,7 +20,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "--lazy", tmp_path], check=True)
 
 
-def test_only_as_many_go_as_the_disk_needs(disk: Path) -> None:
+def test_only_enough_archived_logs_are_deleted_to_free_space(disk: Path) -> None:
     host = Host(disk)
     host.start(Limits())
     for service in "abcd":

@@ -1,4 +1,4 @@
-"""What a log server gets after a restart of the agent."""
+"""Log forwarding after an agent restart."""
 
 import asyncio
 import socket
@@ -12,7 +12,7 @@ from shoal.model.container import HostConfig, LogConfig
 from tests.containers import make_container, make_plugins, make_record
 
 
-async def test_it_gets_the_last_lines_of_a_container_that_ended_meanwhile(
+async def test_last_lines_of_container_that_exited_meanwhile_are_forwarded(
     tmp_path: Path,
 ) -> None:
     options = {"syslog-address": f"unixgram://{tmp_path}/server"}

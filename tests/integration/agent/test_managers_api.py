@@ -1,4 +1,4 @@
-"""The API for managers follows the host from one cluster into the next."""
+"""The agent's API for managers when the host moves to another cluster."""
 
 import asyncio
 import ssl
@@ -96,7 +96,7 @@ async def until_closed(port: int, lab: Lab, manager: NodeID) -> None:
                 return
 
 
-async def test_each_cluster_meets_its_own_certificate(server: EngineServer) -> None:
+async def test_api_serves_the_certificate_of_the_current_cluster(server: EngineServer) -> None:
     first, second, manager = Lab(), Lab(), NodeID("manager")
     port = free_port()
     config = HostConfig(address="127.0.0.1", agent_port=port)

@@ -1,4 +1,4 @@
-"""A person's container on a cluster network: the agent's calls against a real dispatcher."""
+"""Attaching standalone containers to cluster networks, against a real dispatcher."""
 
 import asyncio
 import random
@@ -44,12 +44,12 @@ WISH = AttachRequest(
 
 @pytest.fixture
 async def lab() -> AsyncIterator[Lab]:
-    """A cluster with an attachable network, and a leader that gives addresses."""
+    """A cluster with an attachable network and a leader that allocates IPs."""
     lab, ready = Lab(), asyncio.Event()
     commit = Commit(lab.etcd.client(), lab.memory, lab.ids)
     leader = ControlLoop(ROWS, lab.memory, commit, CLOCK, lab.ids)
     loop = asyncio.get_running_loop()
-    # A fixture begins and ends in different tasks, which no TaskGroup allows.
+    # Fixture setup and teardown run in different tasks, which TaskGroup forbids.
     feeding = loop.create_task(lab.feed(ready))
     await ready.wait()
     await lab.begin()
@@ -67,7 +67,7 @@ async def lab() -> AsyncIterator[Lab]:
 
 
 class Host:
-    """A node with its place in the cluster, by fake containers and wires."""
+    """A cluster node with fake containers and a fake network."""
 
     def __init__(self, lab: Lab, state: Path) -> None:
         self.node = NodeID(lab.ids.new())
@@ -78,7 +78,7 @@ class Host:
         self.config = HostConfig(state=str(state), run=str(state), address="127.0.0.1")
 
     def cluster(self) -> HostCluster:
-        """The host as it is after a start of the agent."""
+        """Return the host's cluster state as after an agent start."""
         IdentityStore(self.state / "identity").save(self.current.get())
         return HostCluster(self.config, None, self._make, CLOCK, random.Random(1))
 
@@ -110,7 +110,7 @@ class Host:
     ("role", "asked"),
     [(Role.WORKER, ["10.0.0.7:2377"]), (Role.MANAGER, ["10.0.0.7:2377", "127.0.0.1:2377"])],
 )
-async def test_a_host_that_was_never_told_of_managers_asks_where_it_came_in(
+async def test_node_without_manager_list_uses_its_join_address(
     lab: Lab, tmp_path: Path, role: Role, asked: list[str]
 ) -> None:
     host = Host(lab, tmp_path)
@@ -122,7 +122,9 @@ async def test_a_host_that_was_never_told_of_managers_asks_where_it_came_in(
     assert sorted(cluster.agent.manager_addresses()) == asked
 
 
-async def test_a_place_is_asked_for_known_and_given_back(lab: Lab, tmp_path: Path) -> None:
+async def test_container_is_attached_and_detached_idempotently(
+    lab: Lab, tmp_path: Path
+) -> None:
     host = Host(lab, tmp_path)
     await lab.add_node(host.node)
     async with lab.manager() as (manager, _):
@@ -140,7 +142,7 @@ async def test_a_place_is_asked_for_known_and_given_back(lab: Lab, tmp_path: Pat
             (endpoint,) = cluster.last_assignments().endpoints.values()
             assert endpoint.names == ("alice", "c" * 12, "db")
             assert cluster.endpoints() == {place.task: "c" * 64}
-            assert not host.runs.containers  # a person's container is not run as a task
+            assert not host.runs.containers  # a standalone container is not run as a task
             again = await cluster.attach_network(WISH)
             assert again == place
             with pytest.raises(PermissionDenied, match="not manually attachable"):
@@ -154,9 +156,7 @@ async def test_a_place_is_asked_for_known_and_given_back(lab: Lab, tmp_path: Pat
             group.stop()
 
 
-async def test_a_restarted_agent_finds_its_places_and_asks_again(
-    lab: Lab, tmp_path: Path
-) -> None:
+async def test_restarted_agent_restores_its_attachments(lab: Lab, tmp_path: Path) -> None:
     host = Host(lab, tmp_path)
     await lab.add_node(host.node)
     async with lab.manager() as (manager, _):
@@ -171,14 +171,14 @@ async def test_a_restarted_agent_finds_its_places_and_asks_again(
         second = host.cluster()
         await second.restore()
         assert second.agent is not None
-        assert second.endpoints() == {place.task: "c" * 64}  # of the journal
+        assert second.endpoints() == {place.task: "c" * 64}  # restored from the journal
         async with stoppable_group() as group:
             group.start(second.agent.run(), name="agent")
             assert await second.attach_network(WISH) == place
             group.stop()
 
 
-async def test_without_any_manager_it_is_said(lab: Lab) -> None:
+async def test_attach_and_detach_are_unavailable_without_a_manager(lab: Lab) -> None:
     current = CurrentIdentity(lab.identity(NodeID("n"), Role.WORKER))
     client = AttachmentClient(current, lambda: ("127.0.0.1:1",))
     with pytest.raises(Unavailable):

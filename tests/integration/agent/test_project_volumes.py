@@ -1,4 +1,4 @@
-"""Subpaths and owners of the volumes that stand for binds of a project's folder."""
+"""Subpaths and owners of volumes that replace bind mounts of a project directory."""
 
 import os
 import stat
@@ -49,7 +49,7 @@ def test_empty_volume_gets_owner_and_mode_but_no_files_of_the_image(tmp_path: Pa
     assert not list((tmp_path / "volume").iterdir())
 
 
-def test_missing_subpath_is_created_for_the_user_and_so_is_its_volume(tmp_path: Path) -> None:
+def test_missing_subpath_and_empty_volume_are_owned_by_container_user(tmp_path: Path) -> None:
     prepare(tmp_path, "33", "a/b")
     prepare(tmp_path, "44")
     assert [(tmp_path / "volume" / p).stat().st_uid for p in ("", "a", "a/b")] == [44, 0, 33]
@@ -68,7 +68,7 @@ def test_subpath_is_not_created_through_a_symlink(tmp_path: Path) -> None:
     assert os.listdir(tmp_path / "outside") == ["file"]
 
 
-def test_files_without_an_owner_go_to_the_first_user_that_is_not_root(tmp_path: Path) -> None:
+def test_unowned_files_are_chowned_to_the_first_non_root_user(tmp_path: Path) -> None:
     write_files(tmp_path, {"volume/dir/file": "1", "volume/of-app": "1", "outside": "1"})
     (tmp_path / "volume/link").symlink_to(tmp_path / "outside")
     given = [tmp_path / "volume" / path for path in ("", "dir", "dir/file", "link")]

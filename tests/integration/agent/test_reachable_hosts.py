@@ -1,4 +1,4 @@
-"""Hosts whose port is closed by a firewall: noticed once, not with each pull."""
+"""Hosts behind a firewall are detected once, not on every pull."""
 
 import asyncio
 import socket
@@ -26,7 +26,7 @@ async def seconds_for(hosts: ReachableHosts, *addresses: str) -> tuple[tuple[str
 
 
 @pytest.mark.looptime
-async def test_silent_hosts_are_noticed_together_and_remembered() -> None:
+async def test_unresponsive_hosts_are_probed_concurrently_and_cached() -> None:
     hosts = ReachableHosts()
     with (
         silent_port() as one,
@@ -40,12 +40,12 @@ async def test_silent_hosts_are_noticed_together_and_remembered() -> None:
         found, seconds = await seconds_for(hosts, one, open_one, two)
         assert found == (open_one,)
         assert seconds < ANSWER_SECONDS / 2
-        # the only one that has the image is tried again
+        # the only host with the image is retried
         _, seconds = await seconds_for(hosts, one)
         assert seconds >= ANSWER_SECONDS * 0.9
 
 
-async def test_a_host_that_refuses_is_asked_again() -> None:
+async def test_host_that_refused_the_connection_is_retried() -> None:
     hosts = ReachableHosts()
     with closing(socket.create_server(("127.0.0.1", 0))) as listener:
         port = listener.getsockname()[1]

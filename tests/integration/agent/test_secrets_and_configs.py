@@ -63,7 +63,7 @@ def there(path: str) -> bool:
     return Path(path).exists()
 
 
-async def test_files_have_owner_mode_and_place(place: Path) -> None:
+async def test_files_have_the_requested_owner_mode_and_path(place: Path) -> None:
     dependencies = SecretsAndConfigs(place)
     dependencies.update(TOLD)
     secret, config = await dependencies.provide(TASK)
@@ -74,14 +74,14 @@ async def test_files_have_owner_mode_and_place(place: Path) -> None:
     assert f" {place} tmpfs " in content("/proc/self/mounts").decode()
 
 
-async def test_a_restarted_agent_goes_on_with_what_is_there(place: Path) -> None:
+async def test_restarted_agent_reuses_existing_files(place: Path) -> None:
     first = SecretsAndConfigs(place)
     first.update(TOLD)
     files = await first.provide(TASK)
     assert await SecretsAndConfigs(place).provide(TASK) == files
 
 
-async def test_files_go_with_their_task(place: Path) -> None:
+async def test_files_are_removed_with_their_task(place: Path) -> None:
     dependencies = SecretsAndConfigs(place)
     for end in (False, True):
         dependencies.update(TOLD)
@@ -95,7 +95,7 @@ async def test_files_go_with_their_task(place: Path) -> None:
     await dependencies.remove(TASK.id)
 
 
-async def test_what_is_missing_is_waited_for_or_refused(place: Path) -> None:
+async def test_unsent_secret_is_unavailable_and_deleted_secret_fails(place: Path) -> None:
     dependencies = SecretsAndConfigs(place)
     with pytest.raises(Unavailable, match="secret one has not been sent"):
         await dependencies.provide(TASK)

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.root
 
 @pytest.fixture
 def host() -> Iterator[SeededHost]:
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:  # syncing costs nothing
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:  # fsync is free on tmpfs
         yield SeededHost(Path(directory))
 
 
@@ -104,7 +104,7 @@ async def test_restart_with_older_seed_changes_nothing_but_rollback_does(
     assert host.files() == {"conf": "1"}
 
 
-async def test_written_volume_gets_only_tracked_files_that_the_app_left_alone(
+async def test_written_volume_updates_only_tracked_files_unchanged_by_app(
     host: SeededHost,
 ) -> None:
     await host.start(host.seed({"conf": "1", "edited": "1", "deleted": "1", "old": "1"}))
@@ -123,7 +123,7 @@ async def test_written_volume_gets_only_tracked_files_that_the_app_left_alone(
     assert state.left_out == ("created", "deleted", "edited")
 
 
-async def test_written_is_sticky(host: SeededHost) -> None:
+async def test_volume_stays_marked_as_written_after_restart(host: SeededHost) -> None:
     await host.start(host.seed({"conf": "1"}))
     write_files(host.root, {"lock": "A"})
     assert (await host.state()).is_written
@@ -132,7 +132,7 @@ async def test_written_is_sticky(host: SeededHost) -> None:
     assert (await host.state()).is_written
 
 
-async def test_chown_and_chmod_are_no_writes_and_are_kept(host: SeededHost) -> None:
+async def test_chown_and_chmod_are_kept_and_do_not_count_as_writes(host: SeededHost) -> None:
     await host.start(host.seed({"run": "1"}))
     for path in (host.root, host.root / "run"):
         os.chown(path, 33, 34)
@@ -162,7 +162,7 @@ async def test_chown_and_chmod_are_no_writes_and_are_kept(host: SeededHost) -> N
         ({}, {"app.db": "A"}, {"app.db": "2", "app.db-journal": "2"}),
     ],
 )
-async def test_tracked_database_is_not_mixed_into_the_apps(
+async def test_tracked_database_files_are_not_mixed_with_the_apps_database(
     host: SeededHost, seeded: dict[str, str], written: dict[str, str], update: dict[str, str]
 ) -> None:
     await host.start(host.seed({"conf": "1", **seeded}))
@@ -227,7 +227,7 @@ async def test_symlink_that_replaces_a_directory_is_never_followed(host: SeededH
     }
 
 
-async def test_mount_points_are_no_writes(host: SeededHost) -> None:
+async def test_mount_points_do_not_count_as_writes(host: SeededHost) -> None:
     await host.start(host.seed({"conf": "1"}), "web", "cache/node_modules", "secret")
     (host.root / "cache/node_modules").mkdir(parents=True)
     (host.root / "secret").touch()
@@ -237,7 +237,7 @@ async def test_mount_points_are_no_writes(host: SeededHost) -> None:
 
 
 @pytest.mark.parametrize("is_move", [True, False])
-async def test_updates_go_on_after_a_move_or_restore(
+async def test_seed_updates_continue_after_a_move_or_restore(
     host: SeededHost, *, is_move: bool
 ) -> None:
     await host.start(seed := host.seed({"conf": "1", "edited": "1", "deleted": "1"}))

@@ -1,4 +1,4 @@
-"""Random histories of deploys, writes of the app, crashes and moves never lose a write."""
+"""Random sequences of deploys, app writes, crashes and moves never lose a write."""
 
 import asyncio
 import itertools
@@ -166,7 +166,7 @@ class History:
                     self.check_updates(current)
 
     def check_updates(self, version: int) -> None:
-        """Plain tracked files follow the seed, whatever the app has done to others."""
+        """Check that tracked files the app did not touch match the seed."""
         files, tracked = self.host.files(), self.versions[version][0]
         for path in {"a", "b"} - self.touched - self.unknown(files):
             if path in tracked:
@@ -184,7 +184,7 @@ def _is_related(first: str, second: str) -> bool:
 @pytest.mark.parametrize("first", [0, 1000, 2000])
 async def test_no_history_loses_a_write_or_mixes_databases(first: int) -> None:
     for number in range(first, first + 15):
-        directory = Path(tempfile.mkdtemp(dir="/dev/shm"))  # syncing costs nothing there
+        directory = Path(tempfile.mkdtemp(dir="/dev/shm"))  # fsync is free on tmpfs
         history = History(SeededHost(directory), random.Random(number))
         try:
             await history.run()

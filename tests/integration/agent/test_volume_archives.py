@@ -37,8 +37,8 @@ async def test_bad_archives_are_refused(tmp_path: Path, name: str, length: int |
     assert not (tmp_path / "escaped").exists()
 
 
-def test_another_file_system_in_a_volume_is_not_left_out(tmp_path: Path) -> None:
-    """A subvolume of btrfs is one, too, and a move deletes it with the old copy."""
+def test_archive_includes_a_file_system_mounted_inside_the_volume(tmp_path: Path) -> None:
+    """This includes btrfs subvolumes, which a move deletes with the old copy."""
     content, inner = bytearray(), tmp_path / "wal"
 
     async def write(chunk: bytes) -> None:
