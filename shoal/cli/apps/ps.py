@@ -63,7 +63,7 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
             print(printable(f"{service.name}: {service.message}"))
     print()
     print_table(
-        ("TASK", "HOST", "STATE", "SINCE", "ERROR"),
+        ("TASK", "NODE", "STATE", "SINCE", "ERROR"),
         (
             (replica.name, replica.host, replica.state, ago(replica.since, now), replica.error)
             for replica in replicas

@@ -32,7 +32,7 @@ from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.errors import ClusterError, InvalidArgument
 
 _COMMON_FLAGS = (
-    ("--node", "node", "HOST", "the volume's node (default: the node that has it)"),
+    ("--node", "node", "NODE", "the volume's node (default: the node that has it)"),
     (
         "--before",
         "before",
@@ -57,7 +57,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--stop", action="store_true", help="stop the volume's services during the backup"
     )
     move.add_argument("volumes", metavar="VOLUME", nargs="+")
-    move.add_argument("--to", required=True, metavar="HOST", help="the target node")
+    move.add_argument("--to", required=True, metavar="NODE", help="the target node")
     move.add_argument("--keep", action="store_true", help="keep a copy on the old node")
     for command in (restore, move):
         command.add_argument("--force", action="store_true", help="replace existing files")
@@ -73,7 +73,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         command = commands.add_parser(name, help=text)
         command.add_argument("volumes", metavar="VOLUME", nargs="+")
         command.add_argument(
-            "--node", metavar="HOST", default="", help="the node that has the copy"
+            "--node", metavar="NODE", default="", help="the node that has the copy"
         )
         add_connection_arguments(command)
         command.set_defaults(action=action)

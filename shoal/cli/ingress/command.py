@@ -104,7 +104,7 @@ def _print(status: IngressStatus) -> None:
         print(f"  --traefik-arg {argument[2:]}")
     print()
     hosts = [(host.name, host.address, host.state, host.message) for host in status.hosts]
-    print_table(("HOST", "ADDRESS", "STATE", "NOTE"), hosts)
+    print_table(("NODE", "ADDRESS", "STATE", "NOTE"), hosts)
     print()
     if status.routes:
         routes = [(route.url, route.service, str(route.tasks)) for route in status.routes]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pyte
 
-from tests.e2e.cluster import ROOT, Cluster
+from tests.e2e.cluster import Cluster
 
 _ROWS, _COLUMNS = 200, 110
 _LONGEST_LINE = 600
@@ -68,7 +68,6 @@ class Terminal:
             "HOME": str(self._home),
             "LANG": "C.UTF-8",
             "TERM": "xterm",
-            "REPOSITORY": str(ROOT),
         }
         ours, theirs = os.openpty()
         termios.tcsetwinsize(theirs, (_ROWS, _COLUMNS))
