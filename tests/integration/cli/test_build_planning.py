@@ -1,4 +1,4 @@
-"""The order of a project's builds, and the names of their images."""
+"""Tests for the build order and image names of a project."""
 
 from pathlib import Path
 
@@ -54,9 +54,7 @@ def test_image_of_another_service_is_built_first_and_used(
         ("FROM base:1\nWRONG", ""),
     ],
 )
-def test_other_services_are_not_built_without_need(
-    tmp_path: Path, dockerfile: str, build: str
-) -> None:
+def test_unneeded_services_are_not_built(tmp_path: Path, dockerfile: str, build: str) -> None:
     assert list(plan(tmp_path, dockerfile, build=build)) == ["app"]
 
 

@@ -1,4 +1,4 @@
-"""Projects are read as the real `docker-compose config` reads them."""
+"""Project loading matches the output of the real `docker-compose config`."""
 
 import json
 import os
@@ -17,20 +17,21 @@ _USERS_KEYS = ("environment", "labels", "args", "networks")
 
 
 def comparable(value: Any, directory: Path, key: str = "") -> Any:
-    """Remove what only differs in print: empty values, defaults, extensions, paths."""
+    """Normalize empty values, defaults, extensions and paths for comparison."""
     if isinstance(value, list):
-        items = [comparable(each, directory) for each in value]
+        items = [comparable(item, directory) for item in value]
         return sorted(items) if key == "extra_hosts" else items
     if isinstance(value, dict):
-        entries = {name: comparable(each, directory, name) for name, each in value.items()}
+        entries = {name: comparable(entry, directory, name) for name, entry in value.items()}
         if key in _USERS_KEYS:
             return entries
         return {
-            name.lower(): each
-            for name, each in entries.items()
-            if bool(each) != (name == "create_host_path") or (name, each) == ("entrypoint", [])
+            name.lower(): entry
+            for name, entry in entries.items()
+            if bool(entry) != (name == "create_host_path")
+            or (name, entry) == ("entrypoint", [])
             if not name.startswith("x-") and name != "label_file"
-            if (name, each) != ("target", f"/run/secrets/{value.get('source')}")
+            if (name, entry) != ("target", f"/run/secrets/{value.get('source')}")
         }
     if key in ("source", "file") and value.startswith("."):
         return os.path.normpath(directory / value)
@@ -49,7 +50,9 @@ def assert_agreement(directory: Path, shell: dict[str, str] | None = None, **mor
         "--project-name": [options.name],
         "--project-directory": [str(options.project_directory or "")],
     }
-    arguments = [f"{flag}={each}" for flag, values in flags.items() for each in values if each]
+    arguments = [
+        f"{flag}={value}" for flag, values in flags.items() for value in values if value
+    ]
     printed = subprocess.run(
         [tool("docker-compose"), *arguments, "config", "--format=json"],
         cwd=directory,
@@ -60,19 +63,19 @@ def assert_agreement(directory: Path, shell: dict[str, str] | None = None, **mor
     assert printed.returncode == 0, printed.stderr.decode()
     project = load_project(options)
     ours, theirs = (
-        json.dumps(comparable(each, project.directory), indent=1, sort_keys=True)
-        for each in (project.document, json.loads(printed.stdout.replace(b"$$", b"$")))
+        json.dumps(comparable(document, project.directory), indent=1, sort_keys=True)
+        for document in (project.document, json.loads(printed.stdout.replace(b"$$", b"$")))
     )
     assert ours == theirs
 
 
-def test_short_syntax_and_yaml(tmp_path: Path) -> None:
+def test_short_syntax_and_yaml_features_match_compose(tmp_path: Path) -> None:
     text = Path(__file__).with_name("short_syntax.yaml").read_text()
     write_files(tmp_path, {"compose.yaml": text})
     assert_agreement(tmp_path)
 
 
-def test_interpolation(tmp_path: Path) -> None:
+def test_interpolation_matches_compose(tmp_path: Path) -> None:
     texts = [
         f"<${{{name}{operator}word}}>"
         for name in ("SET", "EMPTY", "UNSET")
@@ -89,12 +92,14 @@ def test_interpolation(tmp_path: Path) -> None:
     assert_agreement(tmp_path, {"SET": "value", "EMPTY": "", "DOLLAR": "$SET"})
 
 
-def test_commands(tmp_path: Path) -> None:
+def test_command_splitting_matches_compose(tmp_path: Path) -> None:
     commands = [
         *("a && b", "a; b", "a 2>log", "a > log", "a|b", "a $$(b c) `d e`", "a\n  b \\\n c"),
         *(r"""a\tb "c\nd" 'e\nf' """, """a"b"'c' '' x""", "a #b", "é\u00a0x", 'a "$$(b) (c)"'),
     ]
-    services = {f"s{at}": {"image": "a", "command": each} for at, each in enumerate(commands)}
+    services = {
+        f"s{at}": {"image": "a", "command": command} for at, command in enumerate(commands)
+    }
     write_files(tmp_path, {"compose.yaml": json.dumps({"services": services})})
     assert_agreement(tmp_path)
 
@@ -264,7 +269,7 @@ _INCLUDE = {
     [_ENV_FILES, _OVERRIDES, _SUBNETS, _EXTENDS, _INCLUDE],
     ids=["env files", "overrides", "subnets", "extends", "include"],
 )
-def test_several_files(tmp_path: Path, files: dict[str, str]) -> None:
+def test_multi_file_projects_match_compose(tmp_path: Path, files: dict[str, str]) -> None:
     write_files(tmp_path, files)
     assert_agreement(tmp_path)
 
@@ -311,6 +316,8 @@ _PLACES = {
         ),
     ],
 )
-def test_discovery(tmp_path: Path, start: str, options: dict[str, Any]) -> None:
+def test_project_discovery_matches_compose(
+    tmp_path: Path, start: str, options: dict[str, Any]
+) -> None:
     write_files(tmp_path / "_My App.2", _PLACES)
     assert_agreement(tmp_path / "_My App.2" / start, **options)

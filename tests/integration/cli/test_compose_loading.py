@@ -1,4 +1,4 @@
-"""What Compose cannot judge: messages, limits, encodings, and what a manager gets."""
+"""Shoal-specific Compose loading: errors, limits, encodings and uploaded files."""
 
 import re
 from pathlib import Path
@@ -94,19 +94,21 @@ def _doubling(line: str) -> str:
         ({".env": "A=" + "${B:-" * 100 + "}" * 100}, "32 levels"),
     ],
 )
-def test_wrong_files(tmp_path: Path, files: dict[str, str | bytes], sentence: str) -> None:
+def test_invalid_files_are_rejected(
+    tmp_path: Path, files: dict[str, str | bytes], sentence: str
+) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         project_of(tmp_path, {"compose.yaml": _WEB, **files})
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_files_from_windows(tmp_path: Path, encoding: str) -> None:
+def test_windows_encodings_and_line_endings_are_accepted(tmp_path: Path, encoding: str) -> None:
     texts = {"compose.yaml": _WEB + "    env_file: .env\n", ".env": 'A=ä\nB="1\n2"\n'}
     files = {name: text.replace("\n", "\r\n").encode(encoding) for name, text in texts.items()}
     assert project_of(tmp_path, files).services["web"]["environment"] == {"A": "ä", "B": "1\n2"}
 
 
-def test_what_is_dropped_is_said(tmp_path: Path) -> None:
+def test_ignored_input_produces_warnings(tmp_path: Path) -> None:
     more = "    command: a && $B\n    volumes: [/a:/a:r0]\n"
     command, volume, variable = project_of(tmp_path, {"compose.yaml": _WEB + more}).warnings
     assert command.startswith("compose.yaml, line 4: services.web.command: everything from `&`")
@@ -114,7 +116,7 @@ def test_what_is_dropped_is_said(tmp_path: Path) -> None:
     assert "B is not set" in variable
 
 
-def test_the_manager_gets_only_the_files_that_it_needs(tmp_path: Path) -> None:
+def test_only_required_files_are_sent_to_manager(tmp_path: Path) -> None:
     files = dict.fromkeys(("sub/ro", "sub/rw", "sub/unused", "key", "profile.json"), "content")
     files["compose.yaml"] = "include: [sub/compose.yaml]"
     files["sub/.env"] = "TOKEN=run\nNPM=only-for-builds"
@@ -143,7 +145,7 @@ def test_the_manager_gets_only_the_files_that_it_needs(tmp_path: Path) -> None:
     assert project.services["web"]["volumes"][3]["target"] == "/d/"
 
 
-def test_profiles_and_named_services(tmp_path: Path) -> None:
+def test_profiles_and_named_services_select_active_services(tmp_path: Path) -> None:
     text = """
         services:
           web: {image: a, depends_on: {db: {required: false}}}
@@ -161,7 +163,7 @@ def test_profiles_and_named_services(tmp_path: Path) -> None:
         project_of(tmp_path, {}, services=["wbe"])
 
 
-def test_a_directory_without_a_compose_file(tmp_path: Path) -> None:
+def test_directory_without_compose_file_needs_deployable_content(tmp_path: Path) -> None:
     with pytest.raises(NotFound, match="nothing to deploy"):
         project_of(tmp_path, {".env/bin/python": ""})
     assert project_of(tmp_path, {"index.html": ""}).private_files
@@ -173,6 +175,6 @@ def test_a_directory_without_a_compose_file(tmp_path: Path) -> None:
     }
 
 
-def test_version_is_not_dropped_in_silence(tmp_path: Path) -> None:
+def test_version_key_produces_warning(tmp_path: Path) -> None:
     (warning,) = project_of(tmp_path, {"compose.yaml": f'version: "3.8"\n{_WEB}'}).warnings
     assert warning.startswith("version: has no effect")

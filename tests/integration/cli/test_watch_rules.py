@@ -1,4 +1,4 @@
-"""Which files `develop.watch` sees, and when it deploys."""
+"""Tests for the files that `develop.watch` monitors and the deploys it triggers."""
 
 import asyncio
 import contextlib
@@ -34,7 +34,7 @@ def project_with(directory: Path, rules: str, service: str = "build: .") -> Proj
         ("{path: ., action: restart, ignored: a}", "unknown key ignored"),
     ],
 )
-def test_refused_rules(tmp_path: Path, rule: str, sentence: str) -> None:
+def test_invalid_watch_rules_are_rejected(tmp_path: Path, rule: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         watch_rules(project_with(tmp_path, rule, "image: a"), ["web"])
 
@@ -50,7 +50,9 @@ def test_refused_rules(tmp_path: Path, rule: str, sentence: str) -> None:
         ("path: src/a.py", [""]),
     ],
 )
-def test_watched_files(tmp_path: Path, keys: str, seen: list[str]) -> None:
+def test_path_include_and_ignore_select_watched_files(
+    tmp_path: Path, keys: str, seen: list[str]
+) -> None:
     names = ("a.py", ".a.py.swp", "x.log", ".git/HEAD", "lib/b.py", "lib/c.txt")
     write_files(tmp_path / "src", dict.fromkeys(names, ""))
     ignored = "src/*.log\ndist\nDockerfile"
@@ -59,7 +61,7 @@ def test_watched_files(tmp_path: Path, keys: str, seen: list[str]) -> None:
     assert list(rule.first) == seen
 
 
-def test_a_directory_stays_when_its_last_included_file_goes(tmp_path: Path) -> None:
+def test_deleting_last_included_file_keeps_its_directory(tmp_path: Path) -> None:
     write_files(tmp_path, {"lib/a.py": "", "lib/other": ""})
     project = project_with(tmp_path, "{path: ., action: sync, target: /, include: '**/*.py'}")
     (rule,) = watch_rules(project, ["web"])
@@ -94,7 +96,7 @@ async def test_a_change_during_the_first_deploy_is_deployed(
         task.cancel()
 
 
-def test_files_that_a_bind_mounts_are_deployed_instead_of_synced(tmp_path: Path) -> None:
+def test_bind_mounted_files_are_deployed_instead_of_synced(tmp_path: Path) -> None:
     text = """
         services:
           web: {build: ., volumes: ['./src:/app/src', './uploads:/uploads']}

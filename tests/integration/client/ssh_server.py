@@ -1,4 +1,4 @@
-"""An sshd on loopback, and an `ssh` on the PATH that logs in there."""
+"""A loopback sshd, and an `ssh` wrapper on the PATH that logs in to it."""
 
 import os
 import shutil
@@ -32,7 +32,7 @@ def write_program(path: Path, command: str) -> None:
 
 @contextmanager
 def ssh_server(run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """Yield the address of an sshd whose /run is `run`, and whose PATH is `tmp_path/host`."""
+    """Yield the URL of an sshd with /run at `run` and PATH at `tmp_path/host`."""
     port, key = free_port(), tmp_path / "key"
     subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", key], check=True)
     (run / "sshd").mkdir(mode=0o755)

@@ -1,4 +1,4 @@
-"""Addresses and credentials are found where the docker CLI keeps them, in its order."""
+"""Endpoints and credentials are resolved with the docker CLI's files and precedence."""
 
 import base64
 import json
@@ -16,7 +16,7 @@ from tests.tls_authority import TlsAuthority
 from tests.tools import tool
 
 
-def test_flags_then_environment_then_current_context(tmp_path: Path) -> None:
+def test_endpoint_precedence_is_flags_environment_current_context(tmp_path: Path) -> None:
     base = {"DOCKER_CONFIG": str(tmp_path)}
     assert find_endpoint("", "", base).url == "unix:///run/shoal/docker.sock"
     authority = TlsAuthority(tmp_path / "ca")
@@ -39,7 +39,9 @@ def test_flags_then_environment_then_current_context(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("written", "host"), [("Prod", "Prod"), ("[fd00::1]", "fd00::1")])
-def test_parts_of_an_ssh_address(tmp_path: Path, written: str, host: str) -> None:
+def test_ssh_url_is_parsed_into_user_host_port_and_path(
+    tmp_path: Path, written: str, host: str
+) -> None:
     url = f"SSH://prod%40x@{written}:22/a.sock"
     found = find_endpoint(f" {url}\r", "", {"DOCKER_CONFIG": str(tmp_path)})
     assert found == SshEndpoint(url=url, host=host, user="prod@x", port=22, path="/a.sock")
@@ -48,14 +50,14 @@ def test_parts_of_an_ssh_address(tmp_path: Path, written: str, host: str) -> Non
 @pytest.mark.parametrize(
     "url", ["ssh://", "ssh://-v", "ssh://a:x", "ssh://u:hidden@a", "http://a", "/a", "u@a"]
 )
-def test_wrong_addresses_are_refused(tmp_path: Path, url: str) -> None:
+def test_invalid_host_urls_are_rejected(tmp_path: Path, url: str) -> None:
     with pytest.raises(InvalidArgument, match="the host URL") as refusal:
         find_endpoint(url, "", {"DOCKER_CONFIG": str(tmp_path)})
     assert "hidden" not in str(refusal.value)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-async def test_credentials(
+async def test_credentials_are_read_from_auths_and_helpers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str
 ) -> None:
     helper = tmp_path / "docker-credential-mine"

@@ -1,4 +1,4 @@
-"""What the manager makes of the answers at a service's address."""
+"""Tests for how the manager classifies probe responses from a service."""
 
 import asyncio
 import socket
@@ -47,14 +47,14 @@ async def outcome_of(response: bytes, tls: ssl.SSLContext | None = None) -> str:
         (b"", "unreachable"),
     ],
 )
-async def test_responses(response: bytes, outcome: str) -> None:
+async def test_http_responses_map_to_probe_outcomes(response: bytes, outcome: str) -> None:
     assert await outcome_of(response) == outcome
 
 
 @pytest.mark.parametrize(
     ("name", "outcome"), [("a.test", "answered"), ("TRAEFIK DEFAULT CERT", "doubtful")]
 )
-async def test_the_certificate_must_have_arrived(
+async def test_default_certificate_makes_probe_doubtful(
     tmp_path: Path, name: str, outcome: str
 ) -> None:
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -62,7 +62,7 @@ async def test_the_certificate_must_have_arrived(
     assert await outcome_of(b"HTTP/1.1 200 OK\r\n\r\n", tls) == outcome
 
 
-async def test_a_port_answers_once_it_listens() -> None:
+async def test_tcp_probe_succeeds_once_port_listens() -> None:
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         target = ProbeTarget("m1", "127.0.0.1", server.getsockname()[1])

@@ -1,4 +1,4 @@
-"""The client's side of a deploy, against a server that plays a manager in trouble."""
+"""Tests for the client side of a deploy, against a fake manager that fails."""
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing
@@ -49,7 +49,7 @@ def answer(router: Router, method: str, path: str, *answers: object) -> None:
     router.add(method, path, respond)
 
 
-async def test_a_deploy_outlasts_a_lost_manager(client: Client, router: Router) -> None:
+async def test_deploy_survives_lost_manager_connection(client: Client, router: Router) -> None:
     status = AppStatus(name="shop")
     verdict = Verdict(succeeded=True, changed=True, summary="it runs", status=status)
     answer(
@@ -65,7 +65,7 @@ async def test_a_deploy_outlasts_a_lost_manager(client: Client, router: Router) 
     )
 
 
-async def test_every_refusal_arrives_on_its_line(client: Client, router: Router) -> None:
+async def test_each_validation_error_is_on_its_own_line(client: Client, router: Router) -> None:
     refusals = [f"key {number}: {'x' * 200}" for number in range(30)]
     answer(router, "POST", "/shoal/v1/apps/shop/deploy", InvalidArgument.listing(refusals))
     rollout = Rollout(client, "shop")
@@ -75,7 +75,7 @@ async def test_every_refusal_arrives_on_its_line(client: Client, router: Router)
     assert not rollout.has_begun
 
 
-async def test_the_ingress_is_not_switched_on_unasked(client: Client, router: Router) -> None:
+async def test_ingress_is_not_enabled_unless_requested(client: Client, router: Router) -> None:
     answer(
         router,
         "GET",

@@ -1,4 +1,4 @@
-"""The client against the real API server: on its socket, over TLS, and through a real sshd."""
+"""The client against the real API server, over a Unix socket, TLS and a real sshd."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
@@ -35,7 +35,7 @@ async def echo(call: Call) -> web.StreamResponse:
 
 
 async def count(call: Call) -> web.StreamResponse:
-    """Answers only after the end of the input, like `wc -c`."""
+    """Respond with the input size after EOF, like `wc -c`."""
     connection, size = call.hijack(terminal=True), 0
     while data := await connection.read():
         size += len(data)
@@ -94,13 +94,15 @@ async def test_invalid_domain_in_a_tcp_url_is_reported(tmp_path: Path) -> None:
         await use("tcp://a..invalid", tmp_path)
 
 
-async def test_unix_socket(api: Path, tmp_path: Path) -> None:
+async def test_client_connects_over_unix_socket(api: Path, tmp_path: Path) -> None:
     await use(f"unix://{api}", tmp_path)
     with pytest.raises(ClusterError, match=r"no such file.*Is Shoal running"):
         await use(f"unix://{api}x", tmp_path)
 
 
-async def test_tls(api: Path, tmp_path: Path) -> None:
+async def test_client_connects_over_tls_only_with_valid_certificates(
+    api: Path, tmp_path: Path
+) -> None:
     port = free_port()
     url, ours = f"tcp://127.0.0.1:{port}", TlsAuthority(tmp_path)
     certificate, key = ours.sign("server")
@@ -122,7 +124,7 @@ async def test_tls(api: Path, tmp_path: Path) -> None:
 
 
 @needs_sshd
-async def test_ssh_leads_to_shoals_socket_with_one_login(sshd: str, tmp_path: Path) -> None:
+async def test_ssh_reaches_shoal_socket_with_one_login(sshd: str, tmp_path: Path) -> None:
     await use(sshd, tmp_path)
     log = await asyncio.to_thread(
         eventually, (tmp_path / "log").read_text, lambda text: "Disconnected from user" in text
@@ -131,7 +133,7 @@ async def test_ssh_leads_to_shoals_socket_with_one_login(sshd: str, tmp_path: Pa
 
 
 @needs_sshd
-async def test_ssh_says_what_is_wrong_on_the_host(sshd: str, tmp_path: Path) -> None:
+async def test_ssh_errors_explain_remote_host_problem(sshd: str, tmp_path: Path) -> None:
     with pytest.raises(ClusterError, match="cannot connect to /run/it's a; b: no such file"):
         await use(f"{sshd}/run/it's a; b", tmp_path)
     write_program(tmp_path / "host" / "shoal", "echo Welcome")
@@ -154,7 +156,7 @@ async def test_ssh_says_what_is_wrong_on_the_host(sshd: str, tmp_path: Path) -> 
         ),
     ],
 )
-async def test_another_version_is_told_what_to_install(
+async def test_version_mismatch_error_includes_install_hint(
     api: Path, router: Router, path: str, answer: object, sentence: str
 ) -> None:
     async def respond(call: Call) -> web.StreamResponse:

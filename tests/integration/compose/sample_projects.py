@@ -1,4 +1,4 @@
-"""Compose files of the kinds that public projects have, and a short text of what they become.
+"""Compose files modeled on public projects, and text summaries of their converted specs.
 
 `python -m tests.integration.compose.sample_projects` rewrites the expected texts.
 """
@@ -36,7 +36,7 @@ def app_of(file: Path) -> AppSpec:
 
 
 def outcome(file: Path) -> str:
-    """Return the specs without what is empty or always the same, or the refusals."""
+    """Return the specs without empty or constant fields, or the errors."""
     try:
         lines = list(_describe(app_of(file)))
     except InvalidArgument as error:
@@ -63,12 +63,14 @@ def _describe(app: AppSpec) -> Iterator[str]:
 def _text(value: Any) -> str:
     if isinstance(value, dict):
         texts = {
-            key: _text(one) for key, one in value.items() if key not in (APP_LABEL, IMAGE_LABEL)
+            key: _text(item)
+            for key, item in value.items()
+            if key not in (APP_LABEL, IMAGE_LABEL)
         }
         pairs = [f"{key}={text}" for key, text in texts.items() if text]
         return f"{{{' '.join(pairs)}}}" if pairs else ""
     if isinstance(value, list | tuple):
-        return f"[{', '.join(_text(one) or repr(one) for one in value)}]" if value else ""
+        return f"[{', '.join(_text(item) or repr(item) for item in value)}]" if value else ""
     return str(value or "").replace("\n", "\\n")
 
 

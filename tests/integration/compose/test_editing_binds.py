@@ -1,4 +1,4 @@
-"""The editor on an app with binds of the project's folder."""
+"""Tests for editing an app with bind mounts from the project directory."""
 
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -49,7 +49,7 @@ async def deployed(cluster: AppCluster) -> BindProject:
 
 
 @simulated
-async def test_edit_keeps_the_mounts_of_binds(cluster: AppCluster) -> None:
+async def test_edit_keeps_bind_mounts(cluster: AppCluster) -> None:
     app, shop = await deployed(cluster), Shop(cluster)
     assert app.sources("db") == {"/data": "shop_db-data", "/logs": "shop_db-logs"}
     source, mounts = shop.editor().source(), app.mounts("web")

@@ -1,4 +1,4 @@
-"""Every key of the Compose specification takes effect or is refused, as the manual says."""
+"""Every Compose specification key is applied or rejected, as the manual documents."""
 
 import json
 import mmap
@@ -30,7 +30,7 @@ def current_spelling(key: str) -> str:
 
 
 def places(value: Any, path: str = "") -> Iterator[tuple[str, dict[str, Any], str]]:
-    """Yield each key with its mapping, after a path such as `services.*.ports.target`."""
+    """Yield (path, mapping, key) per key, with paths like `services.*.ports`."""
     if isinstance(value, list):
         for item in value:
             yield from places(item, path)
@@ -69,7 +69,7 @@ def in_manual(*results: str) -> set[str]:
 
 @pytest.fixture(scope="module")
 def specified() -> set[str]:
-    """The paths of all keys in the schema that Docker Compose has built in."""
+    """Return all key paths of the schema embedded in Docker Compose."""
     with (
         tool("docker-compose").open("rb") as file,
         mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as program,
@@ -95,7 +95,7 @@ def specified() -> set[str]:
     return set(paths(schema, ""))
 
 
-def test_the_manual_and_the_samples_have_every_key(specified: set[str]) -> None:
+def test_manual_and_samples_cover_every_schema_key(specified: set[str]) -> None:
     elements = {path for path in specified if "." not in path.removeprefix(_SERVICE)}
     assert len(elements) >= 9 + 92
     assert elements - in_manual("applied", "accepted", "client", "refused") == set()
@@ -104,14 +104,14 @@ def test_the_manual_and_the_samples_have_every_key(specified: set[str]) -> None:
     assert [path for path in missing if not f"{path}.".startswith(as_a_whole)] == []
 
 
-def test_the_manual_names_the_elements_that_are_refused() -> None:
+def test_manual_lists_all_rejected_keys() -> None:
     refused = re.findall(
         r"^refused: ((?:services\.web\.)?\w+):", outcome(REFUSED), re.MULTILINE
     )
     assert in_manual("refused") == {path.replace(".web.", ".*.") for path in refused}
 
 
-def test_each_key_changes_the_app_unless_the_manual_says_otherwise() -> None:
+def test_each_key_affects_app_unless_documented_otherwise() -> None:
     seen, effective, noticed = set(), set(), set()
     for project in map(loaded, ACCEPTED):
         whole = result(project)
@@ -138,7 +138,7 @@ def test_each_key_changes_the_app_unless_the_manual_says_otherwise() -> None:
 
 
 @pytest.mark.parametrize("file", ACCEPTED, ids=lambda file: file.stem)
-def test_a_value_of_another_shape_is_refused_with_its_key(file: Path) -> None:
+def test_value_of_wrong_type_is_rejected_with_its_key(file: Path) -> None:
     project, seen = loaded(file), in_manual("client") | {"version"}
     for path, mapping, key in places(project.document):
         if path not in seen:

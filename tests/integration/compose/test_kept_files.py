@@ -1,4 +1,4 @@
-"""The files of `shoal deploy` in the editor: what is kept, shown, and changed by an edit."""
+"""Tests for how the editor stores, shows and changes the files of `shoal deploy`."""
 
 import asyncio
 from collections.abc import Mapping
@@ -99,7 +99,7 @@ class Shop:
         return self._cluster.service(name).spec.task_template.container_spec or ContainerSpec()
 
 
-def test_no_secret_and_no_unused_variable_is_kept() -> None:
+def test_secrets_and_unused_variables_are_not_stored() -> None:
     written = loaded(FILES).written
     assert written is not None
     assert "hush" not in repr(written)
@@ -107,7 +107,7 @@ def test_no_secret_and_no_unused_variable_is_kept() -> None:
 
 
 @pytest.mark.parametrize("secret", ["*whole", "{<<: *whole}", "{content: *value}"])
-def test_a_file_whose_secret_cannot_be_taken_out_is_not_kept(secret: str) -> None:
+def test_file_with_unredactable_secret_is_not_stored(secret: str) -> None:
     text = "x-a: &whole {content: &value hush}\nservices: {web: {image: a}}\n"
     project = loaded({"compose.yaml": f"{text}secrets: {{key: {secret}}}"})
     assert project.written is None
@@ -115,7 +115,7 @@ def test_a_file_whose_secret_cannot_be_taken_out_is_not_kept(secret: str) -> Non
 
 
 @simulated
-async def test_an_edit_changes_what_it_says_and_no_more(cluster: AppCluster) -> None:
+async def test_edit_changes_only_edited_settings(cluster: AppCluster) -> None:
     shop = await Shop(cluster).deploy()
     before, others = shop.container("web"), (cluster.running("db"), cluster.running("worker"))
     await shop.apply("- INHERITED", "- INHERITED\n      - COPY=$LEVEL")
@@ -124,15 +124,17 @@ async def test_an_edit_changes_what_it_says_and_no_more(cluster: AppCluster) -> 
     await shop.apply("# The shop", "# Our shop")
     assert list(cluster.versions()) == [1, 2]
     await shop.apply("content: hello", "content: bye")
-    (config,) = (one for one in cluster.memory.configs() if one.data == b"bye")
-    assert config.id in [one.config_id for one in shop.container("web").configs]
+    (config,) = (
+        candidate for candidate in cluster.memory.configs() if candidate.data == b"bye"
+    )
+    assert config.id in [reference.config_id for reference in shop.container("web").configs]
     assert (cluster.running("db"), cluster.running("worker")) == others
     source = shop.editor().source()
     assert (source.text[:10], source.notices) == ("# Our shop", ())
 
 
 @simulated
-async def test_new_services_wait_for_each_other(cluster: AppCluster) -> None:
+async def test_added_services_start_in_dependency_order(cluster: AppCluster) -> None:
     shop = await Shop(cluster).deploy()
     await shop.apply(
         "  worker:  # mails",
@@ -145,7 +147,7 @@ async def test_new_services_wait_for_each_other(cluster: AppCluster) -> None:
 
 
 @simulated
-async def test_a_service_that_gets_a_volume_stops_first(cluster: AppCluster) -> None:
+async def test_adding_volume_switches_update_order_to_stop_first(cluster: AppCluster) -> None:
     shop = await Shop(cluster).deploy()
     await shop.apply("image: worker:1", "image: worker:1\n    volumes: [/srv:/srv]")
     assert "stop-first" in repr(cluster.service("worker").spec.update_config)
@@ -173,7 +175,7 @@ async def test_later_changes_appear_in_the_files(cluster: AppCluster) -> None:
 
 
 @simulated
-async def test_what_needs_the_folder_says_so(cluster: AppCluster) -> None:
+async def test_edits_requiring_project_directory_are_rejected(cluster: AppCluster) -> None:
     shop = await Shop(cluster).deploy()
     for old, new, said in (
         ("key.txt", "other.txt", "secret shop_of_file: its content is not here"),

@@ -1,4 +1,4 @@
-"""Each sample project becomes what the text beside it says."""
+"""Each sample project converts to the specs in its `.txt` file."""
 
 from pathlib import Path
 
@@ -12,14 +12,16 @@ from tests.integration.compose.sample_projects import SAMPLES, app_of, loaded, o
 
 
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda file: file.stem)
-def test_a_project_becomes_its_specs_or_is_refused(sample: Path) -> None:
+def test_sample_project_conversion_matches_expected_text(sample: Path) -> None:
     assert outcome(sample) == sample.with_suffix(".txt").read_text()
 
 
-def test_each_project_is_shown_as_written_without_its_folder() -> None:
+def test_editor_shows_stored_files_without_project_directory() -> None:
     for sample in SAMPLES:
         if not sample.with_suffix(".txt").read_text().startswith("refused"):
-            specs = (canonical_service(one.spec) for one in app_of(sample).services.values())
+            specs = (
+                canonical_service(service.spec) for service in app_of(sample).services.values()
+            )
             services = [make_service(spec=spec) for spec in specs]
             source = Editor(tables_of([]), services, "app", loaded(sample).written).source()
             assert (source.name, source.notices) == (sample.name, ())

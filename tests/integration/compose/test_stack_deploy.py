@@ -26,12 +26,12 @@ _ALSO_STACKS = (
 )
 FILES = [
     ELEMENTS / "of_stacks.yaml",
-    *(PROJECTS / f"{one}.yaml" for one in _ALSO_STACKS.split()),
+    *(PROJECTS / f"{name}.yaml" for name in _ALSO_STACKS.split()),
 ]
 
 
 async def stack_deploy(manager: Manager, file: Path, directory: Path) -> None:
-    """Run the CLI against the manager alone: no agent is there that would pull images."""
+    """Run the CLI against a manager without an agent, so no images are pulled."""
     router, socket = manager.router(), directory / "s"
     (info,) = (route for route in router if route.pattern == "/internal/info")
     router.add("GET", "/info", info.handler)
@@ -55,17 +55,17 @@ async def create_externals(manager: Manager) -> None:
 
 
 def as_stored(manager: Manager, spec: ServiceSpec) -> ServiceSpec:
-    secrets = {one.name: one.id for one in manager.memory.secrets()}
-    configs = {one.name: one.id for one in manager.memory.configs()}
+    secrets = {secret.name: secret.id for secret in manager.memory.secrets()}
+    configs = {config.name: config.id for config in manager.memory.configs()}
     container = spec.task_template.container_spec
     assert container is not None
     container = replace(
         container,
         secrets=tuple(
-            replace(one, secret_id=secrets[one.secret_name]) for one in container.secrets
+            replace(ref, secret_id=secrets[ref.secret_name]) for ref in container.secrets
         ),
         configs=tuple(
-            replace(one, config_id=configs[one.config_name]) for one in container.configs
+            replace(ref, config_id=configs[ref.config_name]) for ref in container.configs
         ),
     )
     spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
@@ -73,22 +73,26 @@ def as_stored(manager: Manager, spec: ServiceSpec) -> ServiceSpec:
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
-async def test_the_docker_cli_sends_the_same(file: Path, tmp_path: Path) -> None:
+async def test_converted_specs_match_docker_stack_deploy(file: Path, tmp_path: Path) -> None:
     app = app_of(file)
     async with running_manager(timeout=60) as manager, control_loop(manager):
         await create_externals(manager)
         await stack_deploy(manager, file, tmp_path)
     memory = manager.memory
-    stored = {one.spec.name: one.spec for one in memory.services()}
+    stored = {service.spec.name: service.spec for service in memory.services()}
     for service in app.services.values():
         ours, theirs = as_stored(manager, service.spec), stored.pop(service.spec.name)
         labels = {name: value for name, value in ours.labels.items() if name != ALIASES}
         assert msgspec.to_builtins(replace(ours, labels=labels)) == msgspec.to_builtins(theirs)
         assert compare_specs(ours, theirs) == (True, True)
     assert stored == {}
-    networks = {one.name: one.spec for one in memory.networks() if one.spec.labels}
-    assert {one.name: canonical_network(one) for one in app.networks} == networks
+    networks = {
+        network.name: network.spec for network in memory.networks() if network.spec.labels
+    }
+    assert {network.name: canonical_network(network) for network in app.networks} == networks
     for specs, payloads in ((app.secrets, memory.secrets()), (app.configs, memory.configs())):
-        assert {one.name: one.labels for one in specs} == {
-            one.name: {**one.labels, REPLACE: "true"} for one in payloads if one.labels
+        assert {spec.name: spec.labels for spec in specs} == {
+            payload.name: {**payload.labels, REPLACE: "true"}
+            for payload in payloads
+            if payload.labels
         }

@@ -1,4 +1,4 @@
-"""A container's log on its way to real sockets, which come and go."""
+"""Tests for forwarding container logs to real sockets that are not always available."""
 
 import asyncio
 import random
@@ -17,7 +17,7 @@ from shoal.model.logs.forwarding import Address
 
 
 class Log:
-    """A directory as conmon fills it."""
+    """A log directory in conmon's format."""
 
     def __init__(self, directory: Path, reader: LogReader) -> None:
         self.directory = directory
@@ -43,7 +43,7 @@ class Log:
 
 
 class Server:
-    """Keeps what arrives over TCP."""
+    """A TCP server that records received lines."""
 
     def __init__(self, port: int) -> None:
         self.port = port
@@ -85,7 +85,7 @@ def server() -> Server:
         return Server(free.getsockname()[1])
 
 
-async def test_lines_wait_for_their_server(log: Log, server: Server) -> None:
+async def test_lines_are_delivered_once_server_is_available(log: Log, server: Server) -> None:
     log.write("one", "", "two")
     ended = asyncio.Event()
     sending = log.forwarder(Address("tcp", host="127.0.0.1", port=server.port))
@@ -101,7 +101,9 @@ async def test_lines_wait_for_their_server(log: Log, server: Server) -> None:
             await server.until("one", "two", "three", "last words")
 
 
-async def test_the_next_agent_goes_on_from_there(log: Log, server: Server) -> None:
+async def test_restarted_forwarder_resumes_from_saved_position(
+    log: Log, server: Server
+) -> None:
     address = Address("tcp", host="127.0.0.1", port=server.port)
     async with server.up(), asyncio.TaskGroup() as group:
         log.write("one", "two")
@@ -116,7 +118,7 @@ async def test_the_next_agent_goes_on_from_there(log: Log, server: Server) -> No
         await server.until("one", "two", "three")
 
 
-async def test_it_gives_up_with_its_container(log: Log, server: Server) -> None:
+async def test_forwarder_exits_when_container_is_removed(log: Log, server: Server) -> None:
     log.write("one")
     log.removed = True
     async with asyncio.timeout(10):
@@ -126,7 +128,7 @@ async def test_it_gives_up_with_its_container(log: Log, server: Server) -> None:
 
 
 @pytest.mark.parametrize("kind", ["udp", "unixgram"])
-async def test_datagrams(log: Log, kind: str) -> None:
+async def test_long_lines_are_split_across_datagrams(log: Log, kind: str) -> None:
     path = str(log.directory / "socket")
     family = socket.AF_INET if kind == "udp" else socket.AF_UNIX
     with socket.socket(family, socket.SOCK_DGRAM) as there:
@@ -143,7 +145,7 @@ async def test_datagrams(log: Log, kind: str) -> None:
         assert b"".join(came[1:-1]).replace(b"\n", b"") == b"x" * 70_000
 
 
-async def test_a_line_has_arrived_once_that_is_acknowledged(server: Server) -> None:
+async def test_unacknowledged_message_fails_and_can_be_resent(server: Server) -> None:
     heard: list[bytes] = []
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

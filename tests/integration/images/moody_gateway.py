@@ -1,4 +1,4 @@
-"""What stands before a registry and has its moods: a proxy of the tests' own, on loopback."""
+"""A fault-injecting loopback proxy in front of a registry."""
 
 import io
 from collections.abc import AsyncIterator
@@ -13,13 +13,12 @@ _OF_ONE_HOP = {"Connection", "Keep-Alive", "Transfer-Encoding", "Content-Length"
 
 
 class Gateway:
-    """Hands requests on to a registry.
+    """A proxy that forwards requests to a registry.
 
     Attributes:
-        moods: for a method, the answers that come before its requests get through: a status,
-            or 0 for a connection that breaks off in the middle of the request.
-        always: for a method and the beginning of what is asked below `/v2/NAME/`, a status
-            that it never gets beyond.
+        moods: failures to inject per method before forwarding: an HTTP status, or 0 to abort
+            the connection mid-request.
+        always: a permanent status per method and path prefix below `/v2/NAME/`.
     """
 
     def __init__(self, registry: str) -> None:
@@ -29,7 +28,7 @@ class Gateway:
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[str]:
-        """Answers at the address that it gives."""
+        """Run the server and yield its address."""
         app = web.Application(client_max_size=1 << 30)
         app.router.add_route("*", "/{path:.*}", self._answer)
         async with (
@@ -52,7 +51,7 @@ class Gateway:
         async with self._session.request(
             request.method,
             self._registry.join(request.rel_url),
-            headers=request.headers,  # with `Host`: places are told as the client knows them
+            headers=request.headers,  # keep `Host`, so `Location` headers point to the proxy
             data=io.BytesIO(await request.read()),
             allow_redirects=False,
         ) as found:

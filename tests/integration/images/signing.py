@@ -1,4 +1,4 @@
-"""Signatures by keys of the tests, as `cosign sign --key` puts them into a repository."""
+"""Test keys that sign images in the repository format of `cosign sign --key`."""
 
 import base64
 import json
@@ -65,18 +65,18 @@ class Signer:
         registry.put(tag, json.dumps(artifact).encode())
 
     def rule(self, identity: str = "matchRepository") -> list[dict[str, Any]]:
-        """The requirement of a signature by this key."""
+        """Return a policy rule that requires a signature by this key."""
         signed = {"signedIdentity": {"type": identity}}
         return [{"type": "sigstoreSigned", "keyPath": str(self.file), **signed}]
 
 
 def write_policy(file: Path, default: Any = REJECT, **docker: Any) -> None:
-    """Write a policy with these scopes of the transport `docker`."""
+    """Write a policy with the given scopes for the `docker` transport."""
     file.write_text(json.dumps({"default": default, "transports": {"docker": docker}}))
 
 
 class GpgSigner:
-    """An OpenPGP key. `file` has its public half, with ASCII armour."""
+    """An OpenPGP key. `file` has the ASCII-armored public key."""
 
     def __init__(self, home: Path, *, expired: bool = False) -> None:
         home.mkdir(mode=0o700)
@@ -108,7 +108,7 @@ class GpgSigner:
         return file
 
     def rule(self, identity: str = "matchRepoDigestOrExact") -> list[dict[str, Any]]:
-        """The requirement of a signature by this key."""
+        """Return a policy rule that requires a signature by this key."""
         signed = {"signedIdentity": {"type": identity}}
         return [{"type": "signedBy", "keyType": "GPGKeys", "keyPath": str(self.file), **signed}]
 
@@ -127,6 +127,6 @@ class GpgSigner:
         ).stdout
 
     def close(self) -> None:
-        """End the agent that gpg has started."""
+        """Stop the gpg-agent that gpg started."""
         command = ["gpgconf", "--homedir", str(self._home), "--kill", "all"]
         subprocess.run(command, check=True)

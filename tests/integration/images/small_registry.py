@@ -1,4 +1,4 @@
-"""A small registry of the tests' own, on loopback: the reading half of the distribution API."""
+"""A minimal loopback registry that implements the read side of the distribution API."""
 
 import asyncio
 import base64
@@ -16,20 +16,20 @@ LOGIN = "me:pass word"
 
 
 class Registry:
-    """Over plain HTTP.
+    """A fake registry over plain HTTP.
 
     Attributes:
-        locked: `Basic` or `Bearer`: who asks has to be `LOGIN`.
-        asked: how often for each method and kind of thing.
-        breaks: how many answers with blobs break off in their middle.
-        has_arrived: what has to be true before one does.
-        busy: answers with status 429 that come first, and their `Retry-After`.
-        challenge: more parameters of `WWW-Authenticate`.
-        scopes: what tokens were asked for by GET.
-        begun: from where on each answer with a large blob was asked for.
-        ranges: whether a blob is given from an offset on.
-        referrers: digests of the manifests that it lists for every image.
-        before_blob: done with its digest before a blob is given.
+        locked: `Basic` or `Bearer` to require authentication as `LOGIN`.
+        asked: request counts per method and resource type.
+        breaks: the number of blob responses to abort halfway.
+        has_arrived: the condition to wait for before aborting a response.
+        busy: `Retry-After` values of the 429 responses to send first.
+        challenge: extra `WWW-Authenticate` parameters.
+        scopes: the scopes of GET token requests.
+        begun: the start offset of each request for a large blob.
+        ranges: whether range requests are supported.
+        referrers: manifest digests listed as referrers of every image.
+        before_blob: a hook called with the digest before a blob is served.
     """
 
     def __init__(self) -> None:
@@ -61,12 +61,12 @@ class Registry:
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[str]:
-        """Answers at the address that it gives."""
+        """Run the server and yield its address."""
         async with TestServer(self.app(), host="127.0.0.1") as server:
             yield f"127.0.0.1:{server.port}"
 
     def put(self, name: str, content: bytes, kind: str = f"{KIND}manifest.v1+json") -> str:
-        """Have a manifest under a tag and its digest."""
+        """Store a manifest under a tag and its digest."""
         self.manifests[name] = self.manifests[sha(content)] = (kind, content)
         return sha(content)
 
@@ -89,7 +89,7 @@ class Registry:
         )
 
     async def token(self, request: web.Request) -> web.Response:
-        """For the user's password by GET, for the token of a login by POST."""
+        """Issue a token for a password (GET) or a refresh token (POST)."""
         self.asked[f"{request.method} token"] += 1
         self.scopes += request.query.getall("scope", [])
         form = await request.post()
@@ -103,7 +103,7 @@ class Registry:
         return self.refuse(request, "ping") or web.json_response({})
 
     async def tags(self, request: web.Request) -> web.Response:
-        """One after the other, each with the way to the next."""
+        """List one tag per page, with a `Link` to the next page."""
         tags = [name for name in self.manifests if ":" not in name]
         at = int(request.query.get("at", 0))
         more = at + 1 < len(tags)
@@ -123,7 +123,7 @@ class Registry:
 
     async def list_referrers(self, request: web.Request) -> web.Response:
         kind = f"{KIND}manifest.v1+json"
-        found = [{"mediaType": kind, "digest": each, "size": 1} for each in self.referrers]
+        found = [{"mediaType": kind, "digest": digest, "size": 1} for digest in self.referrers]
         return self.refuse(request, "referrers") or web.json_response({"manifests": found})
 
     async def blob(self, request: web.Request) -> web.StreamResponse:
@@ -154,7 +154,7 @@ class Registry:
 
 
 async def _nothing(_: str) -> None:
-    """What happens before a blob is given, unless a test says more."""
+    """Do nothing; the default `before_blob` hook."""
 
 
 def encoded(text: str) -> str:

@@ -1,4 +1,4 @@
-"""Signatures that the real `cosign` puts into a real registry, without a transparency log."""
+"""Tests with signatures from the real `cosign` and registry, without a transparency log."""
 
 import asyncio
 import json
@@ -36,7 +36,7 @@ LOGIN = (f"--registry-username={AUTH.username}", f"--registry-password={AUTH.pas
 
 
 class Cosign:
-    """The program with a new key. Its configuration names no service."""
+    """The `cosign` binary with a new key and no external services configured."""
 
     def __init__(self, home: Path, registry: str) -> None:
         self.home = home
@@ -84,7 +84,7 @@ async def guarded(root: Path, policy: Path) -> ImageStore:
 
 
 @pytest.mark.parametrize(("path", "flags"), [("bundle", AS_BUNDLE), ("tag", AS_TAG)])
-async def test_a_signed_image_is_accepted_from_its_registry_and_from_a_host(
+async def test_signed_image_is_accepted_from_registry_and_peer(
     tmp_path: Path, registry: str, cosign: Cosign, path: str, flags: tuple[str, ...]
 ) -> None:
     name, policy = f"{registry}/{path}:1", tmp_path / "policy.json"
@@ -92,7 +92,9 @@ async def test_a_signed_image_is_accepted_from_its_registry_and_from_a_host(
     await author.tag(image.id, name)
     pushed = await Pusher(author).push(parse_reference(name), AUTH, lambda _: None)
     pinned = f"{name}@{pushed.digest}"
-    first, second = [await guarded(tmp_path / each, policy) for each in ("first", "second")]
+    first, second = [
+        await guarded(tmp_path / directory, policy) for directory in ("first", "second")
+    ]
     write_policy(policy, cosign.rule())
     with pytest.raises(PermissionDenied, match=r"the image has none\. To accept"):
         await first.pull(name, AUTH)
@@ -110,12 +112,12 @@ async def test_a_signed_image_is_accepted_from_its_registry_and_from_a_host(
 
     await first.tag(name, "made:1")
     async with peer(first, Lab(), "first", "me") as endpoint:
-        await second.pull(pinned, peers=Peers(endpoints=(endpoint,)))  # it has no login
+        await second.pull(pinned, peers=Peers(endpoints=(endpoint,)))  # no credentials
     await second.trust.check(pinned)
 
 
 async def attest(cosign: Cosign, manifest: bytes, predicate: str) -> bytes:
-    """Return a bundle about a manifest."""
+    """Return an attestation bundle for a manifest."""
     (cosign.home / "manifest").write_bytes(manifest)
     (cosign.home / "predicate").write_text("{}")
     flags = ("--predicate=predicate", f"--type={predicate}", "--bundle=bundle", *AS_BUNDLE)
@@ -123,7 +125,7 @@ async def attest(cosign: Cosign, manifest: bytes, predicate: str) -> bytes:
     return (cosign.home / "bundle").read_bytes()
 
 
-async def test_a_registry_that_lists_referrers(tmp_path: Path, cosign: Cosign) -> None:
+async def test_signature_is_found_through_referrers_api(tmp_path: Path, cosign: Cosign) -> None:
     listing = Registry()
     manifest, listing.blobs = oci_image(BASE)
     bundle = await attest(cosign, manifest, "https://sigstore.dev/cosign/sign/v1")
@@ -143,7 +145,7 @@ async def test_a_registry_that_lists_referrers(tmp_path: Path, cosign: Cosign) -
         assert (await store.pull(f"{host}/x:signed")).manifest_digest == sha(manifest)
 
 
-async def test_bundles_that_are_no_signatures(cosign: Cosign) -> None:
+async def test_non_signature_bundles_are_rejected(cosign: Cosign) -> None:
     report = await attest(cosign, b"{}", "https://example.com/scan")
     verifier = CosignVerifier(SigstoreSigned(key_path=cosign.key))
     for content, refusal in (
