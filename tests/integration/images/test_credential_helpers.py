@@ -1,4 +1,4 @@
-"""Pulls and pushes with the credentials that a program of this host gives."""
+"""Pulls and pushes that use a credential helper on the host."""
 
 import logging
 from collections.abc import AsyncIterator, Callable
@@ -71,7 +71,7 @@ async def store(tmp_path: Path) -> ImageStore:
 
 
 @pytest.mark.parametrize("scheme", ["Basic", "Bearer"])
-async def test_a_pull_without_credentials_gets_them(
+async def test_pull_without_credentials_uses_the_helper(
     store: ImageStore, host: str, registry: Registry, install: Install, scheme: str
 ) -> None:
     registry.locked = scheme
@@ -80,7 +80,7 @@ async def test_a_pull_without_credentials_gets_them(
     assert program.with_name(f"{program.name}.asked").read_text() == f"get {host}\n"
 
 
-async def test_credentials_that_run_out_during_a_pull_are_replaced(
+async def test_credentials_that_expire_during_a_pull_are_refreshed(
     store: ImageStore,
     host: str,
     registry: Registry,
@@ -102,7 +102,7 @@ async def test_credentials_that_run_out_during_a_pull_are_replaced(
     assert (await store.pull(f"{host}/x:1")).repo_tags == (f"{host}/x:1",)
 
 
-async def test_the_credentials_of_a_request_count_first(
+async def test_request_credentials_take_precedence_over_the_helper(
     store: ImageStore, host: str, registry: Registry, install: Install
 ) -> None:
     registry.locked = "Basic"
@@ -112,7 +112,7 @@ async def test_the_credentials_of_a_request_count_first(
         await store.pull(f"{host}/x:1", RegistryAuth(username="me", password="old"))
 
 
-async def test_an_open_registry_needs_no_helper(
+async def test_public_registry_needs_no_helper(
     store: ImageStore, host: str, install: Install
 ) -> None:
     install("exit 3")
@@ -126,7 +126,7 @@ async def test_an_open_registry_needs_no_helper(
         """echo '{"ServerURL": "r.example", "Username": "", "Secret": ""}'""",
     ],
 )
-async def test_a_helper_without_credentials_for_the_registry(
+async def test_pull_is_denied_when_helper_has_no_credentials(
     store: ImageStore, host: str, registry: Registry, install: Install, script: str
 ) -> None:
     registry.locked = "Bearer"
@@ -135,7 +135,7 @@ async def test_a_helper_without_credentials_for_the_registry(
         await store.pull(f"{host}/x:1")
 
 
-async def test_refused_credentials_are_the_helpers(
+async def test_error_for_rejected_credentials_names_the_helper(
     store: ImageStore, host: str, registry: Registry, install: Install
 ) -> None:
     registry.locked = "Basic"
@@ -154,7 +154,7 @@ async def test_refused_credentials_are_the_helpers(
         (f"echo {SECRET}; exec sleep 60", r"did not respond within 0\.5 s"),
     ],
 )
-async def test_a_broken_helper_is_named_and_not_quoted(
+async def test_broken_helper_error_names_it_without_leaking_its_output(
     install: Install, caplog: pytest.LogCaptureFixture, script: str, reason: str
 ) -> None:
     install(script)
@@ -167,7 +167,7 @@ async def test_a_broken_helper_is_named_and_not_quoted(
     assert SECRET not in f"{failure.value}{failure.value.__cause__}{caplog.text}"
 
 
-async def test_a_helper_that_cannot_be_run(install: Install) -> None:
+async def test_missing_or_non_executable_helper_is_reported(install: Install) -> None:
     with pytest.raises(FailedPrecondition, match="docker-credential-y is not installed"):
         await ask_helper("docker-credential-y", "r.example")
     install("").chmod(0o644)
@@ -175,13 +175,13 @@ async def test_a_helper_that_cannot_be_run(install: Install) -> None:
         await ask_helper("docker-credential-x", "r.example")
 
 
-async def test_an_identity_token(install: Install) -> None:
+async def test_helper_can_return_an_identity_token(install: Install) -> None:
     install("""echo '{"Username": "<token>", "Secret": "kept"}'""")
     found = await ask_helper("docker-credential-x", "docker.io")
     assert found == RegistryAuth(identity_token="kept")
 
 
-async def test_a_push_without_credentials_gets_them(
+async def test_push_without_credentials_uses_the_helper(
     store: ImageStore, real_registry: str, install: Install
 ) -> None:
     name = f"{real_registry}/x:1"

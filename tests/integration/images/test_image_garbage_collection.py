@@ -1,4 +1,4 @@
-"""A disk that fills: which images go, and which never do."""
+"""Image garbage collection when the disk fills up."""
 
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.root
 
 
 class Host:
-    """A store with images, on a disk that is as full as the test says."""
+    """An image store on a disk whose usage the test controls."""
 
     def __init__(self, root: Path) -> None:
         self.clock = FixedClock(datetime(2026, 1, 1, tzinfo=UTC))
@@ -42,7 +42,7 @@ class Host:
         return self.percent - self.each * len(gone)
 
     async def have(self, name: str, *, pulled: bool = True) -> str:
-        """An image of its own, which a registry has or nobody else; its id."""
+        """Add a distinct image, pulled or local-only, and return its ID."""
         archive = docker_archive(tar(entry(name, name.encode())), tags=(f"{name}:1",))
         [loaded] = await self.store.load(pieces(archive))
         if pulled:
@@ -64,7 +64,7 @@ async def host(tmp_path: Path) -> Host:
     return made
 
 
-async def test_the_oldest_go_until_there_is_room(host: Host) -> None:
+async def test_oldest_images_are_deleted_until_there_is_enough_space(host: Host) -> None:
     for name in ("a", "b", "c", "d", "e"):
         await host.have(name)
     host.clock.time += MIN_AGE
@@ -73,7 +73,7 @@ async def test_the_oldest_go_until_there_is_room(host: Host) -> None:
     assert host.full() == 78
 
 
-async def test_a_disk_with_room_keeps_all(host: Host) -> None:
+async def test_nothing_is_deleted_below_the_threshold(host: Host) -> None:
     await host.have("a")
     host.clock.time += MIN_AGE
     host.percent = 84.0
@@ -81,7 +81,7 @@ async def test_a_disk_with_room_keeps_all(host: Host) -> None:
     assert host.names() == {"a:1"}
 
 
-async def test_what_is_needed_young_or_nowhere_else_stays(host: Host) -> None:
+async def test_used_recent_and_local_only_images_are_kept(host: Host) -> None:
     await host.have("own", pulled=False)
     host.store.acquire(await host.have("used"), "container", lambda: False)
     await host.have("free")
@@ -91,7 +91,7 @@ async def test_what_is_needed_young_or_nowhere_else_stays(host: Host) -> None:
     assert host.names() == {"own:1", "used:1", "young:1"}
 
 
-async def test_a_pulled_image_stays_while_it_has_a_name_that_no_registry_knows(
+async def test_pulled_image_with_a_local_tag_is_kept(
     host: Host,
 ) -> None:
     await host.store.tag(await host.have("pulled"), "pulled:last-good")
@@ -100,7 +100,7 @@ async def test_a_pulled_image_stays_while_it_has_a_name_that_no_registry_knows(
     assert host.names() == {"pulled:1", "pulled:last-good"}
 
 
-async def test_caches_go_that_no_build_has_used_lately(host: Host) -> None:
+async def test_build_caches_not_used_recently_are_deleted(host: Host) -> None:
     async def leave_empty(directory: Path) -> None:
         """Do nothing."""
 
@@ -109,8 +109,8 @@ async def test_caches_go_that_no_build_has_used_lately(host: Host) -> None:
         async with host.caches.use(key, key, "shared", leave_empty):
             pass
     await host.collector.check()
-    assert [each.description for each in await host.caches.usage()] == ["recent"]
+    assert [cache.description for cache in await host.caches.usage()] == ["recent"]
 
 
-def test_how_full_a_disk_is(tmp_path: Path) -> None:
+def test_disk_usage_is_a_percentage(tmp_path: Path) -> None:
     assert 0 < disk_usage_percent(tmp_path) <= 100

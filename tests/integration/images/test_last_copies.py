@@ -1,4 +1,4 @@
-"""Images that no registry has: which copies a host gives up, and which only by force."""
+"""Removal of images that are in no registry: the last copy requires force."""
 
 from collections.abc import Collection
 from pathlib import Path
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.root
 
 
 class Cluster:
-    """What managers would say: other hosts have `elsewhere`, the service `web` needs all."""
+    """Fake managers: other nodes have `elsewhere`, and service `web` needs every image."""
 
     def __init__(self, host: Host) -> None:
         self._store = host.store
@@ -80,7 +80,7 @@ def cluster(host: Host) -> Cluster:
     return made
 
 
-async def test_a_full_disk_gives_up_copies_that_others_have(
+async def test_full_disk_deletes_images_that_other_nodes_have(
     host: Host, cluster: Cluster
 ) -> None:
     digests = []
@@ -88,7 +88,7 @@ async def test_a_full_disk_gives_up_copies_that_others_have(
         await host.have(name, pulled=False)
         digests.append(host.store.find(f"{name}:1").manifest_digest)
     await host.have("c", pulled=False)
-    for name in ("a:1", "b:1"):  # the name goes to another image
+    for name in ("a:1", "b:1"):  # move the tag to another image
         await host.store.tag("c:1", name)
     cluster.elsewhere = {digests[0]}
     host.clock.time += MIN_AGE
@@ -97,13 +97,13 @@ async def test_a_full_disk_gives_up_copies_that_others_have(
     assert left == {digests[1], host.store.find("c:1").manifest_digest}
 
 
-async def test_the_last_copy_goes_only_by_force(host: Host, cluster: Cluster) -> None:
+async def test_last_copy_is_removed_only_with_force(host: Host, cluster: Cluster) -> None:
     await host.have("made", pulled=False)
     await host.store.tag("made:1", "made:2")
     image = host.store.find("made:1")
     assert await host.removal.remove_unused(image) == []
     assert host.names() == {"made:1", "made:2"}
-    await host.removal.remove("made:2")  # only a name
+    await host.removal.remove("made:2")  # only removes a tag
     with pytest.raises(Conflict, match=r"must be forced.*service web needs it"):
         await host.removal.remove("made:1")
     cluster.is_silent = True
@@ -115,7 +115,9 @@ async def test_the_last_copy_goes_only_by_force(host: Host, cluster: Cluster) ->
     assert host.store.list() == ()
 
 
-async def test_nobody_relies_on_a_copy_that_is_going(host: Host, cluster: Cluster) -> None:
+async def test_image_being_removed_is_not_offered_to_other_nodes(
+    host: Host, cluster: Cluster
+) -> None:
     await host.have("made", pulled=False)
     cluster.elsewhere = {host.store.find("made:1").manifest_digest}
     await host.removal.remove("made:1")

@@ -1,4 +1,4 @@
-"""Images as other tools and registries make them, pulled and saved again."""
+"""Pulling and saving unusual images from other tools and registries."""
 
 import json
 import tarfile
@@ -44,7 +44,7 @@ async def store(tmp_path: Path) -> ImageStore:
 def docker_image(
     registry: Registry, tag: str, blob: bytes, kind: str, config: bytes = b"", **more: Any
 ) -> str:
-    """An image of one layer in Docker's own form; the digest of its manifest."""
+    """Add a one-layer image in Docker's format and return its manifest digest."""
     config = config or config_of(LAYER)
     registry.blobs |= {sha(config): config, sha(blob): blob}
     pointer = {"mediaType": DOCKER_CONFIG, "digest": sha(config), "size": len(config)}
@@ -69,7 +69,7 @@ def docker_list(registry: Registry, tag: str, *entries: tuple[str, object]) -> N
 
 
 @pytest.mark.parametrize("skippable", [b"", b"P*M\x18\0\0\0\0", b"_*M\x18\2\0\0\0ab"])
-async def test_zstd_in_a_manifest_of_docker(
+async def test_zstd_layer_in_a_docker_manifest_is_unpacked(
     store: ImageStore, host: str, registry: Registry, skippable: bytes
 ) -> None:
     docker_image(registry, "1", skippable + packed(LAYER), f"{DOCKER_LAYER}.zstd")
@@ -78,7 +78,7 @@ async def test_zstd_in_a_manifest_of_docker(
     assert (lower / "f").read_bytes() == b"hello"
 
 
-async def test_a_layer_that_its_registry_may_not_hand_out(
+async def test_foreign_layer_is_fetched_from_its_url_without_credentials(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     elsewhere = Registry()
@@ -94,7 +94,7 @@ async def test_a_layer_that_its_registry_may_not_hand_out(
 @pytest.mark.parametrize(
     "platform", ["", None, {"os": "linux", "architecture": "386", "variant": None}]
 )
-async def test_entries_for_any_or_an_older_machine(
+async def test_index_entry_without_platform_or_for_386_is_accepted_on_amd64(
     store: ImageStore, host: str, registry: Registry, platform: object
 ) -> None:
     older = config_of(LAYER).replace(b"amd64", b"386")
@@ -105,10 +105,10 @@ async def test_entries_for_any_or_an_older_machine(
     assert (image.architecture, image.manifest_digest) == ("386", digest)
     steps: list[Progress] = []
     await store.pull(f"{host}/x:1", platform="linux/arm64", progress=steps.append)
-    assert any("(linux/386) does not match" in each.status for each in steps)
+    assert any("(linux/386) does not match" in step.status for step in steps)
 
 
-async def test_a_command_that_is_one_string(
+async def test_string_entrypoint_and_cmd_become_lists(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     config = config_of(LAYER, Entrypoint="/bin/sh", Cmd="x y")
@@ -117,7 +117,7 @@ async def test_a_command_that_is_one_string(
     assert (image.config.entrypoint, image.config.cmd) == (("/bin/sh",), ("x y",))
 
 
-async def test_what_is_no_image_is_refused_before_it_comes(
+async def test_non_image_artifact_is_rejected_before_layers_are_fetched(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     docker_image(registry, "1", LAYER, DOCKER_LAYER, b'{"name":"chart"}')
@@ -128,7 +128,7 @@ async def test_what_is_no_image_is_refused_before_it_comes(
     assert registry.asked["GET blob"] == 1
 
 
-async def test_what_is_saved_says_nothing_by_null(
+async def test_saved_archive_omits_null_fields(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     docker_image(registry, "1", LAYER, DOCKER_LAYER)

@@ -93,7 +93,7 @@ async def test_only_unreferenced_images_of_deploys_are_deleted(host: Deployed) -
     assert await host.after_check() == kept
 
 
-async def test_image_that_a_service_names_between_two_checks_stays(host: Deployed) -> None:
+async def test_image_that_a_service_starts_using_between_checks_is_kept(host: Deployed) -> None:
     image = await host.image("new", LABEL_STEP)
     await host.old.check()
     host.managers.needed = {image}

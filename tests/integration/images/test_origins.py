@@ -1,4 +1,4 @@
-"""Who decides what a name means follows from how the host got the name."""
+"""A tag's origin determines whether the host or the registry resolves it."""
 
 import json
 from datetime import UTC, datetime
@@ -47,7 +47,7 @@ async def test_each_name_of_an_image_has_its_own_origin(tmp_path: Path) -> None:
     assert not decides(store, f"{host}/x:1")
 
 
-async def test_the_latest_load_or_pull_of_a_name_counts(tmp_path: Path) -> None:
+async def test_latest_load_or_pull_sets_the_origin_of_a_name(tmp_path: Path) -> None:
     store = await opened(tmp_path)
     async with registry_with_image().serving() as host:
         name = f"{host}/x:1"
@@ -59,7 +59,7 @@ async def test_the_latest_load_or_pull_of_a_name_counts(tmp_path: Path) -> None:
     assert not decides(store, name)
 
 
-async def test_a_catalog_without_origins_gets_them_from_its_names(tmp_path: Path) -> None:
+async def test_old_catalog_gets_origins_inferred_from_names(tmp_path: Path) -> None:
     store = await opened(tmp_path)
     async with registry_with_image().serving() as host:
         await store.pull(f"{host}/x:1")

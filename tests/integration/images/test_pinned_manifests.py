@@ -1,4 +1,4 @@
-"""A service names an image by a manifest, and one image may have several."""
+"""Services pin images by manifest digest, and an image may have several manifests."""
 
 import gzip
 import json
@@ -30,7 +30,7 @@ def compressed(store: ImageStore) -> bytes:
     return tar(*(entry(name, content) for name, content in files.items()))
 
 
-async def test_a_manifest_stays_when_the_image_comes_in_another_compression(
+async def test_manifest_is_kept_when_image_is_reloaded_with_other_compression(
     tmp_path: Path,
 ) -> None:
     store, image = await with_image(tmp_path / "one")
@@ -51,7 +51,7 @@ async def test_a_manifest_stays_when_the_image_comes_in_another_compression(
     assert not list((tmp_path / "one/blobs/sha256").iterdir())
 
 
-async def test_a_push_publishes_only_the_manifest_that_it_has_sent(tmp_path: Path) -> None:
+async def test_push_marks_only_the_pushed_manifest_as_published(tmp_path: Path) -> None:
     store, image = await with_image(tmp_path)
     pushed = f"registry.example/made@sha256:{'1' * 64}"
     await store.add_names(image.id, (), (pushed,))
@@ -65,16 +65,22 @@ async def test_a_push_publishes_only_the_manifest_that_it_has_sent(tmp_path: Pat
     assert store.find(image.id).unpublished_manifests == ()
 
 
-async def test_a_node_may_read_one_manifest_of_an_image(tmp_path: Path) -> None:
+async def test_node_can_read_only_blobs_of_the_offered_manifest(tmp_path: Path) -> None:
     store, image = await with_image(tmp_path)
 
     def present_blobs() -> set[str]:
         layers = store.manifest_and_config(image.id)[0].layers
-        return {store.find(image.id).manifest_digest, image.id, *(one.digest for one in layers)}
+        return {
+            store.find(image.id).manifest_digest,
+            image.id,
+            *(layer.digest for layer in layers),
+        }
 
     first = present_blobs()
     await store.load(pieces(compressed(store)))
     second = present_blobs()
     for name, parts in ((f"made@{image.manifest_digest}", first), ("made:1", second)):
         named = [offered_digest(store, name)]
-        assert {one for one in first | second if await is_part_of(store, named, one)} == parts
+        assert {
+            blob for blob in first | second if await is_part_of(store, named, blob)
+        } == parts

@@ -1,4 +1,4 @@
-"""Uploaded files of a project become an image without a name."""
+"""Uploaded project files are stored as an untagged image."""
 
 import gzip
 import subprocess
@@ -96,7 +96,7 @@ async def test_broken_connection_leaves_nothing(store: ImageStore, tmp_path: Pat
 
 
 @pytest.mark.parametrize("name", ["", "postgres:16", "shoal.invalid/files:latest", f"{NAME}\n"])
-async def test_other_names_are_refused(store: ImageStore, name: str) -> None:
+async def test_invalid_upload_names_are_rejected(store: ImageStore, name: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid name"):
         await upload(store, name=name)
 
@@ -142,7 +142,7 @@ async def test_rejecting_policy_allows_mounting_but_not_running(
         await store.trust.check_mounted(name)
 
 
-def test_limits_of_the_store_leave_room_for_the_largest_bind() -> None:
+def test_store_limits_allow_the_largest_bind_mount() -> None:
     settings = ImageSettings()
     headers = settings.layers.members * 2048
     assert MAX_CONTENT_BYTES + headers < min(settings.archive_bytes, settings.layers.bytes)

@@ -1,4 +1,4 @@
-"""Pulls from a small registry of the test's own, on loopback."""
+"""Pulls from a small test registry on loopback."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -47,21 +47,23 @@ async def store(tmp_path: Path) -> ImageStore:
 
 
 def left_in(tmp_path: Path) -> list[Path]:
-    """What pulls have not cleared away."""
+    """Return the temporary files that pulls left behind."""
     return [file for file in (tmp_path / "images/tmp").rglob("*") if file.is_file()]
 
 
 def index(registry: Registry) -> bytes:
     digest, size = registry.manifests["1"][1], len(registry.manifests["1"][1])
     entries = ",".join(
-        f'{{"mediaType":"{KIND}manifest.v1+json","digest":"{one}","size":{size},'
+        f'{{"mediaType":"{KIND}manifest.v1+json","digest":"{entry_digest}","size":{size},'
         f'"platform":{{"os":"linux","architecture":"{arch}"}}}}'
-        for one, arch in ((sha(b"other"), "s390x"), (sha(digest), "amd64"))
+        for entry_digest, arch in ((sha(b"other"), "s390x"), (sha(digest), "amd64"))
     )
     return f'{{"schemaVersion":2,"manifests":[{entries}]}}'.encode()
 
 
-async def test_pull_and_pull_again(store: ImageStore, host: str, tmp_path: Path) -> None:
+async def test_second_pull_reports_image_is_up_to_date(
+    store: ImageStore, host: str, tmp_path: Path
+) -> None:
     steps: list[Progress] = []
     image = await store.pull(f"{host}/team/x:1", progress=steps.append)
     assert image.repo_tags == (f"{host}/team/x:1",)
@@ -81,7 +83,7 @@ async def test_pull_and_pull_again(store: ImageStore, host: str, tmp_path: Path)
     assert left_in(tmp_path) == []
 
 
-async def test_layers_that_are_here_are_not_fetched(
+async def test_existing_layers_are_not_fetched(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     await store.pull(f"{host}/x:1")
@@ -93,13 +95,13 @@ async def test_layers_that_are_here_are_not_fetched(
     }
     steps: list[Progress] = []
     image = await store.pull(f"{host}/x:2", progress=steps.append)
-    shown = [one.status for one in steps if one.layer == lower["digest"][7:19]]
+    shown = [step.status for step in steps if step.layer == lower["digest"][7:19]]
     assert shown == ["Already exists"]
     assert len(await store.layers(image.id)) == 2
     assert await store.puller.tags(f"{host}/x", None) == [f"{host}/x:1", f"{host}/x:2"]
 
 
-async def test_layers_that_are_here_may_go_meanwhile(
+async def test_pull_survives_concurrent_removal_of_an_existing_layer(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     await store.pull(f"{host}/x:1")
@@ -121,7 +123,7 @@ async def test_layers_that_are_here_may_go_meanwhile(
     assert all(path.exists() for path in await store.layers(image.id))
 
 
-async def test_an_index_is_chosen_from(
+async def test_pull_selects_the_matching_platform_from_an_index(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     digest = registry.put("multi", index(registry), f"{KIND}index.v1+json")
@@ -134,17 +136,19 @@ async def test_an_index_is_chosen_from(
     assert await is_part_of(store, [digest], image.id)
     remote = await store.puller.describe(f"{host}/x:multi")
     assert (remote.digest, remote.media_type) == (digest, f"{KIND}index.v1+json")
-    assert [str(one) for one in remote.platforms] == ["linux/s390x", "linux/amd64"]
+    assert [str(platform) for platform in remote.platforms] == ["linux/s390x", "linux/amd64"]
     with pytest.raises(NotFound, match="no matching manifest for linux/arm64"):
         await store.pull(f"{host}/x:multi", platform="linux/arm64")
 
 
-async def test_a_single_manifest_is_described(store: ImageStore, host: str) -> None:
+async def test_describe_reports_the_platform_of_a_single_manifest(
+    store: ImageStore, host: str
+) -> None:
     remote = await store.puller.describe(f"{host}/x:1")
-    assert [str(one) for one in remote.platforms] == ["linux/amd64"]
+    assert [str(platform) for platform in remote.platforms] == ["linux/amd64"]
 
 
-async def test_credentials(
+async def test_private_registry_requires_credentials(
     store: ImageStore, host: str, registry: Registry, tmp_path: Path
 ) -> None:
     registry.locked = "Basic"
@@ -159,7 +163,9 @@ async def test_credentials(
     assert "pass word" not in repr(AUTH)
 
 
-async def test_refusals(store: ImageStore, host: str, registry: Registry) -> None:
+async def test_bad_tag_blob_or_reference_fails_and_wrong_platform_warns(
+    store: ImageStore, host: str, registry: Registry
+) -> None:
     with pytest.raises(NotFound) as unknown:
         await store.pull(f"{host}/x:nope")
     assert str(unknown.value) == (
@@ -172,12 +178,12 @@ async def test_refusals(store: ImageStore, host: str, registry: Registry) -> Non
     registry.blobs = oci_image(LAYER)[1]
     steps: list[Progress] = []
     await store.pull(f"{host}/x:1", platform="linux/arm64", progress=steps.append)
-    assert any(each.status.startswith("WARNING: image with reference") for each in steps)
+    assert any(step.status.startswith("WARNING: image with reference") for step in steps)
     with pytest.raises(InvalidArgument, match="invalid reference format"):
         await store.pull("a//b")
 
 
-async def test_an_unreachable_registry(store: ImageStore) -> None:
+async def test_unreachable_registry_is_reported(store: ImageStore) -> None:
     for name in ("127.0.0.1:9/x", "nosuch.invalid/x"):
         with pytest.raises(Unavailable, match="cannot be reached"):
             await store.pull(name)

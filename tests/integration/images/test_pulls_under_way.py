@@ -1,4 +1,4 @@
-"""Hosts that take an image from one that still pulls it itself."""
+"""Pulling an image from a peer that is still pulling it."""
 
 import asyncio
 import random
@@ -23,7 +23,7 @@ LAYER = tar(entry("large", random.Random(1).randbytes(5_000_000)))
 
 
 class Line:
-    """Hosts that all pull one image, each from the one before it, the first from a registry."""
+    """A chain of hosts: each pulls from the previous one, the first from a registry."""
 
     def __init__(self, registry: Registry, pinned: str, stores: list[ImageStore]) -> None:
         self.registry = registry
@@ -55,16 +55,16 @@ async def line(tmp_path: Path) -> AsyncIterator[Line]:
         yield made
 
 
-async def test_a_registry_gives_each_layer_once(line: Line) -> None:
+async def test_registry_serves_each_layer_only_once(line: Line) -> None:
     async with asyncio.TaskGroup() as group:
-        for number in (2, 1, 0):  # those behind ask before the first has begun
+        for number in (2, 1, 0):  # downstream hosts start before the first one
             group.create_task(line.pull(number))
             await asyncio.sleep(0.05)
     assert line.registry.asked["GET blob"] == 2  # the configuration and the layer
     assert [len(store.list()) for store in line.stores] == [1, 1, 1]
 
 
-async def test_who_was_behind_a_host_that_stops_goes_on_alone(line: Line) -> None:
+async def test_pull_resumes_from_registry_when_peer_stops(line: Line) -> None:
     stopped = asyncio.Event()
     line.registry.breaks, line.registry.has_arrived = 1, stopped.is_set
     async with asyncio.TaskGroup() as group:
@@ -81,4 +81,4 @@ async def test_who_was_behind_a_host_that_stops_goes_on_alone(line: Line) -> Non
         async with asyncio.timeout(20):
             await second
     assert len(line.stores[1].list()) == 1
-    assert line.registry.begun[1] > 1 << 20  # it did not begin anew
+    assert line.registry.begun[1] > 1 << 20  # resumed, not restarted

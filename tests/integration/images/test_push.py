@@ -27,7 +27,7 @@ from tests.unit.agent.images.crafting import docker_archive, entry, pieces, sha,
 pytestmark = pytest.mark.root
 
 AUTH = RegistryAuth(username="tester", password="secret")
-# Of `secret`, by bcrypt with the least effort.
+# The bcrypt hash of `secret`, at minimum cost.
 USERS = "tester:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW"
 CONFIG = """
 version: 0.1
@@ -39,7 +39,7 @@ auth: {{htpasswd: {{realm: test, path: {root}/users}}}}
 
 @pytest.fixture(scope="module")
 def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """A registry that knows one user."""
+    """A registry with one user."""
     root, port = tmp_path_factory.mktemp("registry"), free_port()
     (root / "users").write_text(USERS)
     (root / "config.yml").write_text(CONFIG.format(root=root, port=port))
@@ -59,7 +59,7 @@ def wait_for(url: str) -> None:
         try:
             urllib.request.urlopen(url, timeout=1)
         except urllib.error.HTTPError:
-            return  # it answers, and wants to know who asks
+            return  # it is up and requires authentication
         except OSError:
             time.sleep(0.05)
     raise AssertionError(f"{url} does not answer")
@@ -72,7 +72,7 @@ async def store(tmp_path: Path) -> ImageStore:
     return store
 
 
-async def test_push_and_pull_again(store: ImageStore, registry: str) -> None:
+async def test_pushed_image_can_be_pulled_again(store: ImageStore, registry: str) -> None:
     name = f"{registry}/team/x"
     layers = tar(entry("a", b"1" * 50_000)), tar(entry("b", b"2"))
     [loaded] = await store.load(pieces(docker_archive(*layers, tags=(f"{name}:1",))))
@@ -95,7 +95,7 @@ async def test_push_and_pull_again(store: ImageStore, registry: str) -> None:
 
 
 @pytest.mark.parametrize("moods", [[502, 504], [0, 0], [503, 0]])
-async def test_a_layer_is_sent_again(
+async def test_layer_upload_is_retried_after_temporary_errors(
     store: ImageStore, registry: str, moods: list[int]
 ) -> None:
     gateway = Gateway(registry)
@@ -110,7 +110,7 @@ async def test_a_layer_is_sent_again(
         assert (await store.puller.describe(f"{host}/x:1", AUTH)).digest == pushed.digest
 
 
-async def test_throttled_upload_is_sent_again(store: ImageStore, registry: str) -> None:
+async def test_throttled_upload_is_retried(store: ImageStore, registry: str) -> None:
     gateway = Gateway(registry)
     gateway.moods["PUT"] = [429] * 3
     async with gateway.serving() as host:
@@ -121,7 +121,7 @@ async def test_throttled_upload_is_sent_again(store: ImageStore, registry: str) 
 
 
 @pytest.mark.parametrize("status", [403, 405, 500])
-async def test_a_registry_that_does_not_say_what_it_has(
+async def test_push_succeeds_when_blob_head_requests_fail(
     store: ImageStore, registry: str, status: int
 ) -> None:
     gateway = Gateway(registry)
@@ -175,7 +175,9 @@ async def test_manifests_are_retried_after_temporary_errors(
         assert gateway.moods["GET"] == [500]
 
 
-async def test_refusals(store: ImageStore, registry: str) -> None:
+async def test_push_of_missing_tag_or_without_credentials_fails(
+    store: ImageStore, registry: str
+) -> None:
     name = f"{registry}/x"
     pusher = Pusher(store)
     with pytest.raises(NotFound, match="An image does not exist locally with the tag"):
@@ -187,7 +189,9 @@ async def test_refusals(store: ImageStore, registry: str) -> None:
         await pusher.push(parse_reference(f"{name}:1"), None, lambda _: None)
 
 
-async def test_login(store: ImageStore, registry: str) -> None:
+async def test_login_checks_credentials_and_reports_unreachable_registry(
+    store: ImageStore, registry: str
+) -> None:
     await login(registry, AUTH, store.registries)
     wrong = RegistryAuth(username="tester", password="guess")
     with pytest.raises(Unauthenticated, match="incorrect username or password"):

@@ -1,4 +1,4 @@
-"""Who asks registries, where, and what of a user each of them gets to see."""
+"""Registry endpoints, authentication, and which endpoints receive credentials."""
 
 import ssl
 from collections.abc import AsyncIterator, Sequence
@@ -49,7 +49,7 @@ async def host(registry: Registry) -> AsyncIterator[str]:
 
 
 async def read(host: str, auth: RegistryAuth | None, settings: RegistrySettings = PLAIN) -> str:
-    """The digest of what `/x:1` is there."""
+    """Return the manifest digest of `/x:1` on the host."""
     async with open_repository(parse_reference(f"{host}/x:1"), auth, settings) as repository:
         return sha(await repository.manifest("1"))
 
@@ -58,7 +58,7 @@ async def read(host: str, auth: RegistryAuth | None, settings: RegistrySettings 
 async def through(
     endpoints: Sequence[Endpoint], auth: RegistryAuth | None, settings: RegistrySettings = PLAIN
 ) -> AsyncIterator[Repository]:
-    """The repository `x` by way of some addresses."""
+    """Open the repository `x` through the given endpoints."""
     async with open_session() as used:
         connection = Connection(used, endpoints, settings, auth, "repository:x:pull")
         yield Repository(parse_reference("r.invalid/x"), connection)
@@ -73,7 +73,7 @@ async def through(
         ("Bearer", RegistryAuth(registry_token="good")),
     ],
 )
-async def test_who_may_read(
+async def test_private_registry_is_readable_only_with_credentials(
     host: str, registry: Registry, locked: str, auth: RegistryAuth
 ) -> None:
     registry.locked = locked
@@ -83,7 +83,7 @@ async def test_who_may_read(
     assert refused.value.status == 401
 
 
-async def test_the_first_token_of_a_push_allows_to_push(host: str, registry: Registry) -> None:
+async def test_first_token_of_a_push_has_push_scope(host: str, registry: Registry) -> None:
     registry.locked, registry.challenge = "Bearer", ',scope="repository:x:pull aws"'
     reference = parse_reference(f"{host}/x:1")
     async with open_repository(reference, ME, PLAIN, for_push=True) as repository:
@@ -91,7 +91,7 @@ async def test_the_first_token_of_a_push_allows_to_push(host: str, registry: Reg
     assert registry.scopes == ["repository:x:pull,push", "aws"]
 
 
-async def test_mount_asks_for_a_token_that_may_read_the_source(
+async def test_blob_mount_requests_pull_scope_for_the_source(
     host: str, registry: Registry
 ) -> None:
     registry.locked = "Bearer"
@@ -108,7 +108,9 @@ async def test_login_shows_the_token_services_reason(host: str, registry: Regist
         await login(host, WRONG, PLAIN)
 
 
-async def test_login(host: str, registry: Registry) -> None:
+async def test_login_works_with_basic_and_bearer_authentication(
+    host: str, registry: Registry
+) -> None:
     for locked in ("Basic", "Bearer"):
         registry.locked = locked
         assert await login(host, ME, PLAIN) == ("kept" if locked == "Bearer" else "")
@@ -118,7 +120,7 @@ async def test_login(host: str, registry: Registry) -> None:
     assert await login(host, kept, PLAIN) == ""
 
 
-async def test_a_mirror_comes_first_and_never_sees_credentials(
+async def test_mirror_is_tried_first_and_never_gets_credentials(
     host: str, registry: Registry
 ) -> None:
     mirror = Registry()
@@ -141,7 +143,7 @@ async def test_a_mirror_comes_first_and_never_sees_credentials(
         assert await repository.manifest("1") == own
 
 
-async def test_a_mirror_below_a_path(registry: Registry) -> None:
+async def test_mirror_url_can_have_a_path(registry: Registry) -> None:
     app = web.Application()
     app.add_subapp("/api/hub", registry.app())
     async with TestServer(app, host="127.0.0.1") as server:
@@ -151,7 +153,9 @@ async def test_a_mirror_below_a_path(registry: Registry) -> None:
             assert await repository.manifest("1") == registry.manifests["1"][1]
 
 
-async def test_a_mirror_that_breaks_off_is_left(host: str, registry: Registry) -> None:
+async def test_interrupted_mirror_download_falls_back_to_the_registry(
+    host: str, registry: Registry
+) -> None:
     blob, mirror = b"x" * 5000, Registry()
     mirror.blobs = registry.blobs = {sha(blob): blob}
     mirror.breaks = 1
@@ -165,7 +169,7 @@ async def test_a_mirror_that_breaks_off_is_left(host: str, registry: Registry) -
     assert (mirror.asked["GET blob"], registry.asked["GET blob"]) == (1, 1)
 
 
-async def test_addresses() -> None:
+async def test_endpoints_follow_mirror_and_insecure_settings() -> None:
     settings = RegistrySettings(
         mirrors=("https://192.0.2.9", "http://127.0.0.1:5"),
         insecure=("192.0.2.1:5000", "198.51.100.0/24"),
@@ -173,7 +177,7 @@ async def test_addresses() -> None:
 
     async def found(domain: str) -> list[tuple[str, bool]]:
         endpoints = await endpoints_of(domain, settings)
-        return [(str(each.url), each.is_verified) for each in endpoints]
+        return [(str(endpoint.url), endpoint.is_verified) for endpoint in endpoints]
 
     assert await found("docker.io") == [
         ("https://192.0.2.9", True),
@@ -188,7 +192,7 @@ async def test_addresses() -> None:
     assert await found("192.0.2.1") == [("https://192.0.2.1", True)]
 
 
-async def test_a_private_authority(registry: Registry, tmp_path: Path) -> None:
+async def test_private_ca_is_read_from_certs_d(registry: Registry, tmp_path: Path) -> None:
     now, key = FixedClock().now(), new_key_pem()
     authority = EtcdAuthority.create(now)
     subject = Subject(node_id="r", role=Role.MANAGER, cluster_id="c", addresses=("127.0.0.1",))
@@ -221,7 +225,7 @@ async def test_a_private_authority(registry: Registry, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["192.0.2.1", "192.0.2.1:443"])
-async def test_settings_need_not_name_the_usual_port(name: str, tmp_path: Path) -> None:
+async def test_default_port_is_optional_in_registry_settings(name: str, tmp_path: Path) -> None:
     (tmp_path / name).mkdir()
     (tmp_path / name / "ca.crt").write_bytes(EtcdAuthority.create(FixedClock().now()).roots_pem)
     settings = RegistrySettings(mirrors=("https://192.0.2.1",), insecure=(name,))
@@ -230,13 +234,13 @@ async def test_settings_need_not_name_the_usual_port(name: str, tmp_path: Path) 
     assert len(tls_context(mirror, [str(tmp_path)]).get_ca_certs()) == 1
 
 
-async def test_plain_http_where_it_is_not_allowed(host: str) -> None:
+async def test_plain_http_response_to_https_client_is_reported(host: str) -> None:
     async with through((Endpoint(url=URL(f"https://{host}")),), None) as repository:
         with pytest.raises(Unavailable, match="server gave HTTP response to HTTPS client"):
             await repository.manifest("1")
 
 
-async def test_a_token_of_another_place_is_not_shown(host: str, registry: Registry) -> None:
+async def test_credentials_are_not_sent_to_another_host(host: str, registry: Registry) -> None:
     registry.locked = "Basic"
     async with open_session() as used:
         connection = Connection(used, (Endpoint(url=URL(f"http://{host}")),), PLAIN, ME)
@@ -251,7 +255,7 @@ async def test_a_token_of_another_place_is_not_shown(host: str, registry: Regist
         assert other.seen == [""]
 
 
-async def test_no_cookie_goes_back() -> None:
+async def test_cookies_are_not_sent_back() -> None:
     async def answer(request: web.Request) -> web.Response:
         status = 403 if request.cookies else 200
         return web.Response(status=status, headers={"Set-Cookie": "sid=1; Path=/"})
@@ -259,6 +263,7 @@ async def test_no_cookie_goes_back() -> None:
     app = web.Application()
     app.router.add_get("/v2/x/manifests/1", answer)
     async with TestServer(app, host="127.0.0.1") as server:
-        named = Endpoint(url=URL(f"http://localhost:{server.port}"))  # addresses get no cookies
+        # aiohttp ignores cookies from IP addresses
+        named = Endpoint(url=URL(f"http://localhost:{server.port}"))
         async with through((named,), None) as repository:
             assert await repository.manifest("1") == await repository.manifest("1")

@@ -1,4 +1,4 @@
-"""How registries are asked: seldom, patiently, and again where a connection breaks."""
+"""Registry traffic: request counts, rate limits, and retries after broken connections."""
 
 import asyncio
 import random
@@ -52,7 +52,7 @@ async def store(tmp_path: Path) -> ImageStore:
 
 
 @pytest.mark.parametrize(("tag", "manifests"), [("1", 1), ("multi", 2)])
-async def test_few_requests(
+async def test_pull_makes_a_minimal_number_of_requests(
     store: ImageStore, host: str, registry: Registry, tag: str, manifests: int
 ) -> None:
     await store.pull(f"{host}/x:{tag}")
@@ -65,7 +65,7 @@ async def test_few_requests(
 
 
 def large_layer(registry: Registry, tmp_path: Path) -> int:
-    """The size of the only layer; a connection breaks once a part of it is on disk."""
+    """Add a layer whose download breaks partway through, and return its size."""
     manifest, registry.blobs = oci_image(tar(entry("f", random.Random(1).randbytes(8 << 20))))
     registry.put("1", manifest)
     downloads, seen = tmp_path / "images/tmp/downloads", [0]
@@ -81,7 +81,7 @@ def large_layer(registry: Registry, tmp_path: Path) -> int:
     return max(map(len, registry.blobs.values()))
 
 
-async def test_a_layer_goes_on_where_it_broke_off(
+async def test_interrupted_layer_download_resumes(
     store: ImageStore, host: str, registry: Registry, tmp_path: Path
 ) -> None:
     size, registry.breaks = large_layer(registry, tmp_path), 2
@@ -92,7 +92,7 @@ async def test_a_layer_goes_on_where_it_broke_off(
     assert first == 0 < second < third < size
 
 
-async def test_what_came_before_a_pull_failed_is_kept_for_the_next(
+async def test_partial_download_of_a_failed_pull_is_reused(
     store: ImageStore, host: str, registry: Registry, tmp_path: Path
 ) -> None:
     large_layer(registry, tmp_path)
@@ -120,10 +120,10 @@ async def test_a_registry_without_ranges_sends_the_layer_again(
     assert len(await store.layers(image.id)) == 3
 
 
-async def test_who_waits_for_a_layer_hears_how_it_comes(
+async def test_concurrent_pulls_both_get_layer_progress(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
-    """Two tasks of one image on one host: neither is stuck."""
+    """With two tasks of one image on a host, neither appears stuck."""
     first, second = list[Progress](), list[Progress]()
 
     def is_waiting() -> bool:
@@ -138,10 +138,8 @@ async def test_who_waits_for_a_layer_hears_how_it_comes(
         assert "Retrying in 1 second" in [step.status for step in steps]
 
 
-async def test_a_registry_may_think_for_long_but_not_be_gone(
-    host: str, registry: Registry
-) -> None:
-    """One that fetches a large layer from elsewhere first says nothing for minutes."""
+async def test_registry_connections_use_tcp_keepalive(host: str, registry: Registry) -> None:
+    """A pull-through cache can be silent for minutes while it fetches a layer."""
     seen: list[int] = []
     registry.breaks, registry.has_arrived = 1, lambda: bool(seen)
     blob = max(registry.blobs, key=lambda digest: len(registry.blobs[digest]))
@@ -153,7 +151,7 @@ async def test_a_registry_may_think_for_long_but_not_be_gone(
     assert seen == [1]
 
 
-async def test_a_line_that_always_breaks(
+async def test_pull_fails_after_five_broken_connections(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     registry.breaks, registry.ranges = 1000, False
@@ -162,7 +160,7 @@ async def test_a_line_that_always_breaks(
     assert store.list() == ()
 
 
-async def test_a_damaged_layer_is_refused_at_once(
+async def test_corrupt_layer_fails_without_retry(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     *_, last = registry.blobs
@@ -173,7 +171,7 @@ async def test_a_damaged_layer_is_refused_at_once(
     assert registry.asked["GET blob"] <= 4
 
 
-async def test_a_busy_registry_is_waited_for(
+async def test_pull_waits_for_a_rate_limited_registry(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     registry.busy = ["0", "0"]
@@ -183,7 +181,7 @@ async def test_a_busy_registry_is_waited_for(
     assert [step.status for step in steps].count(told) == 2
 
 
-async def test_a_limit_is_said_as_such(
+async def test_long_rate_limit_fails_with_a_clear_error(
     store: ImageStore, host: str, registry: Registry
 ) -> None:
     registry.busy = ["3600", "3600"]

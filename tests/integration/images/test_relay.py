@@ -1,4 +1,4 @@
-"""Images that come through a manager's host, or from several hosts at once."""
+"""Pulls relayed through a manager, or from several hosts at once."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -37,7 +37,7 @@ async def get(endpoint: Endpoint, path: str, **headers: str) -> tuple[int, bytes
 
 @asynccontextmanager
 async def relay_to(holder: Endpoint, lab: Lab, root: Path) -> AsyncIterator[Endpoint]:
-    """A manager's host that relays, with the holder's ticket."""
+    """A relaying manager, with the ticket for the node that has the image."""
     store, address = await opened(root), holder.url.authority
     manager = CurrentIdentity(lab.identity(NodeID("manager"), Role.MANAGER))
     store.other_hosts.find_cluster = lambda: NodeImages(store, manager, tuple, tuple)
@@ -45,7 +45,7 @@ async def relay_to(holder: Endpoint, lab: Lab, root: Path) -> AsyncIterator[Endp
         yield replace(endpoint, holder=address, ticket=holder.ticket)
 
 
-async def test_a_node_reads_through_a_manager_what_it_may_read_itself(tmp_path: Path) -> None:
+async def test_relay_enforces_the_same_access_as_a_direct_read(tmp_path: Path) -> None:
     lab, mine = Lab(), await opened(tmp_path / "mine")
     store, image = await with_image(tmp_path / "one")
     config = f"/v2/made/blobs/{image.id}"
@@ -86,7 +86,7 @@ async def test_layers_are_divided_among_hosts(tmp_path: Path, second_has_it: boo
     one.put("1", manifest)
     two.blobs = one.blobs if second_has_it else {}
     async with one.serving() as first, two.serving() as second:
-        urls = (URL(f"http://{each}") for each in (first, second))
+        urls = (URL(f"http://{address}") for address in (first, second))
         hosts = tuple(Endpoint(url=url, is_mirror=True, takes_turns=True) for url in urls)
         await mine.pull(f"made@{sha(manifest)}", peers=Peers(endpoints=hosts, made_here=True))
     assert (one.asked["GET blob"], two.asked["GET blob"]) == (2 if second_has_it else 3, 1)

@@ -1,4 +1,4 @@
-"""Searches in an index of the test's own, on loopback."""
+"""Searches in a test index on loopback."""
 
 import pytest
 from aiohttp import web
@@ -20,7 +20,7 @@ async def answer(request: web.Request) -> web.Response:
     return web.json_response({"num_results": 3, "results": [FOUND, asked, known]})
 
 
-async def test_search() -> None:
+async def test_search_returns_results_and_reports_errors() -> None:
     app = web.Application()
     app.router.add_get("/v1/search", answer)
     async with TestServer(app, host="127.0.0.1") as server:
@@ -35,7 +35,7 @@ async def test_search() -> None:
         await search("127.0.0.1:9/x", 0, None, RegistrySettings())
 
 
-async def test_what_is_meant() -> None:
+async def test_search_term_is_split_and_validated() -> None:
     assert split_term("library/web") == ("docker.io", "web")
     assert split_term("team/web") == ("docker.io", "team/web")
     assert split_term("r.example/team/web") == ("r.example", "team/web")

@@ -1,4 +1,4 @@
-"""Hosts that give each other images: a pull from several hosts, and signatures."""
+"""Image sharing between hosts: pulls from peers, and signatures."""
 
 import ssl
 from collections.abc import AsyncIterator
@@ -46,7 +46,7 @@ async def with_image(root: Path) -> tuple[ImageStore, Image]:
 async def serving(
     store: ImageStore, lab: Lab, name: str, access: ReadAccess
 ) -> AsyncIterator[Endpoint]:
-    """A host of the cluster, as the worker `me` reaches it."""
+    """Serve a host's images and yield its endpoint for the worker `me`."""
     router = Router()
     router.bind_all(ImageSharingHandlers(store, access))
     port = free_port()
@@ -63,7 +63,7 @@ async def serving(
 async def peer(
     store: ImageStore, lab: Lab, name: str, reader: str = "", soon: str = ""
 ) -> AsyncIterator[Endpoint]:
-    """A host, with the reader's ticket for `made:1` or for what the host will have soon."""
+    """Serve a host, with the reader's ticket for `made:1` or the image `soon`."""
     signers = Signers(lab.identity(NodeID(name), Role.WORKER), frozenset({"manager"}))
     async with serving(store, lab, name, ReadAccess(lambda: signers, SystemClock())) as host:
         if not reader:
@@ -85,7 +85,7 @@ def tls(lab: Lab, node: str, role: Role = Role.WORKER) -> ssl.SSLContext:
     return context
 
 
-async def test_an_image_comes_from_hosts_without_a_registry(tmp_path: Path) -> None:
+async def test_image_is_pulled_from_peers_without_a_registry(tmp_path: Path) -> None:
     lab = Lab()
     store, image = await with_image(tmp_path / "one")
     other, _ = await with_image(tmp_path / "two")
@@ -102,7 +102,7 @@ async def test_an_image_comes_from_hosts_without_a_registry(tmp_path: Path) -> N
         assert len(await mine.layers(pulled.id)) == 2
 
 
-async def test_a_host_that_ends_in_the_middle_leaves_nothing(tmp_path: Path) -> None:
+async def test_peer_failure_during_a_pull_leaves_no_image(tmp_path: Path) -> None:
     lab = Lab()
     store, image = await with_image(tmp_path / "one")
     manifest, _ = store.manifest_and_config(image.id)
@@ -116,7 +116,7 @@ async def test_a_host_that_ends_in_the_middle_leaves_nothing(tmp_path: Path) -> 
     assert mine.list() == ()
 
 
-async def test_signatures_come_with_the_image(tmp_path: Path) -> None:
+async def test_signatures_are_pulled_from_the_peer_with_the_image(tmp_path: Path) -> None:
     lab, registry, signer = Lab(), Registry(), Signer(tmp_path / "cosign.pub")
     manifest, registry.blobs = oci_image(BASE)
     registry.put("1", manifest)
@@ -145,7 +145,9 @@ async def test_signatures_come_with_the_image(tmp_path: Path) -> None:
             await mine.pull(f"{host}/{own}", peers=Peers(endpoints=(endpoint,)))
 
 
-async def test_signatures_that_a_host_lacks_come_from_the_registry(tmp_path: Path) -> None:
+async def test_signatures_missing_on_the_peer_are_pulled_from_the_registry(
+    tmp_path: Path,
+) -> None:
     lab, registry = Lab(), Registry()
     one, two = Signer(tmp_path / "one.pub"), Signer(tmp_path / "two.pub")
     manifest, registry.blobs = oci_image(BASE)

@@ -1,4 +1,4 @@
-"""Images that need a simple signature by an OpenPGP key."""
+"""Images that require an OpenPGP "simple signing" signature."""
 
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
@@ -42,7 +42,7 @@ def signer(tmp_path: Path) -> Iterator[GpgSigner]:
 
 @pytest.fixture
 def lookaside(tmp_path: Path) -> Path:
-    """A directory that `registries.d` names for all registries."""
+    """The lookaside directory that `registries.d` sets for all registries."""
     configure(tmp_path, f"default-docker:\n  lookaside: file://{tmp_path}/lookaside\n")
     return tmp_path / "lookaside"
 
@@ -54,7 +54,7 @@ def configure(tmp_path: Path, text: str, name: str = "default.yaml") -> None:
 
 @pytest.fixture
 async def store(tmp_path: Path, lookaside: Path, signer: GpgSigner) -> ImageStore:
-    """A store whose policy wants a signature by the signer."""
+    """A store whose policy requires a signature by the signer."""
     write_policy(tmp_path / "policy.json", default=signer.rule())
     settings = ImageSettings(
         platform="linux/amd64",
@@ -66,7 +66,7 @@ async def store(tmp_path: Path, lookaside: Path, signer: GpgSigner) -> ImageStor
     return store
 
 
-async def test_a_signed_image(
+async def test_pull_requires_a_signature_for_the_same_name(
     store: ImageStore, host: str, lookaside: Path, signer: GpgSigner
 ) -> None:
     with pytest.raises(
@@ -81,7 +81,7 @@ async def test_a_signed_image(
     await store.trust.check(f"{host}/team/x:1")
 
 
-async def test_signatures_on_a_web_server(
+async def test_signatures_are_fetched_from_a_web_server(
     store: ImageStore, host: str, lookaside: Path, signer: GpgSigner, tmp_path: Path
 ) -> None:
     signer.sign(lookaside, DIGEST, f"{host}/x:1")
@@ -107,7 +107,7 @@ def damaged(file: Path) -> None:
     ("spoil", "reason"),
     [(not_signed, "not a signed OpenPGP message"), (damaged, "a signature is damaged")],
 )
-async def test_signatures_that_do_not_count(
+async def test_unsigned_or_corrupt_signature_is_rejected(
     store: ImageStore,
     host: str,
     lookaside: Path,
@@ -120,7 +120,7 @@ async def test_signatures_that_do_not_count(
         await store.pull(f"{host}/x:1")
 
 
-async def test_a_signature_by_another_key(
+async def test_signature_by_another_key_is_rejected(
     store: ImageStore, host: str, lookaside: Path, tmp_path: Path
 ) -> None:
     other = GpgSigner(tmp_path / "other")
@@ -132,7 +132,7 @@ async def test_a_signature_by_another_key(
         await store.pull(f"{host}/x:1")
 
 
-async def test_a_key_that_has_expired(
+async def test_signature_by_an_expired_key_is_rejected(
     store: ImageStore, host: str, lookaside: Path, tmp_path: Path
 ) -> None:
     old = GpgSigner(tmp_path / "old", expired=True)
@@ -149,7 +149,7 @@ async def test_a_key_that_has_expired(
     ("content", "reason"),
     [(b"no key", "has no OpenPGP public key: write one with gpg"), (b"", "has no OpenPGP")],
 )
-async def test_a_file_that_is_no_key(
+async def test_invalid_key_file_is_reported(
     store: ImageStore,
     host: str,
     lookaside: Path,
@@ -163,7 +163,7 @@ async def test_a_file_that_is_no_key(
         await store.pull(f"{host}/x:1")
 
 
-async def test_a_key_file_of_another_editor(
+async def test_key_file_with_bom_and_crlf_is_accepted(
     store: ImageStore, host: str, lookaside: Path, signer: GpgSigner
 ) -> None:
     signer.file.write_bytes(b"\xef\xbb\xbf" + signer.file.read_bytes().replace(b"\n", b"\r\n"))
@@ -171,7 +171,7 @@ async def test_a_key_file_of_another_editor(
     await store.pull(f"{host}/x:1")
 
 
-def test_where_signatures_are(tmp_path: Path) -> None:
+def test_lookaside_url_is_resolved_from_registries_d(tmp_path: Path) -> None:
     image, directory = parse_reference("r.example/team/x:1"), tmp_path / "registries.d"
     assert find_base(directory, image) == "file:///var/lib/containers/sigstore"
     configure(tmp_path, "docker:\n  r.example: {lookaside: 'https://a'}\n", "a.yaml")
