@@ -1,4 +1,4 @@
-"""The image store over a real disk and the real unpacker: load, names, removal, crashes."""
+"""Image store tests with a real disk and unpacker: load, tags, removal and crashes."""
 
 import asyncio
 import gzip
@@ -57,10 +57,10 @@ def files(root: Path) -> set[str]:
     }
 
 
-async def test_load_of_an_old_archive(store: ImageStore, tmp_path: Path) -> None:
+async def test_legacy_docker_archive_is_loaded(store: ImageStore, tmp_path: Path) -> None:
     archive = docker_archive(BASE, TOP, tags=("demo:1", "localhost:5000/demo:2"))
     loaded = await store.load(pieces(archive))
-    assert [one.line for one in loaded] == [
+    assert [result.line for result in loaded] == [
         "Loaded image: demo:1",
         "Loaded image: localhost:5000/demo:2",
     ]
@@ -77,7 +77,7 @@ async def test_load_of_an_old_archive(store: ImageStore, tmp_path: Path) -> None
     assert again.list() == (image,)
 
 
-async def test_the_layers_make_a_working_overlay(store: ImageStore, tmp_path: Path) -> None:
+async def test_layers_mount_as_working_overlay(store: ImageStore, tmp_path: Path) -> None:
     [loaded] = await store.load(pieces(docker_archive(BASE, TOP)))
     lower = ":".join(str(path) for path in await store.layers(loaded.image.id))
     merged = tmp_path / "merged"
@@ -89,7 +89,7 @@ async def test_the_layers_make_a_working_overlay(store: ImageStore, tmp_path: Pa
         await run("umount", str(merged))
 
 
-async def test_a_repeated_layer_is_one_lower_directory(store: ImageStore) -> None:
+async def test_repeated_layer_is_one_lower_directory(store: ImageStore) -> None:
     [loaded] = await store.load(pieces(docker_archive(BASE, TOP, BASE)))
     names = [path.name for path in await store.layers(loaded.image.id)]
     assert names == [sha(BASE)[7:], sha(TOP)[7:]]
@@ -101,7 +101,7 @@ async def run(*command: str) -> None:
 
 
 @pytest.mark.parametrize("compress", [False, True])
-async def test_load_of_a_layout(store: ImageStore, compress: bool) -> None:
+async def test_oci_layout_is_loaded(store: ImageStore, compress: bool) -> None:
     manifest, blobs = oci_image(BASE, TOP, compress=compress)
     names = {"io.containerd.image.name": "docker.io/library/demo:oci"}
     archive = gzip.compress(oci_archive(manifest, blobs, names))
@@ -113,7 +113,7 @@ async def test_load_of_a_layout(store: ImageStore, compress: bool) -> None:
     assert len(store.list()) == 1
 
 
-async def test_an_archive_packed_with_zstd(store: ImageStore, tmp_path: Path) -> None:
+async def test_zstd_archive_is_loaded(store: ImageStore, tmp_path: Path) -> None:
     [loaded] = await store.load(pieces(packed(docker_archive(BASE)), 777))
     assert loaded.image.repo_tags == ("demo:1",)
     with pytest.raises(InvalidArgument, match="zstd stream is broken"):
@@ -121,20 +121,20 @@ async def test_an_archive_packed_with_zstd(store: ImageStore, tmp_path: Path) ->
     assert list((tmp_path / "images/tmp").iterdir()) == []
 
 
-async def test_an_archive_without_names(store: ImageStore) -> None:
+async def test_untagged_archive_reports_image_id(store: ImageStore) -> None:
     [loaded] = await store.load(pieces(docker_archive(BASE, tags=())))
     assert loaded.line == f"Loaded image ID: {loaded.image.id}"
 
 
-async def test_a_tag_moves_to_the_later_image(store: ImageStore) -> None:
+async def test_tag_moves_to_most_recently_loaded_image(store: ImageStore) -> None:
     [first] = await store.load(pieces(docker_archive(BASE)))
-    lines = [one.line for one in await store.load(pieces(docker_archive(TOP)))]
+    lines = [result.line for result in await store.load(pieces(docker_archive(TOP)))]
     assert lines[0].startswith("The image demo:1 already exists, renaming the old one with ID")
     assert store.find(first.image.id).repo_tags == ()
     assert store.find("demo:1").id != first.image.id
 
 
-async def test_the_same_image_twice_at_once(store: ImageStore) -> None:
+async def test_concurrent_loads_of_same_image_store_it_once(store: ImageStore) -> None:
     async with asyncio.TaskGroup() as group:
         for _ in range(3):
             group.create_task(store.load(pieces(docker_archive(BASE, TOP))))
@@ -157,7 +157,7 @@ async def test_the_same_image_twice_at_once(store: ImageStore) -> None:
         (tar(entry("manifest.json", type=b"2", linkname="manifest.json")), "not a regular"),
     ],
 )
-async def test_broken_archives_leave_nothing(
+async def test_broken_archives_are_rejected_without_leftovers(
     store: ImageStore, tmp_path: Path, archive: bytes, sentence: str
 ) -> None:
     with pytest.raises(InvalidArgument) as refused:
@@ -167,7 +167,7 @@ async def test_broken_archives_leave_nothing(
     assert files(tmp_path / "images") == set()
 
 
-async def test_a_wrong_blob_digest_is_refused(store: ImageStore, tmp_path: Path) -> None:
+async def test_wrong_blob_digest_is_rejected(store: ImageStore, tmp_path: Path) -> None:
     manifest, blobs = oci_image(BASE)
     wrong = {key: blob if b"rootfs" in blob else blob + b"x" for key, blob in blobs.items()}
     with pytest.raises(InvalidArgument, match="wrong digest"):
@@ -175,7 +175,7 @@ async def test_a_wrong_blob_digest_is_refused(store: ImageStore, tmp_path: Path)
     assert files(tmp_path / "images") == set()
 
 
-async def test_removal_takes_only_what_nobody_else_needs(
+async def test_removal_keeps_layers_shared_with_other_images(
     store: ImageStore, tmp_path: Path
 ) -> None:
     await store.load(pieces(docker_archive(BASE, tags=("base:1",))))
@@ -194,7 +194,9 @@ async def test_removal_takes_only_what_nobody_else_needs(
         store.find("base")
 
 
-async def test_an_image_in_use_stays(store: ImageStore, tmp_path: Path) -> None:
+async def test_layers_of_image_in_use_are_kept_until_released(
+    store: ImageStore, tmp_path: Path
+) -> None:
     [loaded] = await store.load(pieces(docker_archive(BASE)))
     image = loaded.image
     running = True
@@ -215,7 +217,7 @@ async def test_an_image_in_use_stays(store: ImageStore, tmp_path: Path) -> None:
     assert files(tmp_path / "images") == set()
 
 
-async def test_an_image_comes_while_its_layers_go_with_another(
+async def test_load_during_removal_of_shared_layer_keeps_the_layer(
     store: ImageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     [old] = await store.load(pieces(docker_archive(BASE, tags=("old:1",))))
@@ -241,7 +243,7 @@ async def test_an_image_comes_while_its_layers_go_with_another(
     assert store.blob_path(sha(BASE)).exists()
 
 
-async def test_no_container_gets_an_image_that_is_going(
+async def test_image_being_removed_cannot_be_acquired(
     store: ImageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     [old] = await store.load(pieces(docker_archive(BASE)))
@@ -262,7 +264,7 @@ async def test_no_container_gets_an_image_that_is_going(
     assert refused == [f"No such image: {old.image.id}"]
 
 
-async def test_a_killed_unpacker_leaves_only_tmp(store: ImageStore, tmp_path: Path) -> None:
+async def test_killed_unpacker_leaves_no_files(store: ImageStore, tmp_path: Path) -> None:
     big = tar(*(entry(f"f{n}", os.urandom(20_000)) for n in range(1500)))
     async with asyncio.TaskGroup() as group:
         task = group.create_task(failing(store, big))
@@ -279,7 +281,7 @@ async def failing(store: ImageStore, layer: bytes) -> str:
 
 
 async def unpacker(parent: int) -> int:
-    """The pid of our unpacking child, as soon as there is one."""
+    """Wait for the unpacker child process and return its PID."""
     async with asyncio.timeout(20):
         while True:
             if found := unpackers(parent):
@@ -293,7 +295,7 @@ def unpackers(parent: int) -> list[int]:
     return [pid for pid, command in commands.items() if b"unpack.py" in command]
 
 
-async def test_a_crash_leaves_what_open_removes(store: ImageStore, tmp_path: Path) -> None:
+async def test_open_removes_crash_leftovers(store: ImageStore, tmp_path: Path) -> None:
     root = tmp_path / "images"
     [loaded] = await store.load(pieces(docker_archive(BASE)))
     before = files(root)
@@ -305,7 +307,7 @@ async def test_a_crash_leaves_what_open_removes(store: ImageStore, tmp_path: Pat
     assert again.find("demo:1") == loaded.image
 
 
-async def test_a_missing_layer_is_unpacked_on_demand(store: ImageStore, tmp_path: Path) -> None:
+async def test_missing_layer_is_unpacked_on_demand(store: ImageStore, tmp_path: Path) -> None:
     [loaded] = await store.load(pieces(docker_archive(BASE)))
     store._content.layers.delete(sha(BASE))
     again = await opened(tmp_path / "images")
@@ -313,7 +315,7 @@ async def test_a_missing_layer_is_unpacked_on_demand(store: ImageStore, tmp_path
     assert (path / "etc/a").read_bytes() == b"lower"
 
 
-async def test_cancelled_loads_leave_nothing(store: ImageStore, tmp_path: Path) -> None:
+async def test_cancelled_load_leaves_no_files(store: ImageStore, tmp_path: Path) -> None:
     big = tar(*(entry(f"f{n}", os.urandom(20_000)) for n in range(1500)))
     async with asyncio.TaskGroup() as group:
         task = group.create_task(store.load(pieces(docker_archive(big), 1 << 20)))
@@ -322,9 +324,7 @@ async def test_cancelled_loads_leave_nothing(store: ImageStore, tmp_path: Path) 
     assert files(tmp_path / "images") == set()
 
 
-async def test_what_is_saved_loads_as_the_same_images(
-    store: ImageStore, tmp_path: Path
-) -> None:
+async def test_saved_archive_loads_as_same_images(store: ImageStore, tmp_path: Path) -> None:
     await store.load(pieces(docker_archive(BASE, TOP, tags=("demo:1", "demo:2", "other:1"))))
     before = store.find("demo:1")
     async with store.saved_archive(["demo", before.id]) as archive:
@@ -336,14 +336,14 @@ async def test_what_is_saved_loads_as_the_same_images(
     assert found.repo_tags == ("demo:1", "demo:2")
     async with store.saved_archive(["other:1"]) as archive:
         names = await again.load(pieces(b"".join([data async for data in archive])))
-    assert [one.line for one in names] == ["Loaded image: other:1"]
+    assert [result.line for result in names] == ["Loaded image: other:1"]
     for wrong in (["nope"], []):
         with pytest.raises(NotFound):
             async with store.saved_archive(wrong):
                 pass
 
 
-async def test_a_workplace_goes_though_its_user_is_cancelled_meanwhile(
+async def test_temporary_directory_is_removed_despite_cancellation(
     store: ImageStore,
 ) -> None:
     loop = asyncio.get_running_loop()
@@ -363,7 +363,7 @@ async def test_a_workplace_goes_though_its_user_is_cancelled_meanwhile(
         group.create_task(asyncio.to_thread(time.sleep, 0.2))
         await asyncio.sleep(0.05)
         leaving.set()
-        await asyncio.sleep(0.05)  # its removal waits for the only thread
+        await asyncio.sleep(0.05)  # the removal is queued behind the only thread
         task.cancel()
     assert task.cancelled()
     assert not places[0].exists()

@@ -1,4 +1,4 @@
-"""Tickets from the manager's code, shown to a real holder whose clock is years behind."""
+"""Tests for manager-issued image tickets, against a real host whose clock is years behind."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -34,7 +34,7 @@ pytestmark = pytest.mark.root
 
 
 class Holder:
-    """A host with `made:1`; also its clock, and the manager's connector to it."""
+    """A host with `made:1`. Also acts as its clock and the manager's connector to it."""
 
     endpoint: Endpoint
 
@@ -85,7 +85,7 @@ async def holder(tmp_path: Path) -> AsyncIterator[Holder]:
 
 
 @pytest.mark.parametrize("has_tickets", [True, False])
-async def test_one_node_reads_one_manifest_for_minutes(
+async def test_ticket_is_limited_to_one_node_one_manifest_and_its_lifetime(
     holder: Holder, has_tickets: bool
 ) -> None:
     await holder.store.load(pieces(docker_archive(TOP, tags=("other:1",))))
@@ -99,7 +99,7 @@ async def test_one_node_reads_one_manifest_for_minutes(
     assert not await holder.gives(ticket)
 
 
-async def test_a_ticket_outlasts_a_restart_and_counts_at_one_host(holder: Holder) -> None:
+async def test_ticket_survives_restart_and_is_valid_on_one_host(holder: Holder) -> None:
     ticket = await holder.ticket()
     async with serving(holder.store, holder.lab, "holder", holder.access()) as restarted:
         assert await holder.gives(ticket, at=restarted)
@@ -107,7 +107,7 @@ async def test_a_ticket_outlasts_a_restart_and_counts_at_one_host(holder: Holder
     assert not await holder.gives(ticket)
 
 
-async def test_only_a_present_manager_signs(holder: Holder) -> None:
+async def test_only_tickets_signed_by_current_managers_are_accepted(holder: Holder) -> None:
     good = await holder.ticket()
     holder.time += timedelta(seconds=1)
     changed = (await holder.ticket()).partition(".")[0] + "." + good.partition(".")[2]
@@ -125,7 +125,7 @@ async def test_only_a_present_manager_signs(holder: Holder) -> None:
     assert (await holder.gives(good), await holder.gives(of_new_root)) == (False, True)
 
 
-async def test_a_pull_renews_a_refused_ticket(holder: Holder, tmp_path: Path) -> None:
+async def test_pull_renews_rejected_ticket(holder: Holder, tmp_path: Path) -> None:
     source = replace(holder.endpoint, ticket=await holder.ticket(), renew_ticket=holder.ticket)
     holder.time += LIFETIME
     mine, peers = await opened(tmp_path / "mine"), Peers(endpoints=(source,), made_here=True)
@@ -133,7 +133,7 @@ async def test_a_pull_renews_a_refused_ticket(holder: Holder, tmp_path: Path) ->
     assert pulled.id == holder.image.id
 
 
-async def test_a_layer_is_offered_if_it_is_there_or_was_begun_earlier(holder: Holder) -> None:
+async def test_layer_is_offered_if_stored_or_its_pull_started_earlier(holder: Holder) -> None:
     stored, coming, under_way = holder.image.layers[0], sha(b"a"), holder.store.puller.under_way
     with under_way.pulling("image"):
         under_way.found("image", PartialImage(documents={}, layers={coming: 1}, since=5))
@@ -141,4 +141,4 @@ async def test_a_layer_is_offered_if_it_is_there_or_was_begun_earlier(holder: Ho
             found = await holder.hosts().with_layers(
                 [stored, coming, sha(b"")], NodeID("me"), since
             )
-            assert [each.digest for each in found] == offered
+            assert [layer.digest for layer in found] == offered

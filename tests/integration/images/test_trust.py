@@ -1,4 +1,4 @@
-"""What a trust policy accepts: images of a registry, of other hosts, and loaded ones."""
+"""Trust policy tests for images from registries, peers and `docker load`."""
 
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -56,7 +56,7 @@ async def store(tmp_path: Path, policy: Path) -> ImageStore:
     return await opened(tmp_path / "images", policy)
 
 
-async def test_what_is_rejected_is_not_asked_for(
+async def test_rejected_image_is_not_requested_from_registry(
     store: ImageStore, host: str, registry: Registry, policy: Path
 ) -> None:
     write_policy(policy, **{f"{host}/open": ACCEPT})
@@ -72,7 +72,7 @@ async def test_what_is_rejected_is_not_asked_for(
     assert not registry.asked
 
 
-async def test_a_signed_image(
+async def test_signed_image_is_accepted_only_under_signed_name(
     store: ImageStore, host: str, registry: Registry, policy: Path, signer: Signer
 ) -> None:
     write_policy(policy, **{host: signer.rule()})
@@ -91,7 +91,7 @@ async def test_a_signed_image(
         await store.trust.check(f"{host}/y:1")
 
 
-async def test_signatures_go_with_their_image(
+async def test_signatures_are_stored_and_removed_with_image(
     store: ImageStore,
     host: str,
     registry: Registry,
@@ -108,7 +108,7 @@ async def test_signatures_go_with_their_image(
     assert list((tmp_path / "images/blobs/sha256").iterdir()) == []
 
 
-async def test_an_index_may_be_what_is_signed(
+async def test_signature_of_image_index_is_accepted(
     store: ImageStore, host: str, registry: Registry, policy: Path, signer: Signer
 ) -> None:
     write_policy(policy, **{host: signer.rule()})
@@ -118,7 +118,7 @@ async def test_an_index_may_be_what_is_signed(
     await store.trust.check(f"{host}/x:multi")
 
 
-async def test_signatures_that_do_not_count(
+async def test_signatures_for_other_key_name_or_image_are_rejected(
     store: ImageStore,
     host: str,
     registry: Registry,
@@ -143,7 +143,7 @@ async def test_signatures_that_do_not_count(
         await store.pull(f"{host}/x:1")
 
 
-async def test_the_identity_by_default_needs_a_tag(
+async def test_default_identity_requires_signature_for_tag(
     store: ImageStore, host: str, registry: Registry, policy: Path, signer: Signer
 ) -> None:
     digest = sha(registry.manifests["1"][1])
@@ -157,7 +157,7 @@ async def test_the_identity_by_default_needs_a_tag(
     await store.pull(f"{host}/x:1@{digest}")
 
 
-async def test_all_requirements_of_a_rule_count(
+async def test_all_requirements_of_rule_must_be_met(
     store: ImageStore,
     host: str,
     registry: Registry,
@@ -174,7 +174,7 @@ async def test_all_requirements_of_a_rule_count(
     await store.pull(f"{host}/x:1")
 
 
-async def test_an_own_image_needs_a_rule_for_its_name(
+async def test_local_image_requires_rule_for_its_name(
     store: ImageStore, policy: Path, signer: Signer
 ) -> None:
     write_policy(policy, default=ACCEPT)
@@ -190,12 +190,14 @@ async def test_an_own_image_needs_a_rule_for_its_name(
     with pytest.raises(PermissionDenied, match=r'"docker\.io/library/made:1":'):
         await store.trust.check("made:1")
     await store.tag("made:1", "other:1")
-    await store.trust.check(image.id)  # by one of its names
+    await store.trust.check(image.id)  # accepted through one of its tags
     with pytest.raises(NotFound, match="No such image: absent:latest"):
         await store.trust.check("absent")
 
 
-async def test_an_image_without_a_name(store: ImageStore, policy: Path) -> None:
+async def test_untagged_image_is_rejected_with_tag_hint(
+    store: ImageStore, policy: Path
+) -> None:
     write_policy(policy)
     await store.load(pieces(docker_archive(LAYER, tags=())))
     [image] = store.list()
@@ -217,7 +219,7 @@ async def test_an_image_without_a_name(store: ImageStore, policy: Path) -> None:
         ),
     ],
 )
-async def test_a_policy_that_cannot_be_judged_refuses(
+async def test_unreadable_or_invalid_policy_rejects_images(
     store: ImageStore,
     host: str,
     registry: Registry,
@@ -236,7 +238,7 @@ async def test_a_policy_that_cannot_be_judged_refuses(
         await store.trust.check(f"{host}/x:1")
 
 
-async def test_a_key_file_of_another_editor(
+async def test_key_file_with_bom_and_crlf_is_accepted(
     store: ImageStore, host: str, registry: Registry, policy: Path, signer: Signer
 ) -> None:
     signer.file.write_bytes(b"\xef\xbb\xbf" + signer.file.read_bytes().replace(b"\n", b"\r\n"))
@@ -245,7 +247,7 @@ async def test_a_key_file_of_another_editor(
     await store.pull(f"{host}/x:1")
 
 
-async def test_an_image_that_was_pulled_before_the_policy(
+async def test_image_pulled_before_policy_must_be_pulled_again(
     store: ImageStore, host: str, registry: Registry, policy: Path, signer: Signer
 ) -> None:
     write_policy(policy, default=ACCEPT)
@@ -258,14 +260,14 @@ async def test_an_image_that_was_pulled_before_the_policy(
     await store.trust.check(f"{host}/x:1")
 
 
-async def test_signatures_are_no_images(
+async def test_signature_tags_are_not_listed_as_images(
     store: ImageStore, host: str, registry: Registry, signer: Signer
 ) -> None:
     signer.sign(registry, sha(registry.manifests["1"][1]), f"{host}/x")
     assert await store.puller.tags(f"{host}/x", None) == [f"{host}/x:1"]
 
 
-async def test_what_a_crash_has_left_is_removed(
+async def test_open_removes_orphaned_signature_files(
     store: ImageStore, policy: Path, tmp_path: Path
 ) -> None:
     blobs = tmp_path / "images/blobs/sha256"

@@ -1,4 +1,4 @@
-"""Layers unpacked by the real child: sound ones in overlay form, hostile ones refused."""
+"""The real unpacker converts valid layers to overlay format and rejects malicious ones."""
 
 import asyncio
 import gzip
@@ -24,7 +24,7 @@ LIMITS = LayerLimits(bytes=20_000_000, file=5_000_000, members=200, path=1000)
 
 
 class Bench:
-    """A layer store over a directory, and a way to put one layer through it."""
+    """A layer store in a directory, with a helper to unpack one layer."""
 
     def __init__(self, root: Path) -> None:
         self.tmp = root / "tmp"
@@ -51,7 +51,9 @@ def bench(tmp_path: Path) -> Bench:
 
 
 @pytest.mark.parametrize("compressed", [False, True])
-async def test_a_sound_layer(bench: Bench, compressed: bool) -> None:
+async def test_valid_layer_is_unpacked_in_overlay_format(
+    bench: Bench, compressed: bool
+) -> None:
     plain = tar(
         folder("./"),
         folder("etc", 0o750),
@@ -88,7 +90,7 @@ async def test_a_sound_layer(bench: Bench, compressed: bool) -> None:
     assert list(bench.tmp.iterdir()) == []
 
 
-async def test_a_layer_packed_with_zstd(bench: Bench) -> None:
+async def test_zstd_layer_is_unpacked(bench: Bench) -> None:
     plain = tar(entry("f", b"x" * 300_000))
     path = await bench.unpack(plain, packed(plain))
     assert (path / "f").read_bytes() == b"x" * 300_000
@@ -106,10 +108,10 @@ async def test_device_nodes_are_kept(bench: Bench) -> None:
     assert (stat.S_ISCHR(console.st_mode), stat.S_ISBLK(disk.st_mode)) == (True, True)
     assert (console.st_rdev, disk.st_rdev) == (os.makedev(5, 1), os.makedev(8, 0))
     assert (console.st_mode & 0o777, console.st_gid) == (0o600, 5)
-    assert path.parent.stat().st_mode & 0o077 == 0  # nobody else on this host gets there
+    assert path.parent.stat().st_mode & 0o077 == 0  # inaccessible to other users of the host
 
 
-async def test_later_members_win(bench: Bench) -> None:
+async def test_later_members_replace_earlier_ones(bench: Bench) -> None:
     plain = tar(
         entry("a", b"1"),
         entry("a", b"22"),
@@ -125,7 +127,7 @@ async def test_later_members_win(bench: Bench) -> None:
     assert os.getxattr(path / "w", "trusted.overlay.opaque") == b"y"
 
 
-async def test_attributes_kept_and_dropped(bench: Bench) -> None:
+async def test_capability_and_user_xattrs_are_kept_and_selinux_dropped(bench: Bench) -> None:
     capability = struct.pack("<IIIII", 0x02000001, 1 << 10, 0, 0, 0)
     text = capability.decode("utf-8", "surrogateescape")
     names = {
@@ -139,7 +141,7 @@ async def test_attributes_kept_and_dropped(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("way", ["usr/lib", "/usr/lib", "../../usr/lib", "a/../usr/./lib"])
-async def test_a_member_below_a_link_stays_in_the_layer(bench: Bench, way: str) -> None:
+async def test_member_below_symlink_stays_in_layer(bench: Bench, way: str) -> None:
     plain = tar(
         folder("usr", 0o700),
         entry("lib", type=tarfile.SYMTYPE, linkname=way),
@@ -157,7 +159,7 @@ async def test_a_member_below_a_link_stays_in_the_layer(bench: Bench, way: str) 
     assert stat.S_IMODE((path / "usr").stat().st_mode) == 0o700
 
 
-async def test_what_is_written_through_a_link_never_leaves_the_layer(bench: Bench) -> None:
+async def test_write_through_symlink_cannot_escape_layer(bench: Bench) -> None:
     out = entry("out", type=tarfile.SYMTYPE, linkname="../" * 20 + str(bench.tmp)[1:])
     path = await bench.unpack(tar(out, entry("out/evil", b"x")))
     assert (path / str(bench.tmp)[1:] / "evil").read_bytes() == b"x"
@@ -223,7 +225,7 @@ async def test_hostile_members_are_refused(bench: Bench, name: str) -> None:
 
 
 def _sparse_bomb() -> bytes:
-    """A GNU sparse file of a terabyte in one block of archive."""
+    """Return a one-block archive with a huge GNU sparse file."""
     member = tarfile.TarInfo("bomb")
     member.type = tarfile.GNUTYPE_SPARSE
     header = bytearray(member.tobuf(tarfile.GNU_FORMAT))
@@ -269,12 +271,12 @@ async def test_wrong_digests_are_refused(bench: Bench) -> None:
     with pytest.raises(InvalidArgument, match="configuration says"):
         await bench.unpack(plain, diff=sha(b"other"))
     bench.blobs.path(sha(b"announced")).write_bytes(plain)
-    with pytest.raises(InvalidArgument, match="has diff id"):  # damaged on the disk
+    with pytest.raises(InvalidArgument, match="has diff id"):  # corrupted on disk
         await bench.layers.ensure_unpacked(sha(b"announced"), sha(b"announced"))
     bench.assert_nothing_left()
 
 
-async def test_two_callers_share_one_layer(bench: Bench) -> None:
+async def test_concurrent_unpacks_share_one_layer(bench: Bench) -> None:
     plain = tar(entry("f", b"x"))
     async with asyncio.TaskGroup() as group:
         for _ in range(4):
@@ -283,7 +285,7 @@ async def test_two_callers_share_one_layer(bench: Bench) -> None:
     assert list(bench.tmp.iterdir()) == []
 
 
-async def test_a_tar_of_gnu_tar_with_sparse_file(bench: Bench, tmp_path: Path) -> None:
+async def test_gnu_tar_sparse_file_is_unpacked(bench: Bench, tmp_path: Path) -> None:
     source = tmp_path / "source"
     source.mkdir()
     with (source / "holes").open("wb") as file:

@@ -1,4 +1,4 @@
-"""Uploaded files are deleted when nothing needs them, but never before their deploy."""
+"""Unused uploads are deleted, but never before their deploy."""
 
 from collections.abc import Collection
 from datetime import timedelta
@@ -57,7 +57,7 @@ async def host(tmp_path: Path) -> Uploads:
     return made
 
 
-async def test_upload_waits_a_day_for_its_deploy(host: Uploads) -> None:
+async def test_undeployed_upload_is_kept_for_one_day(host: Uploads) -> None:
     abandoned, deployed = await host.upload(), await host.upload()
     host.clock.time += DEPLOY_TIME - timedelta(minutes=1)
     await host.collector.check()  # the disk is full
@@ -67,7 +67,7 @@ async def test_upload_waits_a_day_for_its_deploy(host: Uploads) -> None:
     assert await host.after_two_checks() == {deployed}
 
 
-async def test_deployed_files_are_deleted_as_soon_as_nothing_needs_them(host: Uploads) -> None:
+async def test_deployed_files_are_deleted_once_unused(host: Uploads) -> None:
     dropped, seeded, mounted = [await host.upload() for _ in range(3)]
     host.store.acquire(host.store.find(mounted).id, "container", lambda: False)
     host.managers.named = {dropped: True, mounted: True}

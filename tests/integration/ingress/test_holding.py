@@ -26,7 +26,7 @@ LABELS = {
 
 
 class Site:
-    """A service at http://web.test, in an update and without a task."""
+    """A service at http://web.test that is updating and has no task."""
 
     def __init__(self, traefik: Traefik, held: HeldConnections, session: aiohttp.ClientSession):
         self.traefik, self.held, self.session = traefik, held, session
@@ -130,7 +130,7 @@ async def test_held_requests_arrive_once_and_unchanged(traefik: Traefik) -> None
         assert chat.result() == "hello"
 
 
-async def test_unanswered_requests_do_not_block_the_others(traefik: Traefik) -> None:
+async def test_pending_requests_do_not_block_other_requests(traefik: Traefik) -> None:
     async with updating(traefik, HeldConnections()) as site, asyncio.TaskGroup() as group:
         site.may_answer.clear()
         requests = [group.create_task(site.ask("/poll")) for _ in range(10)]
@@ -141,7 +141,7 @@ async def test_unanswered_requests_do_not_block_the_others(traefik: Traefik) -> 
         assert [(await request)[0] for request in requests] == [200] * 10
 
 
-async def test_request_of_a_visitor_who_left_is_dropped(traefik: Traefik) -> None:
+async def test_request_of_disconnected_client_is_dropped(traefik: Traefik) -> None:
     async with updating(traefik, HeldConnections()) as site, asyncio.TaskGroup() as group:
         order = group.create_task(site.ask("/order", b"one"))
         await until(lambda: site.held.count == 1)
@@ -163,12 +163,12 @@ async def test_requests_above_the_limit_get_503(traefik: Traefik) -> None:
         assert [request.result()[0] for request in held] == [200, 200]
 
 
-async def test_request_gets_503_when_its_time_is_over(traefik: Traefik) -> None:
+async def test_held_request_gets_503_after_timeout(traefik: Traefik) -> None:
     async with updating(traefik, HeldConnections(seconds=0.2)) as site:
         assert (await site.ask("/"))[0] == 503
 
 
-async def test_holding_lasts_through_a_rollback_and_ends_at_a_pause(traefik: Traefik) -> None:
+async def test_holding_continues_during_rollback_and_ends_on_pause(traefik: Traefik) -> None:
     async with updating(traefik, HeldConnections(seconds=3600)) as site:
         async with asyncio.TaskGroup() as group:
             held = group.create_task(site.ask("/"))

@@ -1,4 +1,4 @@
-"""The ingress reaches a port that speaks TLS with a certificate of its own."""
+"""The ingress connects to a backend port that serves TLS with its own certificate."""
 
 import ssl
 from contextlib import contextmanager
@@ -13,7 +13,7 @@ from tests.integration.ingress.test_traefik import backend, started
 from tests.unit.manager.ingress.apps import Apps, labelled
 
 
-async def test_only_the_tls_port_gets_tls_with_the_domain_as_server_name(
+async def test_only_tls_port_gets_tls_with_domain_as_sni(
     tmp_path: Path,
 ) -> None:
     pair, file, names = self_signed(), tmp_path / "own.pem", list[str | None]()

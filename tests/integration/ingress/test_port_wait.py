@@ -1,4 +1,4 @@
-"""The wait for routed ports, with real sockets: 127.0.0.2 stands for the task's address."""
+"""Tests for waiting on routed ports, with real sockets; 127.0.0.2 is the task's address."""
 
 import os
 import socket
@@ -22,7 +22,7 @@ ADDRESS = "127.0.0.2"
 
 
 class Start:
-    """A started container, and the seconds since then."""
+    """A started container and its age in seconds."""
 
     def __init__(self, sockets: ExitStack) -> None:
         self._sockets = sockets
@@ -87,19 +87,21 @@ async def test_corrected_route_ends_the_wait(start: Start) -> None:
     assert await start.is_over(1001)
 
 
-async def test_restarted_task_with_a_dead_route_runs_in_the_end(start: Start) -> None:
+async def test_restarted_task_with_closed_port_becomes_ready_after_timeout(
+    start: Start,
+) -> None:
     start.route(start.bind())
     assert not await start.is_over(120)
     assert await start.is_over(360)
 
 
-async def test_further_ports_get_some_time(start: Start) -> None:
+async def test_additional_ports_get_grace_period(start: Start) -> None:
     start.route(first := start.bind(), start.bind(), in_update=True)
     first.listen()
     assert [await start.is_over(age) for age in (50, 69, 70)] == [False, False, True]
 
 
-async def test_only_a_regular_probe_overrules_a_closed_port(start: Start) -> None:
+async def test_only_regular_health_check_overrides_closed_port(start: Start) -> None:
     start.route(start.bind(), in_update=True)
     start.health = Health(status="healthy", is_early=True)
     assert not await start.is_over(5)
@@ -107,7 +109,7 @@ async def test_only_a_regular_probe_overrules_a_closed_port(start: Start) -> Non
     assert await start.is_over(30)
 
 
-async def test_route_without_a_port_waits_for_the_exposed_one(start: Start) -> None:
+async def test_route_without_port_waits_for_exposed_port(start: Start) -> None:
     start.routed, server = RoutedPorts(ports=(IMAGE_PORT,)), start.bind()
     assert await start.is_over(0)
     start.exposed = ["53/udp", f"{server.getsockname()[1]}/tcp"]
@@ -126,7 +128,7 @@ async def test_route_without_a_port_waits_for_the_exposed_one(start: Start) -> N
         ("s = create_server(('127.0.0.1', 80)), create_server(('', 81))", False),
     ],
 )
-def test_setup_server_is_recognized(listens: str, is_local: bool) -> None:
+def test_server_listening_only_locally_is_detected(listens: str, is_local: bool) -> None:
     program = f"from socket import *; {listens}; print(flush=True); input()"
     script = 'ip link set lo up && exec "$0" -Sc "$1"'
     command = ["unshare", "--net", "sh", "-c", script, sys.executable, program]

@@ -1,4 +1,4 @@
-"""From labels to responses: the managers' table and the agent's file, in a real Traefik."""
+"""Tests from labels to responses: routing table and config file in a real Traefik."""
 
 import asyncio
 import base64
@@ -37,7 +37,7 @@ TEXTS = (
 
 
 class Traefik:
-    """Traefik with the agent's flags, on ports of loopback."""
+    """Traefik with the agent's flags, on loopback ports."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -77,7 +77,7 @@ class Traefik:
         return (await self.get(url, **headers)).status
 
     async def seen(self, url: str, **headers: str) -> Any:
-        """What the backend saw of a request."""
+        """Return the request as the backend received it."""
         return await (await self.get(url, **headers)).json()
 
 
@@ -88,7 +88,7 @@ def traefik(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Traefik]:
 
 @pytest.fixture
 def own_traefik(tmp_path: Path) -> Iterator[Traefik]:
-    """For a test that leaves errors in the log."""
+    """Yield a separate Traefik for a test that logs errors."""
     yield from started(tmp_path)
 
 
@@ -145,7 +145,7 @@ def routed(rule: str, port: int) -> dict[str, str]:
     return {"routers.web.rule": rule, "services.web.loadbalancer.server.port": str(port)}
 
 
-async def test_host_names_and_paths_lead_to_services(traefik: Traefik, a: int, b: int) -> None:
+async def test_domains_and_paths_route_to_services(traefik: Traefik, a: int, b: int) -> None:
     await traefik.load(
         Apps(
             labelled("x_a", f"A.test:{a},x.b.test:{a}"),
@@ -185,7 +185,7 @@ async def test_labels_of_an_existing_stack_work(traefik: Traefik, a: int) -> Non
     assert await traefik.status("https://a.test", **LOGIN) == 429
 
 
-async def test_blue_and_green_share_requests_and_sessions_stick(
+async def test_blue_and_green_share_requests_with_sticky_sessions(
     traefik: Traefik, a: int, b: int
 ) -> None:
     sticky = {"services.web.loadbalancer.sticky.cookie": "true"}
@@ -227,7 +227,7 @@ async def test_forward_auth_finds_a_service_by_name(traefik: Traefik, a: int, b:
     assert (await traefik.seen("https://a.test/cart", Token="1"))["name"] == "a"
 
 
-async def test_a_task_that_does_not_listen_costs_no_request(traefik: Traefik, a: int) -> None:
+async def test_requests_succeed_when_one_task_does_not_listen(traefik: Traefik, a: int) -> None:
     apps = Apps()
     apps.add(labelled("web", f"a.test:{a}"), ("127.0.0.1", "127.0.0.2"))
     await traefik.load(apps)
@@ -238,7 +238,7 @@ async def test_a_task_that_does_not_listen_costs_no_request(traefik: Traefik, a:
                 assert (await response.json())["Content-Length"] == "4"
 
 
-async def test_websockets_outlive_changes_and_a_stop_sends_others_away(
+async def test_stopping_keeps_websockets_and_closes_other_connections(
     traefik: Traefik, a: int
 ) -> None:
     apps = Apps(labelled("web", http=routed("Host(`a.test`)", a)))
@@ -255,7 +255,7 @@ async def test_websockets_outlive_changes_and_a_stop_sends_others_away(
         assert await socket.receive_str() == "still here"
 
 
-async def test_no_rule_takes_the_host_name_of_another_app(
+async def test_rule_cannot_capture_domain_of_another_app(
     traefik: Traefik, a: int, b: int
 ) -> None:
     rules = ("PathPrefix(`/`)", "HostRegexp(`.+`)", "Host(`*.test`)", "Host(`A.test`,`b.test`)")
@@ -268,7 +268,7 @@ async def test_no_rule_takes_the_host_name_of_another_app(
         assert (await traefik.seen("https://b.test"))["name"] == "b"
 
 
-async def test_a_wrong_label_closes_its_route_and_no_other(traefik: Traefik, a: int) -> None:
+async def test_invalid_label_disables_only_its_route(traefik: Traefik, a: int) -> None:
     admin = {"routers.web.middlewares": "auth", "middlewares.auth.basicauth.user": USERS}
     await traefik.load(
         Apps(
@@ -281,7 +281,9 @@ async def test_a_wrong_label_closes_its_route_and_no_other(traefik: Traefik, a: 
     assert await traefik.status("https://a.test/") == 200
 
 
-async def test_text_of_users_stays_text(traefik: Traefik, a: int) -> None:
+async def test_label_values_are_not_interpreted_as_templates_or_yaml(
+    traefik: Traefik, a: int
+) -> None:
     labels = {
         f"middlewares.m.headers.customrequestheaders.X-{n}": t for n, t in enumerate(TEXTS)
     }
@@ -303,7 +305,7 @@ def label_names(schema: Schema) -> Iterator[str]:
 async def test_traefik_loads_every_option_with_every_accepted_value(
     traefik: Traefik, a: int
 ) -> None:
-    """Each in a service of its own: alone, and with the option that its middleware needs."""
+    """Each option gets its own service, with and without required options."""
     values = (
         "",
         "true",
@@ -345,7 +347,7 @@ async def test_traefik_loads_every_option_with_every_accepted_value(
                 )
             )
             labels[f"middlewares.500.{kind}.{REQUIRED[kind]}"] = needed.get(REQUIRED[kind], "1")
-        # Health checks ask the test's backend only.
+        # Health checks must reach only the test's backend.
         addresses = () if name.endswith(".port") else ("127.0.0.1",)
         apps.add(labelled(f"s{number}", http=labels | {name[5:]: value}), addresses)
     assert len(apps.table().routing.http["middlewares"]) > 500
@@ -354,7 +356,7 @@ async def test_traefik_loads_every_option_with_every_accepted_value(
 
 
 @pytest.mark.root
-async def test_after_a_rejected_file_the_last_routes_lead_to_the_new_tasks(
+async def test_rejected_config_keeps_last_routes_with_new_tasks(
     own_traefik: Traefik, a: int, b: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     traefik = own_traefik

@@ -1,4 +1,4 @@
-"""The hosts that tests of a module share, and their networks, of which nothing is left."""
+"""Fixtures for module-scoped hosts and their networks, with a check for leftovers."""
 
 from collections.abc import AsyncIterator, Iterator
 

@@ -1,4 +1,4 @@
-"""A real firewalld on a lab host, with a bus of its own (unpacked, not installed)."""
+"""A real firewalld (unpacked, not installed) on a lab host, with a private D-Bus."""
 
 import contextlib
 import os
@@ -14,7 +14,7 @@ from tests.integration.network.lab import namespace
 
 ROOT = Path(__file__).parents[3]
 UNPACKED = ROOT / ".venv" / "firewalld"
-"""Where `./scripts/install --dev` puts it."""
+"""The location where `./scripts/install --dev` unpacks firewalld."""
 _MODULES = UNPACKED / "usr" / "lib" / "python3" / "dist-packages"
 _BUS = """<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration 1.0//EN"
  "http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd">
@@ -35,7 +35,7 @@ exec nsenter --net={netns} /usr/bin/python3 {program} "$@"
 
 
 class Firewalld:
-    """What guards a host; `command` is its firewall-cmd."""
+    """A host's firewalld; `command` is its firewall-cmd."""
 
     def __init__(self, command: Path) -> None:
         self._command = command
@@ -58,7 +58,7 @@ class Firewalld:
 def firewalld(
     host: str, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Firewalld]:
-    """It guards the host until the block ends; `firewall-cmd` is on the agent's path."""
+    """Run firewalld on the host, with `firewall-cmd` on the agent's PATH."""
     bus, netns = directory / "bus", namespace(host)
     (directory / "bus.conf").write_text(_BUS.format(path=bus))
     shutil.copytree(UNPACKED / "etc" / "firewalld", directory / "etc")
@@ -121,7 +121,7 @@ def _await_state(made: Firewalld, guard: "subprocess.Popen[bytes]", log: Path) -
 
 
 def missing() -> str:
-    """Why it cannot run here; empty if it can."""
+    """Return the reason firewalld cannot run here, or an empty string."""
     if not UNPACKED.exists():
         return "needs firewalld: ./scripts/install --dev unpacks it"
     modules = subprocess.run(

@@ -1,4 +1,4 @@
-"""Hosts as network namespaces on a bridge in one of its own, and sockets inside them."""
+"""Test hosts as network namespaces on an isolated bridge, with socket helpers."""
 
 import asyncio
 import contextlib
@@ -23,7 +23,7 @@ from agent.network.host_network import HostNetwork
 
 OUTSIDE = "o"
 ADDRESSES = {"a": "10.99.0.1", "b": "10.99.0.2", "c": "10.99.0.3", OUTSIDE: "10.99.0.9"}
-ADDRESSES6 = {host: f"fd99::{each.rpartition('.')[2]}" for host, each in ADDRESSES.items()}
+ADDRESSES6 = {host: f"fd99::{ipv4.rpartition('.')[2]}" for host, ipv4 in ADDRESSES.items()}
 BOTH = (ADDRESSES, ADDRESSES6)
 SUBNETS = {"a": "10.98.1.0/24", "b": "10.98.2.0/24", "c": "10.98.3.0/24"}
 LOCAL = IPv4Network("172.29.0.0/16")
@@ -48,7 +48,7 @@ def in_host(host: str, *command: str) -> str:
 
 
 def within(path: Path | str, *command: str) -> str:
-    """What a program says in the network namespace of that path."""
+    """Run a command in a network namespace and return its output."""
     return subprocess.run(
         ["nsenter", f"--net={path}", *command],
         check=True,
@@ -58,7 +58,7 @@ def within(path: Path | str, *command: str) -> str:
 
 
 def set_bridge_filter(host: str, value: str) -> None:
-    """Bridge netfilter, where this kernel has it: frames between ports pass the rules."""
+    """Set whether bridged frames pass through netfilter, if the kernel can."""
     in_host(
         host,
         "sh",
@@ -93,7 +93,7 @@ def hosts() -> Iterator[None]:
 
 @contextlib.contextmanager
 def cut_off(host: str) -> Iterator[None]:
-    """Nothing that others send arrives there."""
+    """Disconnect a host from the other hosts."""
     link = f"f{host}"
     ip(f"-n {_stem}f link set {link} down")
     try:
@@ -120,7 +120,7 @@ def gateway_network(host: str) -> GatewayNetwork:
 
 
 Networks = dict[str, HostNetwork]
-"""By host."""
+"""Host networks by host name."""
 
 
 @contextlib.asynccontextmanager
@@ -135,13 +135,13 @@ async def connected_networks() -> AsyncIterator[Networks]:
         for each in networks.values():
             await each.destroy()
     finally:
-        for each in networks.values():
-            await each.stop()
+        for net in networks.values():
+            await net.stop()
 
 
 @contextlib.asynccontextmanager
 async def running(net: HostNetwork) -> AsyncIterator[None]:
-    """Its own repairs run meanwhile."""
+    """Run the network's repair loop during the block."""
     async with asyncio.TaskGroup() as group:
         task = group.create_task(net.run())
         try:
@@ -152,13 +152,13 @@ async def running(net: HostNetwork) -> AsyncIterator[None]:
 
 def ingress(port: int, *endpoints: Endpoint, to: int = 80) -> IngressPort:
     backends = tuple(
-        Backend(address=each.default_interface.ipv4, port=to) for each in endpoints
+        Backend(address=endpoint.default_interface.ipv4, port=to) for endpoint in endpoints
     )
     return IngressPort(published_port=port, backends=backends)
 
 
 def inside(path: Path | str, make: Callable[[], socket.socket]) -> socket.socket:
-    """A socket made in a namespace; it stays there."""
+    """Create a socket in a network namespace."""
     made: list[socket.socket] = []
 
     def work() -> None:
@@ -178,16 +178,16 @@ def inside(path: Path | str, make: Callable[[], socket.socket]) -> socket.socket
 
 
 class Server:
-    """Tells its name and the client's address, then echoes lines."""
+    """A server that sends its name and the client's address, then echoes lines."""
 
     def __init__(self, name: str) -> None:
         self._name = name
         self._open: list[asyncio.StreamWriter] = []
 
     def abort(self) -> None:
-        """End what clients left open that could not say so any more."""
-        for each in self._open:
-            each.transport.abort()
+        """Abort connections that unreachable clients left open."""
+        for writer in self._open:
+            writer.transport.abort()
 
     async def handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._open.append(writer)
@@ -212,7 +212,7 @@ async def serving(path: Path | str, name: str, port: int = 80) -> AsyncIterator[
 
 
 def _listener(port: int) -> socket.socket:
-    """For both families; an IPv4 client is told by its IPv4 address."""
+    """Return a dual-stack listener."""
     made = socket.socket(socket.AF_INET6)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
@@ -222,7 +222,7 @@ def _listener(port: int) -> socket.socket:
 
 
 class Connection:
-    """A client's connection that has heard the server's greeting."""
+    """A client connection that has received the server's greeting."""
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, greeting: str
@@ -257,14 +257,14 @@ async def connect(path: Path | str, address: str, port: int, within: float = 3) 
 
 
 async def ask(path: Path | str, address: str, port: int, within: float = 3) -> tuple[str, str]:
-    """Which server answered, and as whom it saw the client."""
+    """Return the responding server's name and the client address it saw."""
     connection = await connect(path, address, port, within)
     await connection.close()
     return connection.server, connection.seen_as
 
 
 async def reaches(client: Endpoint, address: str, port: int = 80) -> bool:
-    """Whether anybody answers a container there within half a second."""
+    """Return whether a container gets a response within half a second."""
     try:
         await ask(client.netns_path, address, port, within=0.5)
     except (OSError, TimeoutError):
@@ -279,12 +279,12 @@ async def eventually(condition: Callable[[], bool], within: float = 30) -> None:
 
 
 def flows(host: str) -> str:
-    """What the host's kernel tracks."""
+    """Return the host's conntrack table."""
     return in_host(host, "cat", "/proc/net/nf_conntrack")
 
 
 def leftovers(host: str) -> str:
-    """Everything in a host's namespace that is not its own."""
+    """Return the links and nftables rules left behind in a host's namespace."""
     links = [
         line.split(":")[1].strip()
         for line in in_host(host, "ip", "-o", "link").splitlines()
@@ -294,6 +294,6 @@ def leftovers(host: str) -> str:
 
 
 async def publish(networks: Networks, *entries: IngressPort) -> None:
-    for each in networks.values():
-        await each.set_ingress(entries)
-        assert each.taken_ports == ()
+    for net in networks.values():
+        await net.set_ingress(entries)
+        assert net.taken_ports == ()

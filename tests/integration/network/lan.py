@@ -1,4 +1,4 @@
-"""Containers as network namespaces on one bridge: for what happens inside a container."""
+"""Containers as network namespaces on one bridge, for testing in-container networking."""
 
 import asyncio
 import contextlib
@@ -54,13 +54,13 @@ def lan() -> Iterator[None]:
             ip(f"-n {own} link set eth0 up")
         yield
     finally:
-        for each in (*NAMES, "f"):
-            if path(each).exists():
-                ip(f"netns del {_stem}{each}")
+        for suffix in (*NAMES, "f"):
+            if path(suffix).exists():
+                ip(f"netns del {_stem}{suffix}")
 
 
 def channel(name: str) -> Channel:
-    """To the rules and flows inside."""
+    """Open a channel to a container's nftables rules and conntrack entries."""
     descriptor = os.open(path(name), os.O_RDONLY | os.O_CLOEXEC)
     try:
         return open_rules_channel(descriptor)
@@ -84,7 +84,7 @@ async def _greet(name: str, reader: asyncio.StreamReader, writer: asyncio.Stream
 
 @contextlib.asynccontextmanager
 async def serving(*names: str, port: int = 80) -> AsyncIterator[None]:
-    """TCP and UDP servers of both families in these containers; they tell their names."""
+    """Run dual-stack TCP and UDP servers that reply with the container name."""
     loop = asyncio.get_running_loop()
     async with contextlib.AsyncExitStack() as stack:
         for name in names:
@@ -124,7 +124,7 @@ async def talk(name: str, target: str, port: int = 80) -> Connection:
 
 
 async def ask(name: str, target: str, port: int = 80) -> str:
-    """Which server answers a new connection."""
+    """Return the name of the server that accepts a new connection."""
     made = await talk(name, target, port)
     await made.close()
     return made.server
@@ -158,7 +158,7 @@ def pinging(name: str, target: str) -> Iterator[socket.socket]:
 
 
 def ping(made: socket.socket, *, within: int = 20) -> bool:
-    """Whether the pinged address answers."""
+    """Return whether the pinged address replies."""
     family = made.family
     kind, answer, header = (128, 129, 0) if family == socket.AF_INET6 else (8, 0, 20)
     body = bytes([kind, 0, 0, 0, 0x4E, 0x4E, 0, 1])

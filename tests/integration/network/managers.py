@@ -1,4 +1,4 @@
-"""Cluster networks as managers would assign them to hosts."""
+"""A fake of the managers' assignment of cluster networks to hosts."""
 
 from msgspec.structs import replace
 
@@ -10,7 +10,7 @@ from tests.integration.network.lab import ADDRESSES
 
 
 class Managers:
-    """Networks of one subnet: `red`, `blue`, `inner` (internal), `secret` (encrypted)."""
+    """Networks sharing a subnet: `red`, `blue`, `inner` (internal), `secret` (encrypted)."""
 
     def __init__(self, hosts: dict[str, HostNetwork]) -> None:
         self._hosts = hosts
@@ -39,15 +39,15 @@ class Managers:
         )
 
     async def assign(self) -> None:
-        for host, each in self._hosts.items():
-            await each.set_networks(self.assignment(host))
+        for host, net in self._hosts.items():
+            await net.set_networks(self.assignment(host))
 
     def change(self, network: str, **fields: int) -> None:
         key = NetworkID(network)
         self.networks[key] = replace(self.networks[key], **fields)
 
     def place(self, task: str, network: str, host: str, number: int) -> NetworkEndpoint:
-        """Give a task its addresses."""
+        """Allocate a task's addresses."""
         made = NetworkEndpoint(
             network_id=NetworkID(network),
             task_id=TaskID(task),
@@ -70,7 +70,7 @@ class Managers:
     async def run(
         self, task: str, host: str, number: int, *networks: str, gateway: bool = True
     ) -> Endpoint:
-        """Have a task run, as an agent does: told of first, then attached."""
+        """Start a task as an agent does: receive the assignment, then attach."""
         for network in networks:
             self.place(task, network, host, number)
         await self.assign()
