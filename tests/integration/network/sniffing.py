@@ -1,4 +1,4 @@
-"""What goes over the link between hosts, read as anybody on it could."""
+"""Packet capture on the link between the test's hosts."""
 
 import socket
 from collections.abc import Iterator
@@ -12,12 +12,12 @@ _HEADERS = 14 + 20
 
 
 class Seen(msgspec.Struct, kw_only=True):
-    """Frames of IPv4 as they were on the link."""
+    """Captured IPv4 frames."""
 
     frames: list[bytes]
 
     def udp(self, port: int) -> list[bytes]:
-        """The datagrams to a port, each from its UDP header on."""
+        """Return the datagrams to a port, including their UDP headers."""
         return [
             frame[_HEADERS:]
             for frame in self.frames
@@ -27,17 +27,19 @@ class Seen(msgspec.Struct, kw_only=True):
         ]
 
     def vxlan(self, vni: int, port: int = 4789) -> list[bytes]:
-        """The VXLAN datagrams of a network that are in clear."""
-        return [each for each in self.udp(port) if each[12:15] == vni.to_bytes(3, "big")]
+        """Return the unencrypted VXLAN datagrams of a network."""
+        return [
+            datagram for datagram in self.udp(port) if datagram[12:15] == vni.to_bytes(3, "big")
+        ]
 
     def holds(self, text: bytes) -> bool:
-        """Whether the text can be read anywhere."""
+        """Whether any frame contains the text."""
         return any(text in frame for frame in self.frames)
 
 
 @contextmanager
 def sniffing(sniffer: socket.socket) -> Iterator[Seen]:
-    """What a packet socket hears in the block; complete when it is left."""
+    """Capture packets during the block; the result is filled in on exit."""
     seen = Seen(frames=[])
     try:
         _drain(sniffer)
@@ -56,7 +58,7 @@ def _drain(sniffer: socket.socket) -> list[bytes]:
 
 
 def packet_socket(device: str) -> socket.socket:
-    """Hears a device of the caller's namespace, both ways."""
+    """Open a socket that captures both directions of a device in this namespace."""
     made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ALL))
     made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8 << 20)
     made.bind((device, _ALL))
@@ -65,18 +67,18 @@ def packet_socket(device: str) -> socket.socket:
 
 
 def userspace_programs(prefix: str) -> set[int]:
-    """Processes of the userspace WireGuard for devices of this prefix, by their arguments."""
+    """Return the PIDs of `wireguard-go` for devices with this prefix."""
     found = set()
-    for each in Path("/proc").glob("[0-9]*/cmdline"):
+    for cmdline in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(OSError):
-            words = each.read_bytes().split(b"\0")
+            words = cmdline.read_bytes().split(b"\0")
             if words[0].endswith(b"wireguard-go") and any(
                 word.startswith(prefix.encode()) for word in words
             ):
-                found.add(int(each.parent.name))
+                found.add(int(cmdline.parent.name))
     return found
 
 
 def userspace_sockets(prefix: str) -> list[str]:
-    """Sockets of such programs, which all namespaces of the machine share."""
-    return [each.name for each in Path("/run/wireguard").glob(f"{prefix}*-w*.sock")]
+    """List the `wireguard-go` sockets, which all network namespaces share."""
+    return [path.name for path in Path("/run/wireguard").glob(f"{prefix}*-w*.sock")]

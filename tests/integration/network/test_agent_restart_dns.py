@@ -36,7 +36,7 @@ pytestmark = [
 
 
 class Agent:
-    """What an agent's composition root makes of it."""
+    """The network and DNS components, wired as in the agent."""
 
     def __init__(self) -> None:
         self.dns = ContainerDns(OptionalDescriptorKeeper(None), {}, random.Random(1), tuple)
@@ -73,7 +73,7 @@ async def resolve(netns: str, name: str) -> list[str]:
         await loop.sock_sendall(made, query)
         async with asyncio.timeout(5):
             answer = dnslib.DNSRecord.parse(await loop.sock_recv(made, 4096))
-    return [str(each.rdata) for each in answer.rr]
+    return [str(record.rdata) for record in answer.rr]
 
 
 def has_server(netns: str) -> bool:
@@ -85,7 +85,7 @@ def has_server(netns: str) -> bool:
     return False
 
 
-async def test_names_follow_a_containers_networks_and_the_agents_restart(
+async def test_dns_follows_network_changes_and_survives_agent_restart(
     tmp_path: Path,
 ) -> None:
     netns = tmp_path / "netns"
@@ -105,7 +105,7 @@ async def test_names_follow_a_containers_networks_and_the_agents_restart(
         await managers.assign()
         await second.network.adopt([one])
         netns.unlink()
-        await second.network.resume_dns("one", str(netns))  # cannot be yet: it is tried again
+        await second.network.resume_dns("one", str(netns))  # fails for now and is retried
         assert not has_server(f"/proc/self/fd/{holder}")
         netns.symlink_to(f"/proc/self/fd/{holder}")
         await eventually(lambda: has_server(str(netns)))
@@ -117,7 +117,7 @@ async def test_names_follow_a_containers_networks_and_the_agents_restart(
     assert leftovers("a") == ""
 
 
-async def test_a_container_gets_names_with_its_first_network_that_has_them() -> None:
+async def test_dns_starts_when_container_joins_its_first_network_with_dns() -> None:
     async with agent() as made:
         managers = Managers({"a": made.network})
         one = await made.network.attach("one", ON_GWBRIDGE)

@@ -1,4 +1,4 @@
-"""Published ports while their backends change again and again."""
+"""Published ports while their backends change repeatedly."""
 
 import asyncio
 import os
@@ -34,7 +34,7 @@ pytestmark = [
 _log = structlog.get_logger(__name__)
 
 
-async def test_load_loses_nothing_while_backends_change_and_agents_die(
+async def test_no_request_fails_while_backends_change_and_agents_restart(
     networks: Networks,
 ) -> None:
     one = await networks["a"].attach("one", ON_GWBRIDGE)
@@ -56,7 +56,7 @@ async def test_load_loses_nothing_while_backends_change_and_agents_die(
             for entries in ([ingress(8080, one)], [ingress(8080, two)], both):
                 await publish(networks, *entries)
                 await asyncio.sleep(0.05)
-            # no word of `stop`: an agent that was killed leaves its table as it is
+            # like a killed agent, `stop` leaves the nftables table in place
             old, networks["a"] = networks["a"], network("a")
             await old.stop()
             await networks["a"].start()
@@ -78,10 +78,10 @@ async def test_load_loses_nothing_while_backends_change_and_agents_die(
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "udp", "sctp"])
-async def test_one_change_among_five_hundred_ports(
+async def test_rule_update_size_is_independent_of_the_number_of_ports(
     networks: Networks, protocol: Protocol, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Rules of all protocols load, and a change says to the kernel what changed, no more."""
+    """Rules load for every protocol, and an update sends only the difference."""
     said: list[int] = []
     apply = Nft.apply
 
@@ -92,10 +92,10 @@ async def test_one_change_among_five_hundred_ports(
     monkeypatch.setattr(Nft, "apply", heard)
 
     async def changed(ports: int) -> list[int]:
-        """How long the words of some changes are."""
+        """Return the size of the nft script of each update."""
 
         def entries(turn: int) -> list[IngressPort]:
-            """Of the first port another backend each turn."""
+            """Return the ports; the first one gets a different backend each turn."""
             return [
                 IngressPort(
                     protocol=protocol,

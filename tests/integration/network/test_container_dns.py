@@ -37,7 +37,7 @@ def _network() -> Iterator[None]:
 
 
 class Keeper:
-    """Keeps copies, as the host process does."""
+    """Keeps copies of descriptors, like the supervisor."""
 
     def __init__(self) -> None:
         self.kept: dict[str, int] = {}
@@ -119,7 +119,7 @@ async def resolve_by_tcp(question: str) -> dnslib.DNSRecord:
     reader, writer = await asyncio.open_connection(sock=made)
     answer = b""
     async with asyncio.timeout(20):
-        for _ in range(2):  # a connection takes several
+        for _ in range(2):  # one connection carries several queries
             writer.write(len(query).to_bytes(2) + query)
             answer = await reader.readexactly(int.from_bytes(await reader.readexactly(2)))
     writer.close()
@@ -152,7 +152,7 @@ async def test_names_and_virtual_ips_follow_the_networks(keeper: Keeper) -> None
         assert keeper.kept == {}
 
 
-async def test_sources_are_replaced_apart(keeper: Keeper) -> None:
+async def test_views_of_each_source_are_replaced_independently(keeper: Keeper) -> None:
     async with running(keeper) as made:
         await made.dns.set_views("cluster", {"a": view("one")})
         await made.dns.set_views("local", {"b": view("two")})
@@ -163,7 +163,7 @@ async def test_sources_are_replaced_apart(keeper: Keeper) -> None:
         await made.dns.close("client")
 
 
-async def test_a_deleted_table_is_back_within_two_seconds(keeper: Keeper) -> None:
+async def test_deleted_nftables_table_is_restored(keeper: Keeper) -> None:
     async with running(keeper) as made, serving("one"):
         await made.dns.set_views("cluster", {"n": view("one")})
         await made.open("client", "n")
@@ -176,7 +176,7 @@ async def test_a_deleted_table_is_back_within_two_seconds(keeper: Keeper) -> Non
         await made.dns.close("client")
 
 
-async def test_nothing_is_asked_of_rules_that_nobody_changes(
+async def test_unchanged_rules_are_not_polled(
     keeper: Keeper, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked = 0
@@ -193,7 +193,7 @@ async def test_nothing_is_asked_of_rules_that_nobody_changes(
         await made.open("two", "n")
         await made.dns.set_views("cluster", {"n": view("two")})
         await asyncio.sleep(2.5)
-        assert asked == 2  # as they were made
+        assert asked == 2  # once per container, at creation
         run("client", "nft", "add", "table", "inet", "other")
         await eventually(lambda: asked == 3)
         run("client", "nft", "delete", "table", "inet", "other")
@@ -212,7 +212,7 @@ async def test_a_restart_takes_over_sockets_and_rules(keeper: Keeper) -> None:
     before = rules("client")
     async with serving("one"), asyncio.TaskGroup() as group:
         old = await talk("client", VIP)
-        asked = group.create_task(resolve("one"))  # nobody reads now
+        asked = group.create_task(resolve("one"))  # no agent is serving now
         async with running(keeper) as made:
             await made.open("client", "n")
             await asyncio.sleep(0)
@@ -227,7 +227,7 @@ async def test_a_restart_takes_over_sockets_and_rules(keeper: Keeper) -> None:
             await made.dns.close("client")
 
 
-async def test_a_port_that_is_taken_is_tried_again(keeper: Keeper) -> None:
+async def test_dns_port_in_use_is_retried(keeper: Keeper) -> None:
     def taken() -> socket.socket:
         thief = socket.socket(type=socket.SOCK_DGRAM)
         thief.bind(RESOLVER)
@@ -244,7 +244,7 @@ async def test_a_port_that_is_taken_is_tried_again(keeper: Keeper) -> None:
 
 
 class Server:
-    """A name server of the world: knows some names, TCP where an answer is too long."""
+    """A fake upstream name server that requires TCP for long answers."""
 
     def __init__(self) -> None:
         self.asked: list[str] = []
@@ -300,11 +300,11 @@ async def name_server(
             loop.remove_reader(datagrams)
 
 
-async def test_what_is_not_ours_is_asked_of_the_hosts_servers(keeper: Keeper) -> None:
+async def test_external_names_are_forwarded_to_the_host_name_servers(keeper: Keeper) -> None:
     async with (
         name_server(HOST_SERVER, lambda make: make()) as server,
         running(keeper, "127.77.255.254", HOST_SERVER) as made,
-    ):  # nobody is at the first: refused at once
+    ):  # nothing listens on the first, so it fails at once
         await made.dns.set_views("cluster", {"n": view("one")})
         await made.open("client", "n")
         assert found(await resolve("example.com")) == ["192.0.2.7"]
@@ -320,7 +320,9 @@ async def test_what_is_not_ours_is_asked_of_the_hosts_servers(keeper: Keeper) ->
         await made.dns.close("client")
 
 
-async def test_given_servers_are_asked_from_inside(keeper: Keeper) -> None:
+async def test_custom_dns_servers_are_queried_from_the_container_namespace(
+    keeper: Keeper,
+) -> None:
     def in_three(make: Callable[[], socket.socket]) -> socket.socket:
         return inside(path("three"), make)
 
@@ -337,7 +339,7 @@ async def test_given_servers_are_asked_from_inside(keeper: Keeper) -> None:
         await made.dns.close("client")
 
 
-async def test_internal_networks_ask_nobody(keeper: Keeper) -> None:
+async def test_internal_networks_do_not_forward_queries(keeper: Keeper) -> None:
     async with (
         name_server(HOST_SERVER, lambda make: make()) as server,
         running(keeper, HOST_SERVER) as made,
@@ -349,7 +351,7 @@ async def test_internal_networks_ask_nobody(keeper: Keeper) -> None:
         await made.dns.close("client")
 
 
-async def test_an_agent_killed_delays_a_query(
+async def test_query_during_an_agent_crash_is_answered_after_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SHOAL_TEST_NAMESPACE", str(path("two")))
@@ -362,7 +364,7 @@ async def test_an_agent_killed_delays_a_query(
         for round_ in range(3):
             left.unlink()
             first = supervised.wait_pid("agent")
-            os.kill(first, signal.SIGSTOP)  # so that the query meets nobody
+            os.kill(first, signal.SIGSTOP)  # so that the query stays queued
             async with asyncio.TaskGroup() as group:
                 asked = group.create_task(resolve("web", container="two", within=10))
                 await asyncio.sleep(0)

@@ -1,4 +1,4 @@
-"""Virtual IPs in a container's namespace, real kernel: spread, change, read back, repair."""
+"""Virtual IP rules in a container's namespace: balancing, updates and repair."""
 
 import asyncio
 import os
@@ -82,7 +82,7 @@ def made(inside_client: Channel) -> ContainerRules:
     return ContainerRules("c", inside_client)
 
 
-def test_nft_understands_what_is_there(made: ContainerRules) -> None:
+def test_nft_lists_the_installed_rules(made: ContainerRules) -> None:
     made.replace_all({VIP: backends("one", "two"), OTHER: ()})
     listing = " ".join(rules("client").split())
     for part in (LISTING, CHOICE, PICK):
@@ -137,7 +137,7 @@ async def test_a_container_may_be_its_own_backend(made: ContainerRules) -> None:
             await own.close()
 
 
-async def test_without_backends_it_is_refused_at_once(made: ContainerRules) -> None:
+async def test_virtual_ip_without_backends_refuses_connections(made: ContainerRules) -> None:
     made.replace_all({VIP: (), VIP6: ()})
     for target in (VIP, VIP6):
         with pytest.raises(ConnectionRefusedError):
@@ -167,7 +167,7 @@ async def test_an_established_connection_outlives_every_change(made: ContainerRu
 
 
 @pytest.mark.parametrize("family", [4, 6])
-async def test_a_connection_that_nobody_answers_goes_on_to_another_backend(
+async def test_unanswered_connection_moves_to_another_backend(
     made: ContainerRules, inside_client: Channel, family: int
 ) -> None:
     virtual, lost = VIP if family == 4 else VIP6, LOST[family]
@@ -218,7 +218,7 @@ async def test_udp_leaves_a_removed_backend_after_a_restart_and_a_repair(
             assert await ask_datagram(steady) == "one"
 
 
-async def test_what_an_earlier_run_left_is_taken_over(
+async def test_rules_of_a_previous_run_are_adopted(
     made: ContainerRules, inside_client: Channel
 ) -> None:
     made.replace_all({VIP: backends("one"), OTHER: backends("one", "two"), VIP6: ()})
@@ -255,7 +255,7 @@ async def test_what_an_earlier_run_left_is_taken_over(
         "delete element inet shoal picks4 { 1 }",
     ],
 )
-async def test_what_others_change_comes_back(made: ContainerRules, deed: str) -> None:
+async def test_external_rule_changes_are_reverted(made: ContainerRules, deed: str) -> None:
     wanted = {VIP: backends("one")}
     made.replace_all(wanted)
     before = rules("client")
@@ -269,7 +269,7 @@ async def test_what_others_change_comes_back(made: ContainerRules, deed: str) ->
         assert await ask("client", VIP) == "one"
 
 
-async def test_a_change_amid_the_changes_of_others(made: ContainerRules) -> None:
+async def test_update_works_alongside_foreign_tables(made: ContainerRules) -> None:
     made.replace_all({VIP: backends("one")})
     run("client", "nft", "add", "table", "inet", "mine")
     made.update({VIP: backends("two")})
@@ -291,7 +291,7 @@ async def test_replacing_all_keeps_connections(made: ContainerRules) -> None:
         await old.close()
 
 
-def test_many_services_in_one_transaction(made: ContainerRules) -> None:
+def test_thousand_services_load_in_one_transaction(made: ContainerRules) -> None:
     many = {
         f"10.97.{4 + n // 250}.{n % 250}": tuple(f"10.97.200.{i}" for i in range(n % 9))
         for n in range(1000)
@@ -303,10 +303,10 @@ def test_many_services_in_one_transaction(made: ContainerRules) -> None:
 
 
 def test_packets_of_other_protocols_are_balanced_too(made: ContainerRules) -> None:
-    """SCTP by a raw socket: this is the rule, with or without the kernel's SCTP."""
+    """Uses a raw socket, so the kernel needs no SCTP support."""
     made.replace_all({VIP: backends("one")})
     with _raw("one") as heard, _raw("client") as said:
-        # an INIT chunk; its checksum is not looked at on the way
+        # an INIT chunk; its checksum is not verified in transit
         chunk = "01000014 00000001 00010000 0001 0001 00000001"
         init = bytes.fromhex("1388 0050 00000000 00000000" + chunk)
         said.sendto(init, (VIP, 0))

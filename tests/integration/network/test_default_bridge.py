@@ -18,7 +18,7 @@ pytestmark = [
 
 
 def settled(state: Path, *, fresh: bool) -> str:
-    """As an agent finds it that starts on host `a`."""
+    """Return the subnet that an agent starting on host `a` uses."""
     program = (
         "from pathlib import Path; from agent.network.default_bridge import load_or_choose;"
         f"print(load_or_choose(Path({str(state)!r}), 'zz', fresh={fresh}))"
@@ -27,7 +27,7 @@ def settled(state: Path, *, fresh: bool) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
 
 
-def test_it_is_where_the_host_reaches_nobody_and_stays_there(tmp_path: Path) -> None:
+def test_subnet_avoids_host_routes_and_is_persisted(tmp_path: Path) -> None:
     lan = ("172.29.7.0/24", "via", ADDRESSES[OUTSIDE])
     in_host("a", "ip", "route", "add", *lan)
     try:
@@ -41,7 +41,7 @@ def test_it_is_where_the_host_reaches_nobody_and_stays_there(tmp_path: Path) -> 
     assert settled(tmp_path / "other", fresh=True) == DEFAULT_SUBNET
 
 
-def test_the_widest_routes_count_least() -> None:
+def test_subnet_choice_prefers_overlapping_only_the_widest_routes() -> None:
     assert (
         choose_subnet(["172.16.0.0/12", "192.168.0.0/16", "172.29.0.0/24"]) == "172.28.0.0/16"
     )

@@ -1,4 +1,4 @@
-"""Encrypted networks on three hosts, real kernel: secrecy, failures, repair, new keys."""
+"""Encrypted networks on three hosts: confidentiality, failures, repair, key rotation."""
 
 import asyncio
 import contextlib
@@ -49,11 +49,11 @@ pytestmark = [
 
 VNI, CLEAR_VNI = 4100, 4097
 PREFIX = f"s{os.getpid() % 10000:04d}"
-"""Userspace WireGuard's sockets are shared by all namespaces of a machine."""
+"""All network namespaces of a machine share the `wireguard-go` sockets."""
 
 
 class ShiftedClock:
-    """The machine's clock, set ahead."""
+    """The system clock plus an offset."""
 
     def __init__(self) -> None:
         self.ahead = timedelta()
@@ -63,7 +63,7 @@ class ShiftedClock:
 
 
 class Sealed:
-    """Three hosts that hear of each other's keys, as by managers."""
+    """Three hosts that receive each other's keys, as if from managers."""
 
     def __init__(self) -> None:
         self.clocks = {host: ShiftedClock() for host in SUBNETS}
@@ -90,7 +90,7 @@ class Sealed:
         await self.hosts[host].stop()
 
     async def rest(self, host: str) -> None:
-        """No more repairs on this host."""
+        """Stop the repair loop on this host."""
         self.repairing[host].cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await self.repairing[host]
@@ -99,12 +99,12 @@ class Sealed:
         told = gateway_network(host)
         peers = tuple(
             Peer(
-                node=each.node,
-                underlay=each.underlay,
-                subnet=each.subnet,
-                tunnel=self.hosts[each.node].tunnel_keys if each.node in self.hosts else (),
+                node=peer.node,
+                underlay=peer.underlay,
+                subnet=peer.subnet,
+                tunnel=self.hosts[peer.node].tunnel_keys if peer.node in self.hosts else (),
             )
-            for each in told.peers
+            for peer in told.peers
         )
         await self.hosts[host].set_gateway_network(replace(told, peers=peers))
 
@@ -116,7 +116,7 @@ class Sealed:
                 await self.tell_mesh(host)
 
     def keys(self, host: str) -> set[str]:
-        return {each.public_key for each in self.hosts[host].tunnel_keys}
+        return {key.public_key for key in self.hosts[host].tunnel_keys}
 
 
 @pytest.fixture
@@ -148,14 +148,14 @@ async def reaches(client: Endpoint, address: str = "10.50.0.11", within: float =
 
 
 async def until(condition: Callable[[], Awaitable[bool]], within: float = 40) -> None:
-    # Attempts at a tunnel are 5 s apart, and undo each other if both sides begin at once.
+    # Handshakes are 5 s apart and cancel out if both sides start at the same time.
     async with asyncio.timeout(within):
         while not await condition():  # noqa: ASYNC110 - the kernel tells nobody
             await asyncio.sleep(0.05)
 
 
 async def pair(sealed: Sealed) -> tuple[Endpoint, Endpoint]:
-    """Tasks of the encrypted network on two hosts."""
+    """Start tasks on the encrypted network on two hosts."""
     one = await sealed.managers.run("one", "a", 10, "secret")
     far = await sealed.managers.run("far", "b", 11, "secret")
     return one, far
@@ -165,7 +165,7 @@ def fabric() -> Path:
     return namespace("f")
 
 
-async def test_tasks_reach_each_other_and_the_link_shows_nothing(sealed: Sealed) -> None:
+async def test_tasks_reach_each_other_without_plaintext_on_the_link(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     third = await sealed.managers.run("third", "c", 12, "secret")
     red = await sealed.managers.run("red", "a", 20, "red")
@@ -185,7 +185,7 @@ async def test_tasks_reach_each_other_and_the_link_shows_nothing(sealed: Sealed)
         assert seen.udp(51820)
         assert seen.vxlan(VNI) == []
         assert not seen.holds(b"whisper")
-        # what is not encrypted is seen: this test can see
+        # control: the capture does see unencrypted traffic
         assert seen.vxlan(CLEAR_VNI)
         assert seen.holds(b"loudly")
         assert not await reaches(red, within=0.3)
@@ -193,9 +193,9 @@ async def test_tasks_reach_each_other_and_the_link_shows_nothing(sealed: Sealed)
     assert "mtu 1390" in in_task(one, "ip", "link", "show", "eth0")
 
 
-async def test_a_host_that_does_not_answer_is_told_once(sealed: Sealed) -> None:
+async def test_unresponsive_peer_is_logged_once(sealed: Sealed) -> None:
     def told(logs: Sequence[Mapping[str, Any]], of: str) -> list[str]:
-        return [str(each["address"]) for each in logs if each["event"].startswith(of)]
+        return [str(entry["address"]) for entry in logs if entry["event"].startswith(of)]
 
     in_host("b", "nft", "add table inet deaf; add chain inet deaf in { type filter hook input"
             " priority -20; udp dport 51820 drop; }")  # fmt: skip
@@ -204,7 +204,7 @@ async def test_a_host_that_does_not_answer_is_told_once(sealed: Sealed) -> None:
         await until(lambda: _knows(sealed, "a", "b"))
         with capture_logs() as logs:
             await sealed.hosts["a"].repair()
-            assert told(logs, "a host does not answer") == []  # it may still
+            assert told(logs, "a host does not answer") == []  # too early to warn
             sealed.clocks["a"].ahead += timedelta(seconds=20)
             for _ in range(2):
                 await sealed.hosts["a"].repair()
@@ -216,7 +216,7 @@ async def test_a_host_that_does_not_answer_is_told_once(sealed: Sealed) -> None:
 
 
 async def _knows(sealed: Sealed, host: str, other: str) -> bool:
-    """Whether a host has been told of the other's key, and has it in its tunnel."""
+    """Whether the host's tunnel has the other host's key."""
     with contextlib.suppress(subprocess.CalledProcessError):
         shown = in_host(host, "wg", "show", device(host), "peers").split()
         return sealed.keys(other) <= {*shown} and bool(sealed.keys(other))
@@ -232,7 +232,7 @@ def in_task(endpoint: Endpoint, *command: str) -> str:
     return in_host("a", "nsenter", f"--net={endpoint.netns_path}", *command)
 
 
-async def test_a_packet_in_clear_is_dropped_on_arrival(sealed: Sealed) -> None:
+async def test_unencrypted_packet_is_dropped_on_arrival(sealed: Sealed) -> None:
     one, _ = await pair(sealed)
     red = await sealed.managers.run("red", "a", 20, "red")
     with (
@@ -266,7 +266,7 @@ async def test_a_container_cannot_send_into_the_tunnel(sealed: Sealed) -> None:
         assert await _heard(listener) == b"forged"
 
 
-async def test_without_the_tunnel_nothing_leaves(sealed: Sealed) -> None:
+async def test_no_plaintext_is_sent_when_the_tunnel_is_missing(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
         await until(lambda: reaches(one))
@@ -281,7 +281,7 @@ async def test_without_the_tunnel_nothing_leaves(sealed: Sealed) -> None:
         in_host("a", "nft", "flush", "chain", "inet", f"shoal_{PREFIX}a", "sealed_output")
         with sniffing(inside(fabric(), lambda: packet_socket("fa"))) as seen:
             assert not await reaches(one, within=0.5)
-        assert seen.vxlan(VNI)  # it was the rule
+        assert seen.vxlan(VNI)  # so the rule was blocking it
         in_host("a", "ip", "route", "del", inner)
         await sealed.hosts["a"].repair()
         await sealed.hosts["a"].repair()
@@ -336,7 +336,7 @@ async def test_connections_outlive_the_agent(sealed: Sealed) -> None:
     os.close(int(path.name))
 
 
-async def test_a_new_key_costs_no_connection(sealed: Sealed) -> None:
+async def test_key_rotation_keeps_connections(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
         await until(lambda: reaches(one))
@@ -358,7 +358,7 @@ async def test_a_new_key_costs_no_connection(sealed: Sealed) -> None:
         await connection.close()
 
 
-async def test_a_taken_port_keeps_the_old_key(sealed: Sealed) -> None:
+async def test_key_rotation_is_postponed_while_the_port_is_in_use(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
         await until(lambda: reaches(one))
@@ -372,7 +372,7 @@ async def test_a_taken_port_keeps_the_old_key(sealed: Sealed) -> None:
         assert len(sealed.keys("b")) == 2
 
 
-async def test_it_goes_with_the_last_container(sealed: Sealed) -> None:
+async def test_tunnel_is_removed_with_the_last_container(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
         await until(lambda: reaches(one))
@@ -383,7 +383,7 @@ async def test_it_goes_with_the_last_container(sealed: Sealed) -> None:
     assert sealed.keys("b")
 
 
-async def test_a_task_waits_until_there_can_be_a_tunnel(
+async def test_task_waits_until_the_tunnel_can_be_created(
     sealed: Sealed, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     wg = which("wg")
@@ -409,13 +409,13 @@ async def test_a_task_waits_until_there_can_be_a_tunnel(
     ):
         await sealed.managers.run("one", "a", 10, "secret")
     assert sealed.keys("a") == set()
-    await sealed.managers.run("red", "a", 20, "red")  # others are not held up
+    await sealed.managers.run("red", "a", 20, "red")  # other networks are not blocked
     await sealed.managers.run("one", "a", 10, "secret")
     assert sealed.keys("a")
 
 
 def _tunnel_sockets(host: str) -> set[str]:
-    """Their inodes: packets are lost while `wireguard-go` closes one and opens the next."""
+    """Return the sockets' inodes; packets are lost if `wireguard-go` reopens one."""
     shown = in_host(host, "ss", "-Hulne", "sport = :51820").split()
     assert shown
     return {word for word in shown if word.startswith("ino:")}
@@ -457,7 +457,7 @@ async def _heard(listener: socket.socket) -> bytes:
 
 
 def _vxlan(vni: int, number: int) -> bytes:
-    """A datagram of some network that delivers `forged` to a task."""
+    """Build a VXLAN datagram that delivers `forged` to a task."""
     data = b"forged"
     udp = b"\x15\xb3\x15\xb3" + (8 + len(data)).to_bytes(2, "big") + b"\0\0" + data
     ip = bytearray(b"\x45\0" + (20 + len(udp)).to_bytes(2, "big") + b"\0\0\0\0\x40\x11\0\0")

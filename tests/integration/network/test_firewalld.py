@@ -1,4 +1,4 @@
-"""Beside a live firewalld on one host: what is ours passes, no more; a reload is repaired."""
+"""With firewalld running: only Shoal's traffic passes, also after a reload."""
 
 import asyncio
 import os
@@ -43,7 +43,7 @@ _GUARDS = ("nft", "list", "table", "inet", "firewalld")
 
 @pytest.fixture
 def guard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Firewalld]:
-    """Host a is guarded, and lets VXLAN in, as the guide tells its owner to."""
+    """Run firewalld on host a with the VXLAN port open, as the guide instructs."""
     with firewalld("a", tmp_path, monkeypatch) as made:
         made("--permanent", "--add-port=4789/udp")
         made("--reload")
@@ -59,10 +59,10 @@ async def networks(guard: Firewalld) -> AsyncIterator[Networks]:
     assert "shoal" not in leftovers("a")
 
 
-async def test_everything_works_beside_firewalld_and_after_its_reload(
+async def test_networking_works_with_firewalld_and_after_its_reload(
     networks: Networks, guard: Firewalld
 ) -> None:
-    """Published ports of both kinds and families, overlays, egress; and nothing else."""
+    """Both port modes, IPv4 and IPv6, overlays and egress; other ports stay shut."""
     assert guard.trusts(OURS)
     managers = Managers(networks)
     one = await managers.run("one", "a", 10, "red")
@@ -71,8 +71,8 @@ async def test_everything_works_beside_firewalld_and_after_its_reload(
     person = await networks["a"].attach(
         "person", ON_BRIDGE, [PortBinding(container_port=80, host_port=7070)]
     )
-    for each in networks.values():
-        await each.set_ingress([ingress(8080, task)])
+    for host_network in networks.values():
+        await host_network.set_ingress([ingress(8080, task)])
 
     async def leads_out(client: Endpoint) -> bool:
         try:
@@ -103,13 +103,13 @@ async def test_everything_works_beside_firewalld_and_after_its_reload(
     ):
         await all_works()
         guard("--zone=trusted", f"--remove-interface={OURS}")
-        assert not await leads_out(person)  # firewalld is in earnest
+        assert not await leads_out(person)  # control: firewalld does block
         await _await_repair(networks["a"], guard)
         await all_works()
 
 
 async def _await_repair(host: HostNetwork, guard: Firewalld) -> None:
-    """Our bridges are trusted again because of the reload, before the periodic comparison."""
+    """Reload firewalld and wait for the event-driven repair to trust our bridges."""
     async with running(host):
         await asyncio.to_thread(guard, "--reload")
         await eventually(lambda: "ta-*" in in_host("a", *_GUARDS), 20)

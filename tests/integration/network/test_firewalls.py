@@ -1,4 +1,4 @@
-"""Beside Docker's rules, imitated in the hosts' namespaces: what is ours passes, no more."""
+"""With simulated Docker firewall rules: Shoal's traffic passes, and nothing more."""
 
 import os
 import shutil
@@ -38,7 +38,7 @@ pytestmark = [
 
 @pytest.fixture
 async def networks() -> AsyncIterator[Networks]:
-    """With Docker's rules on each host, as they are when it has started."""
+    """Hosts with the rules that Docker installs at startup."""
     for host in SUBNETS:
         for program, user in (("iptables", "192.0.2.1"), ("ip6tables", "2001:db8::1")):
             for rule in (
@@ -61,7 +61,9 @@ def rules(host: str, program: str = "iptables") -> list[str]:
 
 
 @pytest.mark.parametrize("filtered", ["0", "1"])
-async def test_everything_works_beside_dockers_rules(networks: Networks, filtered: str) -> None:
+async def test_networking_works_alongside_docker_rules(
+    networks: Networks, filtered: str
+) -> None:
     for host, each in networks.items():
         set_bridge_filter(host, filtered)
         await each.repair()
@@ -73,8 +75,8 @@ async def test_everything_works_beside_dockers_rules(networks: Networks, filtere
     person = await networks["c"].attach(
         "person", ON_BRIDGE, [PortBinding(container_port=80, host_port=7070)]
     )
-    for each in networks.values():
-        await each.set_ingress([ingress(8080, task)])
+    for host_network in networks.values():
+        await host_network.set_ingress([ingress(8080, task)])
     async with (
         serving(one.netns_path, "one"),
         serving(task.netns_path, "task"),
@@ -92,27 +94,27 @@ async def test_everything_works_beside_dockers_rules(networks: Networks, filtere
             assert (await ask(client.netns_path, ADDRESSES[OUTSIDE], 7000))[0] == "outside"
 
 
-async def test_rules_stand_after_the_users_and_come_back(networks: Networks) -> None:
+async def test_rules_come_after_user_rules_and_are_restored(networks: Networks) -> None:
     net = networks["a"]
     for program in ("iptables", "ip6tables"):
         before = rules("a", program)
         assert len(before) == 4
-        assert [each.split()[-1] for each in before] == ["DROP", "ACCEPT", "ACCEPT", "RETURN"]
-        assert all("--comment shoal_ta" in each for each in before[1:3])
+        assert [rule.split()[-1] for rule in before] == ["DROP", "ACCEPT", "ACCEPT", "RETURN"]
+        assert all("--comment shoal_ta" in rule for rule in before[1:3])
     async with running(net):
         in_host("a", "iptables", "-w", "-F", "DOCKER-USER")
         await eventually(lambda: len(rules("a")) == 2)
 
 
-async def test_containers_reach_dockers_only_where_docker_lets_them(
+async def test_traffic_to_docker_bridges_is_left_to_docker_rules(
     networks: Networks,
 ) -> None:
     net = networks["a"]
     in_host("a", "ip", "link", "add", "docker0", "type", "bridge")
     try:
         await net.repair()
-        assert any("-o docker0" in each and "RETURN" in each for each in rules("a"))
+        assert any("-o docker0" in rule and "RETURN" in rule for rule in rules("a"))
         await net.destroy()
-        assert not any("shoal" in each for each in rules("a"))
+        assert not any("shoal" in rule for rule in rules("a"))
     finally:
         in_host("a", "ip", "link", "del", "docker0")

@@ -1,4 +1,4 @@
-"""A client that has closed its sending side can wait for a slow answer."""
+"""A client that has closed its sending side can wait for a slow response."""
 
 import asyncio
 import os

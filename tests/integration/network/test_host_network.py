@@ -38,7 +38,7 @@ pytestmark = [
 
 
 @pytest.mark.parametrize("filtered", ["0", "1"])
-async def test_hosts_reach_tasks_and_tasks_each_other_by_published_ports_only(
+async def test_hosts_reach_tasks_directly_but_tasks_need_published_ports(
     networks: Networks, filtered: str
 ) -> None:
     for host, each in networks.items():
@@ -47,8 +47,8 @@ async def test_hosts_reach_tasks_and_tasks_each_other_by_published_ports_only(
     one = await networks["a"].attach("one", ON_GWBRIDGE)
     two = await networks["b"].attach("two", ON_GWBRIDGE)
     near = await networks["b"].attach("near", ON_GWBRIDGE)
-    for each in networks.values():
-        await each.set_ingress([ingress(8080, two)])
+    for host_network in networks.values():
+        await host_network.set_ingress([ingress(8080, two)])
     async with serving(two.netns_path, "two"):
         for address in (two.default_interface.ipv4, two.default_interface.ipv6):
             for host in SUBNETS:
@@ -64,9 +64,9 @@ async def test_hosts_reach_tasks_and_tasks_each_other_by_published_ports_only(
 async def test_the_ingress_proxy_reaches_routed_ports_only(
     networks: Networks, filtered: str
 ) -> None:
-    for host, each in networks.items():
+    for host, host_network in networks.items():
         set_bridge_filter(host, filtered)
-        await each.repair()
+        await host_network.repair()
     proxy = await networks["a"].attach("proxy", ON_GWBRIDGE)
     other = await networks["a"].attach("other", ON_GWBRIDGE)
     for client in (proxy, other):
@@ -86,12 +86,12 @@ async def test_the_ingress_proxy_reaches_routed_ports_only(
     assert f"{proxy.first.ipv4} . " not in await networks["a"].rules()
 
 
-async def test_ingress_is_open_on_every_host_from_everywhere(networks: Networks) -> None:
+async def test_routing_mesh_port_is_reachable_on_every_host(networks: Networks) -> None:
     one = await networks["a"].attach("one", ON_GWBRIDGE)
     two = await networks["b"].attach("two", ON_GWBRIDGE)
     person = await networks["c"].attach("person", ON_BRIDGE)
-    for each in networks.values():
-        await each.set_ingress([ingress(8080, one, two)])
+    for host_network in networks.values():
+        await host_network.set_ingress([ingress(8080, one, two)])
     async with serving(one.netns_path, "one"), serving(two.netns_path, "two"):
         for host, expected in (("a", {"one"}), ("b", {"two"}), ("c", {"one", "two"})):
             address = ADDRESSES[host]
@@ -109,8 +109,8 @@ async def test_ingress_is_open_on_every_host_from_everywhere(networks: Networks)
 
 async def test_client_address_is_kept_for_local_tasks_only(networks: Networks) -> None:
     one = await networks["a"].attach("one", ON_GWBRIDGE)
-    for each in networks.values():
-        await each.set_ingress([ingress(8080, one)])
+    for host_network in networks.values():
+        await host_network.set_ingress([ingress(8080, one)])
     async with serving(one.netns_path, "one"):
         assert await ask(namespace(OUTSIDE), ADDRESSES["a"], 8080) == (
             "one",
@@ -119,7 +119,7 @@ async def test_client_address_is_kept_for_local_tasks_only(networks: Networks) -
         assert await ask(namespace(OUTSIDE), ADDRESSES["b"], 8080) == ("one", "10.98.2.1")
 
 
-async def test_container_reaches_itself_by_ingress(networks: Networks) -> None:
+async def test_container_reaches_itself_through_the_routing_mesh(networks: Networks) -> None:
     one = await networks["a"].attach("one", ON_GWBRIDGE)
     await networks["a"].set_ingress([ingress(8080, one)])
     async with serving(one.netns_path, "one"):
@@ -155,7 +155,9 @@ async def test_ingress_without_reachable_backend_refuses(networks: Networks) -> 
                 await ask(client, address, port)
 
 
-async def test_published_ports_of_a_persons_container(networks: Networks) -> None:
+async def test_standalone_container_ports_are_published_until_detach(
+    networks: Networks,
+) -> None:
     web = await networks["a"].attach(
         "web",
         ON_BRIDGE,
@@ -189,7 +191,7 @@ async def test_published_ports_of_a_persons_container(networks: Networks) -> Non
 
 
 async def ask_loopback_by_gateway(client: Endpoint, port: int) -> None:
-    """A container that sends packets for 127.0.0.1 to its host."""
+    """Connect from a container to 127.0.0.1, routed through its host."""
     enter = ["nsenter", f"--net={client.netns_path}"]
     for command in (
         ["ip", "link", "set", "lo", "down"],
@@ -214,7 +216,7 @@ async def ask_loopback_by_gateway(client: Endpoint, port: int) -> None:
             await asyncio.get_running_loop().sock_connect(made, ("127.0.0.1", port))
 
 
-async def test_host_mode_port_of_a_task(networks: Networks) -> None:
+async def test_host_mode_port_is_open_only_on_the_host_of_the_task(networks: Networks) -> None:
     task = await networks["a"].attach(
         "task", ON_GWBRIDGE, [PortBinding(container_port=80, host_port=8080)]
     )
@@ -224,15 +226,15 @@ async def test_host_mode_port_of_a_task(networks: Networks) -> None:
             await ask(namespace(OUTSIDE), ADDRESSES["b"], 8080)
 
 
-async def test_udp_published(networks: Networks) -> None:
+async def test_udp_port_is_published_on_every_host(networks: Networks) -> None:
     one = await networks["a"].attach("one", ON_GWBRIDGE)
     entry = IngressPort(
         protocol="udp",
         published_port=5300,
         backends=(Backend(address=one.default_interface.ipv4, port=53),),
     )
-    for each in networks.values():
-        await each.set_ingress([entry])
+    for host_network in networks.values():
+        await host_network.set_ingress([entry])
     server = inside(one.netns_path, lambda: _udp(("0.0.0.0", 53)))
     loop = asyncio.get_running_loop()
     with server:
@@ -294,7 +296,7 @@ async def test_egress_is_masqueraded(networks: Networks) -> None:
             assert answer == ("outside", ADDRESSES[host])
 
 
-async def test_port_clashes_are_refused_by_name(networks: Networks) -> None:
+async def test_port_conflict_error_names_the_port(networks: Networks) -> None:
     net = networks["a"]
     sentence = re.escape("Bind for 0.0.0.0:8080 failed: port is already allocated")
     binding = PortBinding(container_port=80, host_port=8080)
@@ -343,7 +345,7 @@ async def test_network_none_has_loopback_only(networks: Networks) -> None:
         await networks["a"].attach("alone", ())
 
 
-async def test_mesh_goes_and_changes(networks: Networks) -> None:
+async def test_gateway_network_can_be_removed_and_changed(networks: Networks) -> None:
     net = networks["a"]
     await net.attach("task", ON_GWBRIDGE)
     with pytest.raises(FailedPrecondition, match="task"):

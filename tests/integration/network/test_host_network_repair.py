@@ -73,11 +73,11 @@ async def test_restart_keeps_connections_and_rules(networks: Networks) -> None:
 
 
 def _normal(rules: str) -> list[str]:
-    """Rules without the order of a map's elements, which is the kernel's."""
+    """Normalize rules, ignoring the kernel's order of map elements."""
     return sorted(re.sub(r"[{},]|elements =", " ", rules).split("\n"))
 
 
-async def test_adopt_sweeps_what_is_not_known(networks: Networks) -> None:
+async def test_adopt_removes_unknown_endpoints(networks: Networks) -> None:
     old = networks["a"]
     binding = [PortBinding(container_port=80, host_port=8080)]
     known = await old.attach("known", ON_BRIDGE)
@@ -119,7 +119,7 @@ async def test_adopt_sweeps_what_is_not_known(networks: Networks) -> None:
         "nft flush ruleset",
     ],
 )
-async def test_damage_is_repaired_within_two_seconds(networks: Networks, damage: str) -> None:
+async def test_damage_is_repaired(networks: Networks, damage: str) -> None:
     one = await networks["a"].attach("one", ON_GWBRIDGE)
     two = await networks["b"].attach("two", ON_GWBRIDGE)
     assert one.default_interface.ipv4 == "10.98.1.2"
@@ -152,9 +152,10 @@ async def _works(one: Endpoint, two: Endpoint) -> bool:
     return "ta-l" in in_host("a", "ip", "-o", "link")
 
 
-async def test_sysctls_are_set_again(networks: Networks) -> None:
+async def test_changed_sysctls_are_restored(networks: Networks) -> None:
     async with running(networks["a"]):
-        in_host("a", "sysctl", "-qw", "net.ipv4.ip_forward=0")  # which the kernel tells
+        # the kernel sends an event for this one
+        in_host("a", "sysctl", "-qw", "net.ipv4.ip_forward=0")
         await eventually(lambda: _switch("net.ipv4.ip_forward") == "1")
     in_host("a", "sysctl", "-qw", "net.ipv4.conf.ta-l.route_localnet=0")
     await networks["a"].repair()
@@ -165,7 +166,9 @@ def _switch(name: str) -> str:
     return in_host("a", "sysctl", "-n", name).strip()
 
 
-async def test_hundred_containers_leave_nothing(networks: Networks) -> None:
+async def test_hundred_containers_leak_no_links_rules_or_descriptors(
+    networks: Networks,
+) -> None:
     net = networks["a"]
     before = leftovers("a")
     descriptors = len(os.listdir("/proc/self/fd"))

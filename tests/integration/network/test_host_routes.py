@@ -20,7 +20,7 @@ pytestmark = [
 ]
 
 
-async def test_routes_of_others_are_told_as_they_come_and_go(networks: Networks) -> None:
+async def test_foreign_route_changes_are_reported(networks: Networks) -> None:
     host = networks["a"]
     async with running(host):
         before = set(host.routes)

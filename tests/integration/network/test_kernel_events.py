@@ -1,4 +1,4 @@
-"""Which events of links lead to a repair of the whole network."""
+"""Which link events trigger a repair of the whole network."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -14,7 +14,7 @@ from tests.integration.network.lab import in_host, namespace
 pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 
-def test_the_end_of_a_container_needs_no_repair() -> None:
+def test_container_exit_does_not_trigger_a_repair() -> None:
     names = KernelNames("ta")
     veth = names.veth("10.98.1.2")
     in_host("a", "ip", "link", "add", "theirs", "type", "bridge")

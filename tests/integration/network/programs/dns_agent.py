@@ -1,6 +1,6 @@
 """An agent that only serves DNS for one container, whose namespace is in the environment.
 
-The host process starts it. It writes down how many sockets it has inherited.
+The supervisor starts it. It writes the number of inherited sockets to a file.
 """
 
 import asyncio
