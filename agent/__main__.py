@@ -68,7 +68,7 @@ from agent.task_delays import cancel_waits
 from agent.volumes.local_driver import Volumes
 from shoal.common import log as logging
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
-from shoal.common.clock import SystemClock
+from shoal.common.clock import Clock, SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host import oci_runtimes
@@ -163,16 +163,7 @@ async def _serve(
     dns = ContainerDns(OptionalDescriptorKeeper(supervisor), kept, random.SystemRandom())
     stack.push_async_callback(dns.stop)
     discovery = DnsServiceDiscovery(dns)
-    network = HostNetwork(
-        prefix=config.link_prefix,
-        local_subnet=config.subnet,
-        service_discovery=discovery,
-        mtu=config.host.mtu,
-        forwarding_filter=forwarding_filter_of(config.host),
-        clock=clock,
-    )
-    await network.start()
-    stack.push_async_callback(network.stop)
+    network = await _start_network(config, discovery, clock, stack)
     runtimes = _runtimes(config.host.default_runtime, hierarchies)
     runtime = await stack.enter_async_context(_runtime(config, runtimes, clock))
     settings = _settings(config, hierarchies, tuple(runtimes))
@@ -214,6 +205,22 @@ async def _serve(
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
     return partial(_stop_containers, engine, supervisor, running["membership"])
+
+
+async def _start_network(
+    config: AgentConfig, discovery: DnsServiceDiscovery, clock: Clock, stack: AsyncExitStack
+) -> HostNetwork:
+    network = HostNetwork(
+        prefix=config.link_prefix,
+        local_subnet=config.subnet,
+        service_discovery=discovery,
+        mtu=config.host.mtu,
+        forwarding_filter=forwarding_filter_of(config.host),
+        clock=clock,
+    )
+    await network.start()
+    stack.push_async_callback(network.stop)
+    return network
 
 
 async def _adopt_containers(engine: Engine, dns: ContainerDns, images: ImageStore) -> None:

@@ -160,16 +160,19 @@ class Engine:
         )
         self.container_files = ContainerFiles(self._preparer, images)
         self.execs = Execs(runtime, self._preparer, self.events)
-        self.queries = ContainerQueries(
+
+    @functools.cached_property
+    def queries(self) -> ContainerQueries:
+        return ContainerQueries(
             registry=self.registry,
-            images=images,
-            networking=networking,
+            images=self._images,
+            networking=self._networking,
             networks=self.networks,
-            links=links,
+            links=self.network_endpoints.links,
             execs=self.execs,
             sizes=self.sizes,
-            cgroup_parent=settings.host_features.default_cgroup_parent,
-            clock=clock,
+            cgroup_parent=self._settings.host_features.default_cgroup_parent,
+            clock=self._clock,
         )
 
     def _new_lifecycle(self) -> Lifecycle:

@@ -1,7 +1,7 @@
 """Sign-in with an OpenID Connect provider: the authorization code flow with PKCE.
 
 The state between the two steps is a sealed *ticket* in the page's session storage, rather than
-a cookie. Imported on first use.
+a cookie.
 """
 
 import base64

@@ -177,11 +177,7 @@ def _base(
         "postrouting": (
             "type nat hook postrouting priority 95;",
             *_source_rewriting(local, ours, local_subnet),
-            *(
-                rule
-                for network in user_networks
-                for rule in _user_rewriting(names, network, ours)
-            ),
+            *(rule for net in user_networks for rule in _user_rewriting(names, net, ours)),
             *_gateway_source_rewriting(tasks, vxlan, ours, gateway_network),
         ),
     }
