@@ -128,12 +128,12 @@ async def connected_networks() -> AsyncIterator[Networks]:
     """Yield the networks of all hosts, connected by their gateway network."""
     networks = {host: network(host) for host in SUBNETS}
     try:
-        for host, each in networks.items():
-            await each.start()
-            await each.set_gateway_network(gateway_network(host))
+        for host, net in networks.items():
+            await net.start()
+            await net.set_gateway_network(gateway_network(host))
         yield networks
-        for each in networks.values():
-            await each.destroy()
+        for net in networks.values():
+            await net.destroy()
     finally:
         for net in networks.values():
             await net.stop()

@@ -1,4 +1,4 @@
-"""Networks of one host, real kernel: who reaches whom, what is left, macvlan where there is."""
+"""Single-host networks on a real kernel: connectivity, isolation, cleanup and macvlan."""
 
 import contextlib
 import os
@@ -69,7 +69,7 @@ async def host() -> AsyncIterator[HostNetwork]:
 
 
 @pytest.mark.parametrize("filtered", ["0", "1"])
-async def test_containers_of_a_network_reach_each_other_and_no_other_network(
+async def test_containers_reach_only_their_own_network(
     host: HostNetwork, filtered: str
 ) -> None:
     set_bridge_filter("a", filtered)
@@ -85,7 +85,7 @@ async def test_containers_of_a_network_reach_each_other_and_no_other_network(
         assert not await reaches(shut, closed.first.ipv4)
 
 
-async def test_what_leaves_is_masqueraded_and_an_internal_network_leads_nowhere(
+async def test_egress_is_masqueraded_and_internal_network_has_none(
     host: HostNetwork,
 ) -> None:
     await host.set_local_networks([made(1), made(2, internal=True)])
@@ -96,14 +96,14 @@ async def test_what_leaves_is_masqueraded_and_an_internal_network_leads_nowhere(
     assert inner.first.gateways == ()
     waits = [PortBinding(container_port=80)]
     asked = await host.attach("x", on(2), waits)
-    assert asked.ports == ()  # nothing leads to it yet
+    assert asked.ports == ()  # not routable yet
     await host.connect("x", asked.netns_path, on(1)[0])
     (opened,) = (await host.publish("x", waits)).ports
     async with serving(asked.netns_path, "x"):
         assert (await ask(namespace(OUTSIDE), ADDRESSES["a"], opened.host_port))[0] == "x"
 
 
-async def test_a_published_port_leads_to_a_container_on_a_users_network(
+async def test_published_port_reaches_container_on_user_network(
     host: HostNetwork,
 ) -> None:
     await host.set_local_networks([made(1), made(2)])
@@ -117,7 +117,7 @@ async def test_a_published_port_leads_to_a_container_on_a_users_network(
         assert (await ask(namespace("a"), "127.0.0.1", 8088))[0] == "web"
 
 
-async def test_both_families_ranges_and_wanted_addresses(host: HostNetwork) -> None:
+async def test_dual_stack_ranges_and_static_addresses_are_honored(host: HostNetwork) -> None:
     await host.set_local_networks([made(9, pools=DUAL)])
     one = await host.attach("one", on(9))
     wish = Attachment(
@@ -140,7 +140,7 @@ async def test_both_families_ranges_and_wanted_addresses(host: HostNetwork) -> N
     assert (await host.attach("three", [wish])).first.ipv4 == "10.77.9.7"
 
 
-async def test_an_exhausted_network_says_so(host: HostNetwork) -> None:
+async def test_exhausted_network_error_names_subnet(host: HostNetwork) -> None:
     pools = (Pool(subnet="10.77.8.0/30", gateway="10.77.8.1"),)
     await host.set_local_networks([made(8, pools=pools)])
     await host.attach("one", on(8))
@@ -148,23 +148,23 @@ async def test_an_exhausted_network_says_so(host: HostNetwork) -> None:
         await host.attach("two", on(8))
 
 
-async def test_a_running_container_joins_and_leaves(host: HostNetwork) -> None:
+async def test_running_container_connects_and_disconnects(host: HostNetwork) -> None:
     await host.set_local_networks([made(1), made(2)])
     one, two = await host.attach("one", on(1)), await host.attach("two", on(2))
     async with serving(two.netns_path, "two"), serving(namespace(OUTSIDE), "far", 81):
         assert not await reaches(one, two.first.ipv4)
         joined = await host.connect("one", one.netns_path, on(2)[0])
-        assert [each.name for each in joined.interfaces] == ["eth0", "eth1"]
+        assert [interface.name for interface in joined.interfaces] == ["eth0", "eth1"]
         assert await reaches(one, two.first.ipv4)
         left = await host.disconnect("one", one.netns_path, "net1")
         assert left.default_interface.network == "net2"
-        assert await reaches(one, ADDRESSES[OUTSIDE], 81)  # by the other network now
+        assert await reaches(one, ADDRESSES[OUTSIDE], 81)  # now through the other network
         await host.connect("one", one.netns_path, on(1)[0])
         await host.disconnect("one", one.netns_path, "net2")
         assert not await reaches(one, two.first.ipv4)
 
 
-async def test_a_bridge_may_have_a_name_of_its_users(host: HostNetwork) -> None:
+async def test_bridge_can_have_custom_name(host: HostNetwork) -> None:
     named = made(1, bridge="br-of-mine")
     await host.probe(named)
     await host.set_local_networks([named, made(2)])
@@ -184,7 +184,7 @@ async def test_a_bridge_may_have_a_name_of_its_users(host: HostNetwork) -> None:
     assert "br-of-mine" not in in_host("a", "ip", "link")
 
 
-async def test_the_network_that_leads_out_is_a_matter_of_priority(host: HostNetwork) -> None:
+async def test_priority_selects_default_gateway_network(host: HostNetwork) -> None:
     await host.set_local_networks([made(1), made(2), made(3)])
     rather = Attachment(
         network="net2",
@@ -193,7 +193,7 @@ async def test_the_network_that_leads_out_is_a_matter_of_priority(host: HostNetw
         sysctls=("net.ipv4.conf.IFNAME.log_martians=1",),
     )
     one = await host.attach("one", [*on(1), rather], [PortBinding(container_port=80)])
-    assert [each.name for each in one.interfaces] == ["eth0", "up0"]
+    assert [interface.name for interface in one.interfaces] == ["eth0", "up0"]
     assert one.default_interface.network == "net2"
     switch = ("cat", "/proc/sys/net/ipv4/conf/up0/log_martians")
     assert within(one.netns_path, *switch) == "1\n"
@@ -215,14 +215,14 @@ async def test_the_network_that_leads_out_is_a_matter_of_priority(host: HostNetw
         await host.attach("two", [*on(1), Attachment(network="net2", interface="eth0")])
 
 
-async def test_adopted_after_a_restart_and_repaired(host: HostNetwork) -> None:
+async def test_networks_are_adopted_and_repaired_after_restart(host: HostNetwork) -> None:
     networks = [made(1), made(2)]
     await host.set_local_networks(networks)
     one, two = await host.attach("one", on(1)), await host.attach("two", on(1))
     with contextlib.ExitStack() as stack:
         paths = []
-        for each in (one, two):
-            held = os.open(each.netns_path, os.O_RDONLY)
+        for endpoint in (one, two):
+            held = os.open(endpoint.netns_path, os.O_RDONLY)
             stack.callback(os.close, held)
             paths.append(f"/proc/self/fd/{held}")
         await host.stop()
@@ -244,7 +244,7 @@ async def test_adopted_after_a_restart_and_repaired(host: HostNetwork) -> None:
 
 
 @pytest.mark.parametrize("driver", ["macvlan", "ipvlan"])
-async def test_a_network_on_a_link_of_the_host_or_a_sentence_why_not(
+async def test_macvlan_and_ipvlan_work_or_report_missing_support(
     host: HostNetwork, driver: str
 ) -> None:
     mode = {"macvlan": "bridge", "ipvlan": "l2"}[driver]
@@ -279,8 +279,8 @@ async def test_a_network_on_a_link_of_the_host_or_a_sentence_why_not(
     assert not await reaches(one, "10.99.0.254")
 
 
-async def test_networks_of_ipvlan_l3_on_a_link_of_the_host(host: HostNetwork) -> None:
-    """Containers know no gateway; who routes to them by the host reaches them."""
+async def test_ipvlan_l3_network_routes_between_subnets(host: HostNetwork) -> None:
+    """Containers have no gateway and are reachable by a route via the host."""
     pools = tuple(Pool(subnet=f"10.78.{n}.0/24", gateway=f"10.78.{n}.1") for n in (1, 2))
     child = made(5, driver="ipvlan", parent="eth0", mode="l3", pools=pools)
     if not await bears(host, child):
@@ -297,7 +297,7 @@ async def test_networks_of_ipvlan_l3_on_a_link_of_the_host(host: HostNetwork) ->
         assert (await ask(namespace(OUTSIDE), "10.78.2.9", 80))[0] == "two"
 
 
-async def test_a_vlan_on_a_link_of_the_host_comes_and_goes(
+async def test_vlan_parent_link_is_created_and_removed_with_networks(
     host: HostNetwork,
 ) -> None:
     pools = (Pool(subnet="10.79.0.0/24", gateway="10.79.0.1"),)
@@ -340,7 +340,7 @@ async def test_a_vlan_on_a_link_of_the_host_comes_and_goes(
 
 
 async def bears(host: HostNetwork, child: LocalNetwork) -> bool:
-    """Whether the kernel can make such a network; else its refusal names what it lacks."""
+    """Return whether the kernel supports the network; check the error if not."""
     refused = ""
     try:
         await host.probe(child)
@@ -363,7 +363,7 @@ async def test_macvlan_container_announces_its_address(host: HostNetwork) -> Non
     await eventually(lambda: mac in in_host(OUTSIDE, "ip", "neighbour", "show", *entry))
 
 
-async def test_a_network_on_no_link_leads_nowhere(host: HostNetwork) -> None:
+async def test_macvlan_without_parent_has_no_external_access(host: HostNetwork) -> None:
     await host.set_local_networks([made(1, driver="macvlan", mode="bridge", internal=True)])
     one, two = await host.attach("one", on(1)), await host.attach("two", on(1))
     assert one.default_interface.gateways == ()
@@ -372,7 +372,7 @@ async def test_a_network_on_no_link_leads_nowhere(host: HostNetwork) -> None:
         assert not await reaches(one, ADDRESSES[OUTSIDE], 81)
 
 
-async def test_what_leaves_has_the_address_that_was_asked_for(host: HostNetwork) -> None:
+async def test_egress_uses_configured_source_address(host: HostNetwork) -> None:
     in_host("a", "ip", "address", "add", "10.99.0.77/24", "dev", "eth0")
     await host.set_local_networks([made(1, sources=("10.99.0.77", "fd99::77")), made(2)])
     one, two = await host.attach("one", on(1)), await host.attach("two", on(2))
@@ -381,10 +381,10 @@ async def test_what_leaves_has_the_address_that_was_asked_for(host: HostNetwork)
         assert await ask(two.netns_path, ADDRESSES[OUTSIDE], 81) == ("far", ADDRESSES["a"])
 
 
-async def test_fifty_networks_leave_nothing(host: HostNetwork) -> None:
+async def test_fifty_removed_networks_leave_no_links_routes_or_rules(host: HostNetwork) -> None:
     def there() -> tuple[str, ...]:
         shown = ("ip -br link", "ip route", "ip -6 route", "ip rule")
-        texts = [in_host("a", *each.split()) for each in shown]
+        texts = [in_host("a", *command.split()) for command in shown]
         carrier = re.compile("NO-CARRIER,|,LOWER_UP|linkdown|state [A-Z]+|UNKNOWN|DOWN| +")
         return tuple(carrier.sub("", text) for text in texts)
 

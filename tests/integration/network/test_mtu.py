@@ -1,4 +1,4 @@
-"""Links with a small MTU, such as a VPN's, and devices that the kernel refuses."""
+"""Tests for links with a small MTU, such as VPNs, and devices that the kernel rejects."""
 
 import contextlib
 import json
@@ -67,7 +67,7 @@ def user_network(number: int, mtu: int, *subnets: str) -> LocalNetwork:
     return LocalNetwork(id=f"n{number}", name=f"n{number}", number=number, pools=pools, mtu=mtu)
 
 
-async def test_published_ports_answer_in_both_families_over_a_link_of_1280_bytes(
+async def test_published_ports_work_over_ipv4_and_ipv6_with_mtu_1280(
     networks: Networks,
 ) -> None:
     await set_link_mtu(networks, 1280)
@@ -79,7 +79,7 @@ async def test_published_ports_answer_in_both_families_over_a_link_of_1280_bytes
             assert (await ask(namespace(OUTSIDE), address, 8080))[0] == "web"
 
 
-async def test_ipv6_network_that_does_not_fit_names_the_option_that_makes_it_work(
+async def test_ipv6_network_with_too_small_mtu_suggests_mtu_option(
     networks: Networks,
 ) -> None:
     await set_link_mtu(networks, 1280)
@@ -109,7 +109,7 @@ async def test_ipv4_overlay_works_below_1280_bytes(networks: Networks) -> None:
     within(tasks[0].netns_path, "busybox", "ping", "-c1", "-W5", "-s1202", "10.50.0.11")
 
 
-async def test_mtu_follows_an_address_that_appears_late_and_stays_when_it_goes(
+async def test_mtu_follows_late_address_and_persists_after_its_removal(
     networks: Networks,
 ) -> None:
     await networks["a"].set_gateway_network(
@@ -153,7 +153,7 @@ async def test_setting_overrides_the_mtu_of_the_default_route(lab: None) -> None
         assert mtu_in(await host.attach("one", ON_BRIDGE)) == 9000
 
 
-async def test_refused_device_fails_only_its_own_containers_also_after_a_restart(
+async def test_rejected_device_fails_only_its_containers_after_restart(
     networks: Networks,
 ) -> None:
     local = [user_network(1, 1000, "172.18.0.0/16", "fd18::0/64")]

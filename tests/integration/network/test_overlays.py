@@ -1,4 +1,4 @@
-"""Cluster networks on three hosts, real kernel: reach, isolation, repair, restart, cost."""
+"""Overlay networks on three hosts: connectivity, isolation, repair, restart and cost."""
 
 import asyncio
 import os
@@ -58,12 +58,12 @@ def inner(endpoint: Endpoint, *command: str) -> str:
 
 
 @pytest.mark.parametrize("filtered", ["0", "1"])
-async def test_tasks_of_a_network_reach_each_other_and_nobody_else_does(
+async def test_tasks_are_reachable_only_from_their_own_network(
     networks: Networks, managers: Managers, filtered: str
 ) -> None:
-    for host, each in networks.items():
+    for host, net in networks.items():
         set_bridge_filter(host, filtered)
-        await each.repair()
+        await net.repair()
     one = await managers.run("one", "a", 10, "red")
     near = await managers.run("near", "a", 11, "red")
     far = await managers.run("far", "b", 12, "red")
@@ -82,14 +82,14 @@ async def test_tasks_of_a_network_reach_each_other_and_nobody_else_does(
             for host in SUBNETS:
                 with pytest.raises((OSError, TimeoutError)):
                     await ask(namespace(host), address, 80, within=0.3)
-        # a task on two networks uses the first for what both have; by the second's interface
-        # it is there all the same
+        # a task on two networks with the same subnet routes through the first, but still has an
+        # interface on the second
         assert "eth2" in inner(both, "ip", "-o", "link")
         assert both.default_interface.name == "eth2"
         assert inner(both, "ip", "route", "show", "default").split()[2] == "10.98.3.1"
 
 
-async def test_containers_of_two_subnets_of_a_network_reach_each_other(
+async def test_containers_in_different_subnets_of_network_reach_each_other(
     networks: Networks, managers: Managers
 ) -> None:
     red = managers.networks[NetworkID("red")]
@@ -108,11 +108,13 @@ async def test_containers_of_two_subnets_of_a_network_reach_each_other(
             assert await ask(other.netns_path, "10.50.0.10", 80) == ("one", address)
 
 
-async def test_no_way_leads_through_the_host(networks: Networks, managers: Managers) -> None:
+async def test_host_does_not_route_between_overlays(
+    networks: Networks, managers: Managers
+) -> None:
     one = await managers.run("one", "a", 10, "red")
     blue = await managers.run("blue", "a", 200, "blue")
     async with serving(one.netns_path, "one"):
-        # a container that sends to the host's own hardware addresses whatever it likes
+        # the container sends frames directly to the host's MAC addresses
         for device, out in (("ta-b001002", "eth0"), ("ta-c", "eth1")):
             mac = in_host("a", "ip", "-o", "link", "show", device).split("link/ether ")[1][:17]
             inner(blue, "ip", "route", "replace", "10.50.0.10/32", "dev", out)
@@ -120,7 +122,9 @@ async def test_no_way_leads_through_the_host(networks: Networks, managers: Manag
             assert not await reaches(blue, "10.50.0.10")
 
 
-async def test_egress_and_the_tasks_addresses(networks: Networks, managers: Managers) -> None:
+async def test_task_egress_is_masqueraded_over_ipv4_and_ipv6(
+    networks: Networks, managers: Managers
+) -> None:
     in_host(OUTSIDE, "ip", "address", "replace", "fd99::9/64", "dev", "eth0", "nodad")
     in_host("a", "ip", "address", "replace", "fd99::1/64", "dev", "eth0", "nodad")
     one = await managers.run("one", "a", 10, "red")
@@ -132,13 +136,13 @@ async def test_egress_and_the_tasks_addresses(networks: Networks, managers: Mana
         assert await ask(one.netns_path, "fd99::9", 7000) == ("outside", "fd99::1")
     link_local = inner(one, "ip", "-o", "-6", "address", "show", "scope", "link")
     assert "eth0    inet6 fe80::" in link_local
-    assert [(each.network, each.name) for each in one.interfaces] == [
+    assert [(interface.network, interface.name) for interface in one.interfaces] == [
         ("red", "eth0"),
         ("mesh", "eth1"),
     ]
 
 
-async def test_an_internal_network_alone_has_no_gateway(
+async def test_internal_network_has_no_gateway_unless_ports_are_published(
     networks: Networks, managers: Managers
 ) -> None:
     service = ServiceID("s")
@@ -149,7 +153,7 @@ async def test_an_internal_network_alone_has_no_gateway(
         Attachment(network="mesh", service=service),
     )
     one = await networks["a"].attach("one", attachments)
-    assert [each.network for each in one.interfaces] == ["inner"]
+    assert [interface.network for interface in one.interfaces] == ["inner"]
     assert inner(one, "ip", "route", "show", "default") == ""
     await networks["a"].detach("one")
     key = f"inner/{service}"
@@ -161,10 +165,10 @@ async def test_an_internal_network_alone_has_no_gateway(
     )
     await managers.assign()
     one = await networks["a"].attach("one", attachments)
-    assert [each.network for each in one.interfaces] == ["inner", "mesh"]
+    assert [interface.network for interface in one.interfaces] == ["inner", "mesh"]
 
 
-async def test_packets_are_as_large_as_the_underlay_allows(
+async def test_overlay_mtu_is_largest_that_underlay_allows(
     networks: Networks, managers: Managers
 ) -> None:
     managers.change("blue", mtu=1300)
@@ -173,7 +177,7 @@ async def test_packets_are_as_large_as_the_underlay_allows(
     assert two.interfaces
     loop = asyncio.get_running_loop()
     with inside(one.netns_path, _udp) as sender, inside(two.netns_path, _udp) as receiver:
-        sender.setsockopt(socket.IPPROTO_IP, 10, 2)  # IP_MTU_DISCOVER: never in fragments
+        sender.setsockopt(socket.IPPROTO_IP, 10, 2)  # IP_MTU_DISCOVER: never fragment
         sender.sendto(bytes(1450 - 28), ("10.50.0.11", 5555))
         async with asyncio.timeout(20):
             assert len(await loop.sock_recv(receiver, 2000)) == 1450 - 28
@@ -182,7 +186,7 @@ async def test_packets_are_as_large_as_the_underlay_allows(
     assert "mtu 1300" in inner(one, "ip", "link", "show", "eth1")
 
 
-async def test_a_network_comes_with_the_first_and_goes_with_the_last(
+async def test_overlay_devices_exist_only_while_host_has_tasks_on_network(
     networks: Networks, managers: Managers
 ) -> None:
     def devices() -> bool:
@@ -192,7 +196,7 @@ async def test_a_network_comes_with_the_first_and_goes_with_the_last(
     assert not devices()
     with pytest.raises(Unavailable, match="not known on this host yet"):
         await networks["a"].attach("early", [Attachment(network="green")])
-    # what an earlier run left under its name is no obstacle
+    # a stale device with the same name does not block creation
     in_host("a", "ip", "link", "add", "ta-v001001", "type", "bridge")
     await managers.run("one", "a", 10, "red")
     await managers.run("two", "a", 11, "red")
@@ -203,7 +207,7 @@ async def test_a_network_comes_with_the_first_and_goes_with_the_last(
     assert not devices()
 
 
-async def test_a_number_that_another_device_has_is_said_with_its_name(
+async def test_vni_conflict_error_names_other_device(
     networks: Networks, managers: Managers
 ) -> None:
     theirs = "ip link add theirs type vxlan id 4097 dstport 4789 dev eth0"
@@ -218,7 +222,7 @@ async def test_a_number_that_another_device_has_is_said_with_its_name(
     assert "001001" in in_host("a", "ip", "-o", "link")
 
 
-async def test_a_running_container_joins_and_leaves(
+async def test_running_container_connects_and_disconnects(
     networks: Networks, managers: Managers
 ) -> None:
     one = await managers.run("one", "a", 10)
@@ -230,7 +234,7 @@ async def test_a_running_container_joins_and_leaves(
         joined = await networks["a"].connect(
             "one", one.netns_path, managers.attachment("one", "red")
         )
-        assert [each.name for each in joined.interfaces] == ["eth0", "eth1"]
+        assert [interface.name for interface in joined.interfaces] == ["eth0", "eth1"]
         assert (await ask(one.netns_path, "10.50.0.11", 80)) == ("far", "10.50.0.10")
         assert (await ask(one.netns_path, "fd50::b", 80)) == ("far", "fd50::a")
         with pytest.raises(AlreadyExists):
@@ -238,7 +242,7 @@ async def test_a_running_container_joins_and_leaves(
                 "one", one.netns_path, managers.attachment("one", "red")
             )
         left = await networks["a"].disconnect("one", one.netns_path, "red")
-        assert [each.network for each in left.interfaces] == ["mesh"]
+        assert [interface.network for interface in left.interfaces] == ["mesh"]
         assert not await reaches(one, "10.50.0.11")
         assert "001001" not in in_host("a", "ip", "-o", "link")
         with pytest.raises(NotFound):
@@ -315,7 +319,7 @@ async def test_damage_is_repaired_within_two_seconds(
 
     async with serving(far.netns_path, "far"), running(networks["a"]):
         await ask(one.netns_path, "10.50.0.11", 80)
-        before = [sorted(each.splitlines()) for each in state()]
+        before = [sorted(output.splitlines()) for output in state()]
         in_host("a", *damage.split())
         async with asyncio.timeout(20):
             while not _is(state, before):  # noqa: ASYNC110 - the kernel tells nobody
@@ -327,12 +331,12 @@ async def test_damage_is_repaired_within_two_seconds(
 def _is(state: "object", before: list[list[str]]) -> bool:
     assert callable(state)
     try:
-        return [sorted(each.splitlines()) for each in state()] == before
+        return [sorted(output.splitlines()) for output in state()] == before
     except subprocess.CalledProcessError:
         return False
 
 
-async def test_a_forged_packet_of_a_stranger_is_dropped(
+async def test_forged_vxlan_packet_from_non_member_is_dropped(
     networks: Networks, managers: Managers
 ) -> None:
     one = await managers.run("one", "a", 10, "red")
@@ -341,10 +345,10 @@ async def test_a_forged_packet_of_a_stranger_is_dropped(
         assert await _arrives(listener, str(namespace("b")))
 
 
-async def test_a_container_cannot_speak_as_its_host_to_another(
+async def test_container_cannot_send_vxlan_packets_as_its_host(
     networks: Networks, managers: Managers
 ) -> None:
-    """Masqueraded on its way out, what it sends would come from a peer."""
+    """After masquerading, its packets would appear to come from a peer host."""
     one = await managers.run("one", "a", 10, "red")
     two = await managers.run("two", "b", 11, "blue")
     with inside(one.netns_path, _udp) as listener:
@@ -352,7 +356,7 @@ async def test_a_container_cannot_speak_as_its_host_to_another(
 
 
 async def _arrives(listener: socket.socket, sender: str) -> bool:
-    """Whether a datagram for a task on `a` does that is sent to the host from a namespace."""
+    """Return whether a VXLAN packet from a namespace reaches a task on `a`."""
     frame = _frame("02:42:0a:32:00:0a", "10.50.0.99", "10.50.0.10")
     header = b"\x08\0\0\0" + (4097).to_bytes(3, "big") + b"\0"
     listener.setblocking(False)
@@ -382,7 +386,7 @@ def _frame(mac: str, source: str, target: str) -> bytes:
     return bytes.fromhex(mac.replace(":", "")) + bytes.fromhex("0242ffffffff0800") + ip + udp
 
 
-async def test_a_change_among_a_thousand_endpoints_reads_and_writes_what_changed(
+async def test_change_among_thousand_endpoints_writes_only_the_difference(
     networks: Networks, managers: Managers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await managers.run("one", "a", 10, "red")
@@ -398,18 +402,18 @@ async def test_a_change_among_a_thousand_endpoints_reads_and_writes_what_changed
         apply(channel, requests)
 
     monkeypatch.setattr(Channel, "apply", counted)
-    monkeypatch.setattr(Channel, "dump", None)  # of all: it would cost as much as all
+    monkeypatch.setattr(Channel, "dump", None)  # a full dump would be too expensive
     for number in range(20):
         managers.place(f"t{number}", "red", "c", 3000 + number)
         await networks["a"].set_networks(managers.assignment("a"))
     monkeypatch.undo()
-    assert sum(written) == 20 * 8  # of the neighbour in each family, and of where its MAC is
+    assert sum(written) == 20 * 8  # neighbor entries per family, and FDB entries
     entries = in_host("a", "bridge", "fdb", "show", "dev", "ta-v001001")
     assert entries.count("10.99.0.3") == 20
     assert entries.count("10.99.0.2") == 980
 
 
-async def test_hundred_tasks_on_networks_leave_nothing(
+async def test_ended_tasks_leak_no_devices_rules_or_descriptors(
     networks: Networks, managers: Managers
 ) -> None:
     before = leftovers("a")

@@ -1,4 +1,4 @@
-"""Published ports on three hosts, asked by an outside client: IPv4 and IPv6, real kernel."""
+"""Published ports on three hosts, tested from an external client over IPv4 and IPv6."""
 
 import asyncio
 import contextlib
@@ -55,7 +55,7 @@ def has_sctp() -> bool:
 
 
 @pytest.mark.parametrize("addresses", BOTH, ids=["IPv4", "IPv6"])
-async def test_own_tasks_come_first_and_see_the_client(
+async def test_local_tasks_are_preferred_and_see_client_address(
     networks: Networks, addresses: dict[str, str]
 ) -> None:
     one = await networks["a"].attach("one", ON_GWBRIDGE)
@@ -70,7 +70,7 @@ async def test_own_tasks_come_first_and_see_the_client(
         assert {server for server, _ in far} == {"one", "two"}
         for host, target in (("a", "a"), ("c", "c"), ("b", "c")):
             await ask(namespace(host), addresses[target], 8080)
-        for task, target in ((one, "a"), (two, "b"), (one, "c")):  # also a task itself
+        for task, target in ((one, "a"), (two, "b"), (one, "c")):  # including hairpin
             await ask(task.netns_path, addresses[target], 8080)
 
 
@@ -86,7 +86,9 @@ async def test_local_only_never_forwards(networks: Networks, addresses: dict[str
 
 
 @pytest.mark.parametrize("addresses", BOTH, ids=["IPv4", "IPv6"])
-async def test_host_mode_ports(networks: Networks, addresses: dict[str, str]) -> None:
+async def test_host_mode_ports_are_open_only_on_their_host(
+    networks: Networks, addresses: dict[str, str]
+) -> None:
     bindings = [
         PortBinding(container_port=80, host_port=8080),
         PortBinding(container_port=80, host_port=8081, host_ip=addresses["a"]),
@@ -101,25 +103,27 @@ async def test_host_mode_ports(networks: Networks, addresses: dict[str, str]) ->
             await ask(namespace(OUTSIDE), addresses["b"], 8080)
 
 
-async def test_one_port_of_a_range_is_taken(networks: Networks) -> None:
+async def test_port_range_allocates_first_free_port(networks: Networks) -> None:
     asked = PortBinding(container_port=80, host_port=8080, last_host_port=8082)
     one = await networks["a"].attach("one", ON_GWBRIDGE, [asked])
     assert one.ports == (PortBinding(container_port=80, host_port=8080),)
     async with serving(namespace("a"), "foreign", 8081), serving(one.netns_path, "one"):
         two = await networks["a"].attach("two", ON_GWBRIDGE, [asked])
-        assert [each.host_port for each in two.ports] == [8082]
+        assert [binding.host_port for binding in two.ports] == [8082]
         sentence = "Bind for 0.0.0.0:8080-8082 failed: all ports are allocated"
         with pytest.raises(FailedPrecondition, match=sentence):
             await networks["a"].attach("three", ON_GWBRIDGE, [asked])
         assert (await ask(namespace(OUTSIDE), ADDRESSES["a"], 8080))[0] == "one"
     await networks["a"].detach("one")
     three = await networks["a"].attach("three", ON_GWBRIDGE, [asked])
-    assert [each.host_port for each in three.ports] == [8080]
+    assert [binding.host_port for binding in three.ports] == [8080]
 
 
 @pytest.mark.parametrize("family", [4, 6])
-async def test_nothing_else_is_open(networks: Networks, family: int) -> None:
-    """Also to somebody with a route to the tasks."""
+async def test_task_addresses_are_not_directly_reachable(
+    networks: Networks, family: int
+) -> None:
+    """This includes clients with a route to the tasks."""
     one = await networks["a"].attach("one", ON_GWBRIDGE)
     await publish(networks, ingress(8080, one))
     target = one.default_interface.ipv4 if family == 4 else one.default_interface.ipv6
@@ -135,8 +139,8 @@ async def test_nothing_else_is_open(networks: Networks, family: int) -> None:
         in_host(OUTSIDE, *route, "del", target)
 
 
-async def test_datagrams_reach_what_no_rule_leads_to(networks: Networks) -> None:
-    """`[::1]`, and IPv6 to a container that has only IPv4."""
+async def test_udp_reaches_containers_where_nat_cannot_apply(networks: Networks) -> None:
+    """Covers `[::1]`, and IPv6 clients of an IPv4-only container."""
     one = await networks["a"].attach(
         "one",
         ON_GWBRIDGE,
@@ -184,8 +188,8 @@ async def test_datagrams_reach_what_no_rule_leads_to(networks: Networks) -> None
                         await _told(asking)
 
 
-async def test_connections_by_ipv6_to_a_container_with_ipv4_only(networks: Networks) -> None:
-    """Also where the port is published on IPv6 addresses alone."""
+async def test_ipv6_client_reaches_ipv4_only_container(networks: Networks) -> None:
+    """This includes ports published only on IPv6 addresses."""
     bindings = [
         PortBinding(container_port=80, host_port=7171, host_ip=ADDRESSES6["a"]),
         PortBinding(container_port=80, host_port=7272, host_ip="::"),
@@ -204,7 +208,7 @@ async def test_connections_by_ipv6_to_a_container_with_ipv4_only(networks: Netwo
 
 
 @pytest.mark.skipif(not has_sctp(), reason="this kernel has no SCTP")
-async def test_sctp_by_the_hosts_own_loopback(networks: Networks) -> None:
+async def test_sctp_port_is_reachable_on_host_loopback(networks: Networks) -> None:
     one = await networks["b"].attach("one", ON_GWBRIDGE)
     await publish(networks, replace(ingress(5060, one), protocol="sctp"))
 
@@ -231,7 +235,7 @@ async def test_sctp_by_the_hosts_own_loopback(networks: Networks) -> None:
 
 
 @pytest.mark.parametrize("addresses", BOTH, ids=["IPv4", "IPv6"])
-async def test_datagrams_go_to_the_new_backend_at_once(
+async def test_udp_flow_switches_to_new_backend_immediately(
     networks: Networks, addresses: dict[str, str]
 ) -> None:
     one = await networks["a"].attach("one", ON_GWBRIDGE)
@@ -245,10 +249,10 @@ async def test_datagrams_go_to_the_new_backend_at_once(
             entry = replace(ingress(5353, endpoint), protocol="udp")
             await networks["c"].set_ingress([entry])
             for _ in range(3):
-                assert await _told(client) == name  # from the same port: one flow
+                assert await _told(client) == name  # same source port, so the same flow
 
 
-async def test_the_hosts_own_loopback_of_both_families(networks: Networks) -> None:
+async def test_ports_are_reachable_on_ipv4_and_ipv6_loopback(networks: Networks) -> None:
     one = await networks["a"].attach(
         "one",
         ON_GWBRIDGE,
@@ -268,7 +272,7 @@ async def test_the_hosts_own_loopback_of_both_families(networks: Networks) -> No
             for loopback in ("127.0.0.1", "::1"):
                 assert (await ask(namespace(host), loopback, 8080))[0] == "one"
         assert (await ask(namespace("a"), "::1", 9090))[0] == "one"
-        # an IPv4 container is reached by IPv6 too
+        # an IPv4-only container is also reachable over IPv6
         for address in ("::1", ADDRESSES6["a"]):
             assert (await ask(namespace("a"), address, 7070))[0] == "old"
         assert (await ask(namespace(OUTSIDE), ADDRESSES6["a"], 7070))[0] == "old"
@@ -287,7 +291,7 @@ async def test_the_hosts_own_loopback_of_both_families(networks: Networks) -> No
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "udp"])
-async def test_a_taken_port_is_said_by_name_and_taken_when_it_is_free(
+async def test_port_conflict_names_process_and_port_is_bound_once_free(
     networks: Networks, protocol: Protocol
 ) -> None:
     host, news = networks["a"], asyncio.Event()
@@ -311,13 +315,15 @@ async def test_a_taken_port_is_said_by_name_and_taken_when_it_is_free(
             assert news.is_set()
             news.clear()
             assert "8080" not in await host.rules()
-        async with asyncio.timeout(5):  # the compare would take up to 10 s
+        async with asyncio.timeout(5):  # the periodic check would take up to 10 s
             await news.wait()
         assert host.taken_ports == ()
         assert "8080" in await host.rules()
 
 
-async def test_who_has_a_taken_port_keeps_it(networks: Networks) -> None:
+async def test_process_that_holds_conflicting_port_keeps_its_traffic(
+    networks: Networks,
+) -> None:
     one = await networks["b"].attach("one", ON_GWBRIDGE)
     async with serving(one.netns_path, "one"):
         async with serving(namespace("a"), "foreign", 8080):
@@ -335,7 +341,7 @@ def own_name() -> str:
 
 @contextlib.contextmanager
 def telling(endpoint: Endpoint, name: str) -> Iterator[None]:
-    """A UDP server of both families that tells its name."""
+    """Run a dual-stack UDP server that replies with its name."""
 
     def make() -> socket.socket:
         made = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
@@ -370,7 +376,9 @@ async def _told(client: socket.socket) -> str:
         return (await loop.sock_recv(client, 100)).decode()
 
 
-async def test_a_connection_to_a_lost_host_goes_on_to_another(networks: Networks) -> None:
+async def test_pending_connection_to_lost_host_moves_to_other_backend(
+    networks: Networks,
+) -> None:
     lost = await networks["a"].attach("lost", ON_GWBRIDGE)
     one = await networks["b"].attach("one", ON_GWBRIDGE)
     published = networks["c"]
@@ -385,7 +393,7 @@ async def test_a_connection_to_a_lost_host_goes_on_to_another(networks: Networks
         await published.set_ingress([ingress(8080, lost)])
 
 
-async def test_a_kernel_without_connection_timeouts_publishes_all_the_same(
+async def test_ports_are_published_without_kernel_ct_timeout_support(
     networks: Networks, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     apply = Nft.apply

@@ -1,4 +1,4 @@
-"""A client that uses a port again is not led to the backend that reset its last connection."""
+"""A reused client port is not routed to the backend that reset its last connection."""
 
 import asyncio
 import os
@@ -25,14 +25,16 @@ PUBLISHED = (ADDRESSES["c"], 8080)
 
 
 def client_socket() -> socket.socket:
-    """Always with the same port; it gives up before the kernel's default ten seconds."""
+    """Return a socket with a fixed port and a timeout below the kernel's 10 s."""
     made = inside(namespace(OUTSIDE), socket.socket)
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 8000)
     made.bind(("", 20000))
     return made
 
 
-async def test_after_a_reset_by_a_host_that_is_lost_then(networks: Networks) -> None:
+async def test_reused_port_reaches_new_backend_after_reset_and_host_loss(
+    networks: Networks,
+) -> None:
     loop = asyncio.get_running_loop()
     lost = await networks["a"].attach("lost", ON_GWBRIDGE)
     one = await networks["b"].attach("one", ON_GWBRIDGE)

@@ -1,4 +1,4 @@
-"""When `HostNetwork` calls service discovery, and with what."""
+"""Tests for the calls that `HostNetwork` makes to service discovery."""
 
 import os
 from collections.abc import AsyncIterator
@@ -33,7 +33,7 @@ class Remembering:
 
     async def update_container(self, endpoint: Endpoint, netns: str) -> None:
         os.close(os.open(netns, os.O_RDONLY))
-        networks = (each.network for each in endpoint.interfaces)
+        networks = (interface.network for interface in endpoint.interfaces)
         self.said.append(("opened", endpoint.container, *networks))
         if self.broken:
             raise Internal("no names today")
@@ -65,7 +65,7 @@ async def network(discovery: Remembering) -> AsyncIterator[HostNetwork]:
     assert leftovers("a") == ""
 
 
-async def test_a_container_is_told_of_whenever_its_networks_change(
+async def test_discovery_is_notified_when_container_networks_change(
     network: HostNetwork, discovery: Remembering
 ) -> None:
     managers = Managers({"a": network})
@@ -88,7 +88,7 @@ async def test_a_container_is_told_of_whenever_its_networks_change(
     ]
 
 
-async def test_a_container_without_names_is_not_attached(
+async def test_attach_fails_when_discovery_fails(
     network: HostNetwork, discovery: Remembering
 ) -> None:
     discovery.broken = True

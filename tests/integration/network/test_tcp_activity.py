@@ -1,4 +1,4 @@
-"""The kernel's account of TCP connections, and the requests that a stopping task waits for."""
+"""Tests for kernel TCP statistics and the requests that a stopping task waits for."""
 
 import os
 import socket
@@ -19,7 +19,7 @@ Pair = tuple[socket.socket, socket.socket]
 
 @pytest.fixture(params=["IPv4", "IPv4 to a dual-stack port"])
 def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
-    """A client's socket and the server's."""
+    """Yield a connected client and server socket."""
     if request.param == "IPv4":
         listener = socket.create_server(("127.0.0.1", 0))
     else:
@@ -44,9 +44,9 @@ def send_after_a_pause(pair: Pair, sender: int) -> None:
     assert pair[1 - sender].recv(4) == b"data"
 
 
-def test_a_request_counts_until_it_is_answered_and_idle(pair: Pair) -> None:
+def test_request_counts_until_answered_and_idle(pair: Pair) -> None:
     requests = RequestsInProgress()
-    pair[0].sendall(b"data")  # in the kernel's tick in which the connection was opened
+    pair[0].sendall(b"data")  # in the same kernel tick as the connect
     assert pair[1].recv(4) == b"data"
     waiting = eventually(lambda: served(pair[0]), lambda seen: seen.idle_seconds > 1)
     assert (waiting.received, requests.count([waiting])) == (4, 1)
@@ -54,7 +54,7 @@ def test_a_request_counts_until_it_is_answered_and_idle(pair: Pair) -> None:
     eventually(lambda: requests.count([served(pair[0])]), lambda left: left == 0)
 
 
-def test_a_busy_pool_counts_only_for_its_first_request(pair: Pair) -> None:
+def test_busy_pooled_connection_counts_only_for_first_request(pair: Pair) -> None:
     requests = RequestsInProgress()
     send_after_a_pause(pair, 0)
     assert requests.count([served(pair[0])]) == 1

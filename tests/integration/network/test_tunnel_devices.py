@@ -1,4 +1,4 @@
-"""WireGuard devices of this machine: created, adopted by a restarted agent, given a new key."""
+"""Tests for WireGuard devices: creation, adoption after a restart and key rotation."""
 
 import os
 import subprocess
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.root, pytest.mark.timeout(60)]
 
 
 class End:
-    """One host's end; calls are made in its namespace."""
+    """One host's tunnel endpoint; calls run in its namespace."""
 
     def __init__(self, host: str) -> None:
         self.host = host
@@ -30,7 +30,7 @@ class End:
         self.open()
 
     def open(self) -> None:
-        # wireguard-go's sockets are the machine's: names of another run must not meet ours
+        # wireguard-go sockets are host-wide, so names must be unique per test run
         names = kernel_names(f"{self.host}{os.getpid() % 100000}")
 
         def make() -> None:
@@ -49,7 +49,7 @@ class End:
             channel.close()
 
     def call(self, work: Callable[[], object]) -> None:
-        """Run in a thread that is in the host's namespace."""
+        """Run a function in a thread in the host's namespace."""
         failed: list[BaseException] = []
 
         def run() -> None:
@@ -105,8 +105,8 @@ def ends() -> Iterator[tuple[End, End]]:
         try:
             yield a, b
         finally:
-            for each in (a, b):
-                each.close()
+            for end in (a, b):
+                end.close()
 
 
 def ping(slot: int, count: int = 3) -> str:
@@ -119,13 +119,13 @@ def slot_of(end: End) -> int:
     return end.end.keys[-1].slot
 
 
-def test_hosts_reach_each_other_inside_only(ends: tuple[End, End]) -> None:
+def test_hosts_reach_each_other_through_tunnel(ends: tuple[End, End]) -> None:
     a, b = ends
     settle(a, b)
     assert " 0% packet loss" in ping(slot_of(b))
 
 
-def test_a_restarted_agent_finds_its_keys_again(ends: tuple[End, End]) -> None:
+def test_restarted_agent_keeps_its_keys(ends: tuple[End, End]) -> None:
     a, b = ends
     settle(a, b)
     before = a.keys
@@ -135,7 +135,7 @@ def test_a_restarted_agent_finds_its_keys_again(ends: tuple[End, End]) -> None:
     assert " 0% packet loss" in ping(slot_of(b))
 
 
-def test_a_new_key_loses_no_packet(ends: tuple[End, End]) -> None:
+def test_key_rotation_loses_no_packets(ends: tuple[End, End]) -> None:
     a, b = ends
     settle(a, b)
     old, slot = b.keys, slot_of(b)
@@ -163,7 +163,7 @@ def test_a_new_key_loses_no_packet(ends: tuple[End, End]) -> None:
     assert " 0% packet loss" in ping(slot_of(b))
 
 
-def test_nothing_is_left(ends: tuple[End, End]) -> None:
+def test_disabling_tunnel_removes_its_devices(ends: tuple[End, End]) -> None:
     a, b = ends
     settle(a, b)
     a.call(lambda: a.end.apply(None))

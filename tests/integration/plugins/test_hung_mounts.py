@@ -1,4 +1,4 @@
-"""Mounts that hang: a disk that is frozen, and FUSE whose server never answers."""
+"""Tests for hung mounts: a frozen disk and an unresponsive FUSE server."""
 
 import asyncio
 import subprocess
@@ -57,7 +57,7 @@ def unanswered(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "--lazy", "--no-canonicalize", directory], check=True)
 
 
-def test_the_ways_into_it_are_known_without_touching_it(
+def test_paths_into_hung_mount_are_detected_without_accessing_it(
     unanswered: Path, tmp_path: Path
 ) -> None:
     (tmp_path / "plain").mkdir()
@@ -72,8 +72,8 @@ def test_the_ways_into_it_are_known_without_touching_it(
     assert (remote.hold(str(tmp_path)), remote.overlap(str(tmp_path))) == (False, True)
 
 
-async def test_what_hangs_in_another_session_is_killed_too(unanswered: Path) -> None:
-    """As the process of an OCI program's `exec` is."""
+async def test_hung_descendant_in_another_session_is_killed(unanswered: Path) -> None:
+    """The process of an OCI runtime's `exec` runs in its own session."""
     script = f"echo $$; exec stat {unanswered}/file"
     command = ("setsid", "--fork", "--wait", "sh", "-c", script)
     async with child_process(*command, stdout=asyncio.subprocess.PIPE) as parent:
@@ -86,7 +86,7 @@ async def test_what_hangs_in_another_session_is_killed_too(unanswered: Path) -> 
     assert not pidfd.is_alive(hung)
 
 
-async def test_children_prepare_binds_and_local_volumes(tmp_path: Path) -> None:
+async def test_child_processes_prepare_binds_and_local_volumes(tmp_path: Path) -> None:
     (tmp_path / "root/v/seed").mkdir(parents=True)
     root, data, part = (str(tmp_path / name) for name in ("root", "data", "parts/0"))
     async with make_plugins(tmp_path).children as children:
@@ -98,7 +98,7 @@ async def test_children_prepare_binds_and_local_volumes(tmp_path: Path) -> None:
             await children.prepare("v", Subpath(data, "../root", part))
 
 
-async def test_it_has_a_reason_while_a_process_is_blocked(
+async def test_container_reports_delay_while_process_is_blocked(
     frozen: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(plugin_volumes, "_CHECK_SECONDS", 0.1)
@@ -120,4 +120,4 @@ async def test_it_has_a_reason_while_a_process_is_blocked(
             await container.next_change()
         watching.cancel()
         await asyncio.wait([watching])
-        await plugins.children.check(str(frozen))  # follows the watcher's last child
+        await plugins.children.check(str(frozen))  # runs after the watcher's last child

@@ -1,4 +1,4 @@
-"""The agent's side of the protocol, against a plugin whose answers each test chooses."""
+"""Tests for the agent's side of the plugin protocol, against a scripted plugin."""
 
 import asyncio
 import errno
@@ -36,7 +36,7 @@ pytestmark = pytest.mark.root
 
 
 class Scripted:
-    """The plugin `nas`. The answer None ends the connection; bytes are sent as they are."""
+    """The plugin `nas`. A response of None aborts the connection; bytes are sent raw."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -94,7 +94,7 @@ async def nas(tmp_path: Path) -> AsyncIterator[Scripted]:
     detach_below(tmp_path)
 
 
-async def test_it_is_found_by_a_file_and_activated_at_first_use(nas: Scripted) -> None:
+async def test_plugin_is_discovered_by_file_and_activated_on_first_use(nas: Scripted) -> None:
     plugins = make_plugins(nas.directory)
     nas.spec.with_suffix(".json").write_text(
         json.dumps({"addr": nas.spec.read_text("utf-8-sig")})
@@ -130,10 +130,10 @@ async def test_each_mount_gets_its_unmount_across_restarts(nas: Scripted) -> Non
     assert nas.got("Unmount") == nas.got("Mount")
 
 
-async def test_the_unmount_of_a_dead_mount_waits_for_the_users_of_the_new_one(
+async def test_unmount_of_dead_mount_waits_for_users_of_new_mount(
     nas: Scripted,
 ) -> None:
-    """A plugin that was restarted and only counts would take it for theirs."""
+    """A restarted reference-counting plugin would apply it to the new mount."""
     async with nas.agent() as plugins:
         for container in "ab":
             plugins.records.set_reference("v", container, Reference(container, "/data"))
@@ -146,7 +146,7 @@ async def test_the_unmount_of_a_dead_mount_waits_for_the_users_of_the_new_one(
 
 
 class Counting:
-    """A plugin that only counts its users, also below zero, as vieux/sshfs does."""
+    """A reference-counting plugin whose count can go negative, like vieux/sshfs."""
 
     def __init__(self, nas: Scripted) -> None:
         self.users, self.data = 0, nas.directory / "data"
@@ -174,7 +174,7 @@ class Counting:
         detach_below(self.data)
 
 
-async def test_a_count_that_a_reboot_has_reset_comes_out_right(nas: Scripted) -> None:
+async def test_plugin_reference_count_is_correct_after_reboot(nas: Scripted) -> None:
     plugin = Counting(nas)
     for containers in ("ab", "c"):
         async with nas.agent() as plugins:
@@ -187,12 +187,12 @@ async def test_a_count_that_a_reboot_has_reset_comes_out_right(nas: Scripted) ->
     assert plugin.users == 0
 
 
-def test_a_mount_need_not_tell_its_size(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mount_without_statvfs_gets_default_flags(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "statvfs", Mock(side_effect=OSError(errno.EOPNOTSUPP, "")))
     assert flags_of(Path("/sshfs")) == os.ST_NOSUID | os.ST_NODEV
 
 
-async def test_a_forgotten_volume_is_created_again_and_filled(nas: Scripted) -> None:
+async def test_volume_unknown_to_plugin_is_recreated_and_seeded(nas: Scripted) -> None:
     (nas.directory / "root/v/seed").mkdir(parents=True)
     async with nas.agent() as plugins:
         nas.once = {"Mount": {"Err": "no such volume"}, "Get": {"Err": "no such volume"}}
@@ -208,8 +208,8 @@ def mount_dead_fuse(directory: Path) -> None:
 
 
 @pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="needs FUSE")
-async def test_the_directory_under_a_dead_mount_is_no_volume(nas: Scripted) -> None:
-    """A plugin that only counts its users does not notice that its FUSE server has ended."""
+async def test_directory_under_dead_mount_is_not_used_as_volume(nas: Scripted) -> None:
+    """A reference-counting plugin does not notice that its FUSE server exited."""
     mount_dead_fuse(nas.directory / "data")
     async with nas.agent() as plugins:
         with pytest.raises(InvalidAnswer, match="not connected"):
@@ -240,7 +240,9 @@ async def test_a_sandbox_does_not_touch_a_dead_mount(nas: Scripted) -> None:
         pytest.param(bytes(5 << 20), "larger than 4 MiB", id="large"),
     ],
 )
-async def test_lies_are_named(nas: Scripted, answer: object, reason: str) -> None:
+async def test_invalid_plugin_responses_are_reported(
+    nas: Scripted, answer: object, reason: str
+) -> None:
     nas.answers["Mount"] = answer
     async with nas.agent() as plugins:
         with pytest.raises(InvalidAnswer, match=f"plugin nas: .*{reason}"):
@@ -255,7 +257,7 @@ def read_entries(fifo: str, count: int) -> list[LogEntry]:
         ]
 
 
-async def test_lines_that_wait_are_reported_until_they_are_read(nas: Scripted) -> None:
+async def test_log_delay_is_reported_until_plugin_reads_lines(nas: Scripted) -> None:
     (nas.directory / "log").write_text("1970-01-01T00:00:01.000000000+00:00 stderr F line\n")
     stream = LogStream(make_plugins(nas.directory).registry, "nas", {"ContainerID": "a"})
     away = nas.spec.rename(nas.directory / "away")
@@ -271,7 +273,7 @@ async def test_lines_that_wait_are_reported_until_they_are_read(nas: Scripted) -
     assert reasons.get_nowait() == ""
 
 
-async def test_a_log_plugin_gets_what_it_had_not_read_when_it_died(nas: Scripted) -> None:
+async def test_restarted_log_plugin_receives_unread_lines(nas: Scripted) -> None:
     lines = (f"1970-01-01T00:00:01.00000000{n}+00:00 stderr F line {n}\n" for n in range(5))
     (nas.directory / "log").write_text("".join(lines))
     stream = LogStream(make_plugins(nas.directory).registry, "nas", {"ContainerID": "a"})
@@ -288,7 +290,7 @@ async def test_a_log_plugin_gets_what_it_had_not_read_when_it_died(nas: Scripted
             entries += await asyncio.to_thread(
                 read_entries, nas.got("StartLogging", "File")[1], 3
             )
-    assert [(each.source, each.time_nano, each.line) for each in entries] == [
+    assert [(entry.source, entry.time_nano, entry.line) for entry in entries] == [
         ("stderr", 10**9 + n, b"line %d" % n) for n in range(5)
     ]
     assert nas.got("StopLogging", "File") == nas.got("StartLogging", "File")

@@ -1,4 +1,4 @@
-"""A restarted agent takes its containers back: running, ended while it was away, half made."""
+"""A restarted agent adopts its running, exited and partially created containers."""
 
 import asyncio
 import contextlib
@@ -34,7 +34,7 @@ pytestmark = [
     pytest.mark.timeout(30),
 ]
 
-# An agent of its own: makes one container, says so, and waits to be killed.
+# A separate agent process: starts one container, prints a line and waits to be killed.
 AGENT = """
 import asyncio, sys
 from pathlib import Path
@@ -61,7 +61,7 @@ asyncio.run(main(*sys.argv[1:4], bundle))
 
 
 class Host:
-    """A place for agents that come and go."""
+    """A host directory shared by successive agents."""
 
     def __init__(self, path: Path, program: str) -> None:
         self.path = path
@@ -81,7 +81,7 @@ class Host:
             yield runtime
 
     async def killed_agent(self, bundle: Bundle) -> None:
-        """Start the container under an agent that is then killed -9."""
+        """Start the container under an agent, then SIGKILL the agent."""
         file = self.path / "bundle.json"
         file.write_bytes(msgspec.json.encode(bundle, enc_hook=str))
         words = (str(self.settings.root), self.parent, self.settings.program, str(file))
@@ -139,7 +139,7 @@ async def written(directory: Path) -> list[bytes]:
         return [line.data async for line in lines]
 
 
-async def test_an_end_while_away_is_known(host: Host) -> None:
+async def test_exit_during_agent_downtime_is_recorded(host: Host) -> None:
     bundle = host.bundle("i=0; while [ $i -lt 3000 ]; do echo $i; i=$((i+1)); done; exit 6")
     await host.killed_agent(bundle)
     exits = bundle.directory / conmon.EXITS / bundle.id
@@ -158,8 +158,8 @@ async def test_an_end_while_away_is_known(host: Host) -> None:
     assert await written(bundle.directory) == [b"%d\n" % number for number in range(3000)]
 
 
-async def test_how_it_ended_is_known_after_it_was_taken_down(host: Host) -> None:
-    """An agent may die between that and writing it down."""
+async def test_exit_status_is_available_after_container_is_deleted(host: Host) -> None:
+    """An agent may crash between the deletion and saving the exit status."""
     bundle = host.bundle("exit 6")
     async with host.agent() as runtime:
         await runtime.create(bundle)
@@ -171,12 +171,12 @@ async def test_how_it_ended_is_known_after_it_was_taken_down(host: Host) -> None
         assert runtime.last_exit(bundle) == ended
 
 
-async def test_after_a_power_cut_the_exit_is_lost(host: Host) -> None:
+async def test_exit_status_is_lost_after_power_cut(host: Host) -> None:
     bundle = host.bundle("sleep 60")
     await host.killed_agent(bundle)
     state = bundle.directory / conmon.STATE
     old = msgspec.json.decode(state.read_bytes())
-    for name in ("conmon", "init"):  # or it might still write the code down
+    for name in ("conmon", "init"):  # or conmon might still write the exit code
         os.kill(old[name]["pid"], signal.SIGKILL)
     state.write_bytes(msgspec.json.encode(old | {"boot": "another"}))
     async with host.agent() as runtime:
@@ -187,7 +187,7 @@ async def test_after_a_power_cut_the_exit_is_lost(host: Host) -> None:
         await runtime.delete(bundle.id)
 
 
-async def test_a_created_container_is_neither_running_nor_ended(host: Host) -> None:
+async def test_created_container_is_adopted_as_not_started(host: Host) -> None:
     bundle = host.bundle("exit 3")
     async with host.agent() as runtime:
         await runtime.create(bundle)
@@ -200,7 +200,7 @@ async def test_a_created_container_is_neither_running_nor_ended(host: Host) -> N
         await runtime.delete(bundle.id)
 
 
-async def test_a_half_made_container_is_swept_away(host: Host) -> None:
+async def test_partially_created_container_is_cleaned_up(host: Host) -> None:
     bundle = host.bundle("sleep 60")
     async with host.agent() as runtime:
         await runtime.create(bundle)
@@ -212,7 +212,7 @@ async def test_a_half_made_container_is_swept_away(host: Host) -> None:
         await runtime.delete(bundle.id)
 
 
-async def test_without_conmon_the_exit_is_lost(host: Host) -> None:
+async def test_exit_status_is_lost_when_conmon_is_killed(host: Host) -> None:
     bundle = host.bundle("sleep 60")
     async with host.agent() as runtime:
         await runtime.create(bundle)
@@ -224,10 +224,10 @@ async def test_without_conmon_the_exit_is_lost(host: Host) -> None:
         await runtime.delete(bundle.id)
 
 
-async def test_a_container_outlives_the_program_that_made_it(
+async def test_container_is_adopted_without_its_original_oci_runtime(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not installed any more, or another one is the default since."""
+    """The runtime was uninstalled, or the default runtime has changed."""
     bundle = host.bundle("echo up; sleep 60")
     await host.killed_agent(bundle)
     monkeypatch.setattr(OciProgram, "path", "")

@@ -1,4 +1,4 @@
-"""Mounts of images and subpaths on the real kernel: no subpath leads out of its volume."""
+"""Image and subpath mounts on a real kernel: subpaths cannot escape their volume."""
 
 import os
 from collections.abc import Iterator
@@ -47,7 +47,7 @@ def bench(tmp_path: Path) -> Iterator[Bench]:
     assert mount_points_below(tmp_path) == []
 
 
-def test_a_directory_or_a_file_by_way_of_links_within(bench: Bench) -> None:
+def test_directory_file_and_internal_symlink_subpaths_are_mounted(bench: Bench) -> None:
     for subpath, inside in (("sub", "file"), ("good", "file"), ("sub/file", "")):
         part = bench.part(subpath)
         container = bench.container(part)
@@ -58,14 +58,14 @@ def test_a_directory_or_a_file_by_way_of_links_within(bench: Bench) -> None:
     assert (bench.volume / "sub/file").exists()
 
 
-def test_what_leads_out_or_nowhere_is_refused(bench: Bench) -> None:
+def test_escaping_or_missing_subpath_is_rejected(bench: Bench) -> None:
     with pytest.raises(InvalidArgument, match="path concatenation escapes the base directory"):
         bench.mounts.mount(bench.container(bench.part("bad/etc")), {})
     with pytest.raises(NotFound, match="cannot access path none"):
         bench.mounts.mount(bench.container(bench.part("none")), {})
 
 
-def test_a_way_that_is_bent_after_the_start_leads_where_it_led(bench: Bench) -> None:
+def test_symlink_swap_after_start_does_not_redirect_mount(bench: Bench) -> None:
     part = bench.part("sub")
     container = bench.container(part)
     bench.mounts.mount(container, {})
@@ -77,7 +77,7 @@ def test_a_way_that_is_bent_after_the_start_leads_where_it_led(bench: Bench) -> 
         bench.mounts.mount(container, {})
 
 
-def test_an_image_is_mounted_and_held(bench: Bench) -> None:
+def test_image_is_mounted_and_referenced_by_container(bench: Bench) -> None:
     whole = MountPoint(type="image", destination="/i", rw=False, image="other")
     part = MountPoint(type="image", destination="/j", image="other", subpath="sub/file")
     container = bench.container(whole, part)
@@ -89,7 +89,7 @@ def test_an_image_is_mounted_and_held(bench: Bench) -> None:
     bench.mounts.unmount(container)
 
 
-def test_what_is_left_of_containers_that_are_gone_is_swept(bench: Bench) -> None:
+def test_mounts_of_removed_containers_are_cleaned_up(bench: Bench) -> None:
     bench.mounts.mount(bench.container(bench.part("sub")), {})
     bench.mounts.unmount_orphans({"c1"})
     assert len(mount_points_below(bench.directory)) == 1
