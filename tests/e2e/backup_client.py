@@ -1,4 +1,4 @@
-"""Runs `shoal` against a host of a sandbox, with a passphrase for backups."""
+"""Runs `shoal` against a sandbox host, with a backup passphrase."""
 
 import os
 import subprocess
@@ -9,7 +9,7 @@ PASSPHRASE = "correct horse"
 
 
 def shoal(cluster: Cluster, host: str, *words: str, status: int = 0) -> str:
-    """Return all output of a command that ends with this status."""
+    """Run a command, assert its exit status, and return all its output."""
     done = subprocess.run(
         [*cluster.shoal, "-H", cluster.hosts[host]["docker_host"], *words],
         cwd=ROOT,

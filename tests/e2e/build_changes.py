@@ -162,7 +162,7 @@ def _base_image(project: Project) -> Edit:
 
 
 def _step(template: str, before: str, after: str) -> Change:
-    """Return the change of a part of a step, which is `%` in the template."""
+    """Return a change that replaces `%` in the step template."""
 
     def change(project: Project) -> Edit:
         _write_archive(project)

@@ -16,7 +16,7 @@ from tests.tools import tool
 class BuildKitClient:
     """Builds on one host. `config` is an empty directory that stands for `~/.docker`.
 
-    The progress and errors are in `stderr`.
+    Progress and errors go to `stderr`.
     """
 
     def __init__(self, cluster: Cluster, host: str, config: Path) -> None:

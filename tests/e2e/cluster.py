@@ -1,4 +1,4 @@
-"""A sandbox of real hosts, driven by the stock CLI: what the end-to-end tests stand on."""
+"""A sandbox of real hosts driven by the stock CLI: the base of the end-to-end tests."""
 
 import json
 import os
@@ -17,11 +17,11 @@ NO_QUORUM = "It's possible that too few managers are online"
 def eventually(
     look: Callable[[], T], want: Callable[[T], bool], seconds: float = 60, pause: float = 0.1
 ) -> T:
-    """Look again and again until it is as wanted; fails with what was seen last.
+    """Poll until the value is as wanted, or fail with the last value.
 
-    The pause leaves the processors to those who are waited for. The seconds only end what
-    would never come: they hold on a busy machine, too. There the managers may also be electing
-    a leader at any moment, so a look that finds none is repeated.
+    The pause leaves CPU time to the processes under test. The timeout is generous enough for a
+    busy machine. There, a leader election can happen at any time, so a poll that fails for lack
+    of quorum is retried.
     """
     began = time.monotonic()
     deadline = began + seconds
@@ -36,12 +36,12 @@ def eventually(
         if want(seen):
             return seen
         assert time.monotonic() < deadline, f"not within {seconds} s; last seen: {seen}"
-        # Most looks start a program, so a long wait has fewer of them each second.
+        # Most polls start a process, so poll less often during a long wait.
         time.sleep(min(max(pause, (time.monotonic() - began) / 8), 4 * pause))
 
 
 def build_images() -> None:
-    """Have the demo images in `build/images`."""
+    """Build the demo images in `build/images`."""
     subprocess.run([str(ROOT / "scripts" / "images")], cwd=ROOT, check=True, timeout=120)
 
 
@@ -54,7 +54,7 @@ class Cluster:
         self.hosts: dict[str, dict[str, Any]] = {}
 
     def sandbox(self, *words: str, seconds: float = 120) -> str:
-        """`shoal sandbox WORDS --name NAME`; its output."""
+        """Run `shoal sandbox WORDS --name NAME` and return its output."""
         command = [*self.shoal, "sandbox", *words, "--name", self.name]
         done = subprocess.run(
             command, cwd=ROOT, capture_output=True, text=True, timeout=seconds, check=False
@@ -68,7 +68,7 @@ class Cluster:
         self.hosts = {host["name"]: host for host in told["hosts"]}
 
     def docker(self, host: str, *words: str, check: bool = True, stdin: str = "") -> str:
-        """The stock CLI against one host's socket; stdout, or all output where it may fail."""
+        """Run `docker` on a host; return stdout, or all output without `check`."""
         done = self.run(host, *words, stdin=stdin)
         if check:
             assert done.returncode == 0, f"docker {' '.join(words)}: {done.stderr}"
@@ -78,7 +78,7 @@ class Cluster:
     def run(
         self, host: str, *words: str, stdin: str = ""
     ) -> "subprocess.CompletedProcess[str]":
-        """The stock CLI with its exit code."""
+        """Run `docker` on a host and return the completed process."""
         return subprocess.run(
             ["docker", "-H", self.hosts[host]["docker_host"], *words],
             input=stdin,
@@ -89,20 +89,20 @@ class Cluster:
         )
 
     def call(self, host: str, path: str) -> Any:
-        """JSON of the Engine API itself; None while nobody answers."""
+        """GET an Engine API path and return its JSON, or None on failure."""
         socket = self.hosts[host]["docker_host"].removeprefix("unix://")
         ask = ["curl", "-sf", "--unix-socket", socket, f"http://docker/v1.50{path}"]
         done = subprocess.run(ask, capture_output=True, text=True, timeout=60, check=False)
         return json.loads(done.stdout) if done.returncode == 0 else None
 
     def load(self, image: str) -> None:
-        """Have an image of `build/images` on every host."""
+        """Load an image from `build/images` on every host."""
         archive = ROOT / "build" / "images" / f"{image}.tar"
         for host in self.hosts:
             self.docker(host, "load", "-q", "-i", str(archive))
 
     def tasks(self, host: str, service: str) -> list[tuple[str, str]]:
-        """(node, current state's first word) of the service's tasks that are to run."""
+        """Return (node, state) of the service's tasks with desired state running."""
         rows = self.docker(
             host,
             *("service", "ps", service, "--filter", "desired-state=running"),
@@ -117,7 +117,7 @@ class Cluster:
         eventually(lambda: self.running(host, service), lambda n: n == count, seconds)
 
     def get(self, host: str, port: int) -> str:
-        """What the host answers on a published port, asked from the machine."""
+        """Fetch a host's published port from the test machine."""
         url = f"http://{self.hosts[host]['address']}:{port}/"
         done = subprocess.run(
             ["curl", "-s", "-m", "5", url], capture_output=True, text=True, check=False
@@ -135,25 +135,25 @@ class Cluster:
         return next(found, "")
 
     def containers(self) -> dict[str, str]:
-        """Every running container of every host -> its pid and start time."""
+        """Map every running container on every host to its PID and start time."""
         found: dict[str, str] = {}
         for host in self.hosts:
             found |= self._processes(host)
         return found
 
     def containers_on(self, host: str, service: str) -> dict[str, str]:
-        """Running containers of a service on one host -> pid and start time."""
+        """Map a service's running containers on one host to PID and start time."""
         return self._processes(host, f"--filter=label=com.docker.swarm.service.name={service}")
 
     def _processes(self, host: str, *filters: str) -> dict[str, str]:
         ids = self.docker(host, "ps", "-q", "--no-trunc", *filters).split()
         form = "{{.Id}} {{.State.Pid}} {{.State.StartedAt}}"
-        # One that has just been removed fails the command, which still prints the others.
+        # A just-removed container fails the command, which still prints the others.
         rows = self.run(host, "inspect", "--format", form, *ids).stdout.strip() if ids else ""
         return {row.split(" ", 1)[0]: row.split(" ", 1)[1] for row in rows.splitlines()}
 
     def containers_of(self, service: str, hosts: Iterable[str] = ()) -> dict[str, str]:
-        """The same, of several hosts; without any named, of all."""
+        """Like `containers_on`, for several hosts (by default all)."""
         found: dict[str, str] = {}
         for host in hosts or self.hosts:
             found |= self.containers_on(host, service)
@@ -165,14 +165,14 @@ class Cluster:
 
     @property
     def machine_address(self) -> str:
-        """Where the hosts reach a server of the test."""
+        """The IP address at which the hosts reach servers that the test runs."""
         return f"{self.hosts['m1']['address'].rpartition('.')[0]}.1"
 
     def run_directory(self, host: str) -> Path:
         return Path(self.hosts[host]["docker_host"].removeprefix("unix://")).parent
 
     def daemons(self, host: str) -> list[int]:
-        """Pids of every live process that runs Shoal's programs or etcd for this host."""
+        """Return the PIDs of this host's live Shoal and etcd processes."""
         wanted = str(self.run_directory(host)).encode()
         found: set[int] = set()
         for entry in Path("/proc").iterdir():
@@ -194,7 +194,7 @@ class Cluster:
         return sorted(found)
 
     def etcdctl(self, directory: Path, *words: str) -> str:
-        """`etcdctl` on the member whose directory it is, over its private socket."""
+        """Run `etcdctl` over the private socket of the member in `directory`."""
         done = subprocess.run(
             ["etcdctl", "--endpoints=unix://localhost:2379", *words],
             cwd=directory,
@@ -217,7 +217,7 @@ class Cluster:
 
 
 def create_during_election(cluster: Cluster, host: str, name: str, replicas: int) -> None:
-    """Have a service running. A request may fail meanwhile, and yet be carried out."""
+    """Create a service and wait for it; a failed request may still take effect."""
     words = ("service", "create", "-d", f"--name={name}", f"--replicas={replicas}")
     eventually(
         lambda: cluster.run(host, *words, "demo/sleep:1"),
@@ -227,7 +227,7 @@ def create_during_election(cluster: Cluster, host: str, name: str, replicas: int
 
 
 def container_of(cluster: Cluster, host: str, service: str) -> str:
-    """The id of a running container of a service on a host."""
+    """Return the ID of a running container of a service on a host."""
     label = f"label=com.docker.swarm.service.name={service}"
     return cluster.docker(host, "ps", "-q", "--no-trunc", "--filter", label).split()[0]
 

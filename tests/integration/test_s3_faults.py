@@ -31,8 +31,8 @@ _PART = 1000
 class Proxy:
     """Requires `Content-MD5`, as a bucket with Object Lock does.
 
-    `faults` has the next failures by kind of request: `STATUS CODE`, `lost` for a response
-    that never arrives, or `cut` for one that ends in the middle.
+    `faults` lists the next failures per request kind: `STATUS CODE`, `lost` for a response that
+    never arrives, or `cut` for a truncated one.
     """
 
     def __init__(self, session: aiohttp.ClientSession, endpoint: str) -> None:

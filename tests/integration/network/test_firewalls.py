@@ -64,9 +64,9 @@ def rules(host: str, program: str = "iptables") -> list[str]:
 async def test_networking_works_alongside_docker_rules(
     networks: Networks, filtered: str
 ) -> None:
-    for host, each in networks.items():
+    for host, host_network in networks.items():
         set_bridge_filter(host, filtered)
-        await each.repair()
+        await host_network.repair()
     managers = Managers(networks)
     one = await managers.run("one", "a", 10, "red")
     near = await managers.run("near", "a", 11, "red")

@@ -41,9 +41,9 @@ pytestmark = [
 async def test_hosts_reach_tasks_directly_but_tasks_need_published_ports(
     networks: Networks, filtered: str
 ) -> None:
-    for host, each in networks.items():
+    for host, host_network in networks.items():
         set_bridge_filter(host, filtered)
-        await each.repair()
+        await host_network.repair()
     one = await networks["a"].attach("one", ON_GWBRIDGE)
     two = await networks["b"].attach("two", ON_GWBRIDGE)
     near = await networks["b"].attach("near", ON_GWBRIDGE)

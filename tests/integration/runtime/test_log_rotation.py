@@ -1,4 +1,4 @@
-"""Following a real container's log while it is rotated: nothing lost, nothing twice."""
+"""Following a real container's log during rotation loses and repeats no lines."""
 
 import asyncio
 import os
@@ -43,7 +43,7 @@ async def test_following_survives_rotation(host: Host, tmp_path: Path) -> None:
         await runtime.delete(bundle.id)
     expected = [b"%d\n" % number for number in range(6000)] + [b"end"]
     assert lines == expected
-    assert list(bundle.directory.glob("log.*"))  # how many depends on the machine's pace
+    assert list(bundle.directory.glob("log.*"))  # the count depends on the machine's speed
     assert await collect(bundle.directory, ended, watches) == expected
 
 

@@ -1,4 +1,4 @@
-"""Overlay mounts, and images that try to lead the agent out of them."""
+"""Overlay mounts, and images with symlinks that point outside the root file system."""
 
 import os
 import stat
@@ -40,7 +40,7 @@ def layers(path: Path, count: int) -> list[Path]:
 
 @pytest.mark.parametrize("count", [1, 40, 127])
 def test_the_first_layer_is_the_topmost(tmp_path: Path, count: int) -> None:
-    """Docker's images have 127 layers at most, and containers have long paths."""
+    """Docker images have up to 127 layers, and container paths are long."""
     place = tmp_path / "containers" / ("c" * 64) / "fs"
     merged = mount(place, layers(tmp_path, count))
     try:
@@ -55,7 +55,7 @@ def test_the_first_layer_is_the_topmost(tmp_path: Path, count: int) -> None:
     assert not list(merged.iterdir())
 
 
-def test_mounts_of_gone_containers_are_swept(tmp_path: Path) -> None:
+def test_mounts_of_removed_containers_are_unmounted(tmp_path: Path) -> None:
     lower = layers(tmp_path, 1)
     for name in ("kept", "gone"):
         mount(tmp_path / "all" / name, lower)
@@ -67,7 +67,7 @@ def test_mounts_of_gone_containers_are_swept(tmp_path: Path) -> None:
             unmount(tmp_path / "all" / name)
 
 
-def test_nothing_leads_out_of_an_image(tmp_path: Path) -> None:
+def test_symlinks_cannot_escape_the_image(tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "passwd").write_text("evil:x:7:7::/:/bin/sh\n")
@@ -85,7 +85,7 @@ def test_nothing_leads_out_of_an_image(tmp_path: Path) -> None:
     assert (rootfs / "a/b").is_dir()
 
 
-def test_devices_of_the_host(tmp_path: Path) -> None:
+def test_host_devices_are_listed_and_block_devices_resolved(tmp_path: Path) -> None:
     for name, kind, number in (
         ("null", stat.S_IFCHR, os.makedev(1, 3)),
         ("console", stat.S_IFCHR, os.makedev(5, 1)),
@@ -96,7 +96,7 @@ def test_devices_of_the_host(tmp_path: Path) -> None:
         os.mknod(tmp_path / name, 0o600 | kind, number)
     (tmp_path / "log").touch()
     (tmp_path / "link").symlink_to("null")
-    found = [(each.path, each.kind, each.mode) for each in host_devices(tmp_path)]
+    found = [(device.path, device.kind, device.mode) for device in host_devices(tmp_path)]
     assert found == [(f"{tmp_path}/null", "c", 0o600), (f"{tmp_path}/in/ram", "b", 0o600)]
     assert block_device(f"{tmp_path}/in/ram") == (1, 0)
     for wrong in ("null", "nowhere"):
@@ -104,7 +104,7 @@ def test_devices_of_the_host(tmp_path: Path) -> None:
             block_device(f"{tmp_path}/{wrong}")
 
 
-def test_device_nodes_of_an_image_are_not_opened_here(tmp_path: Path) -> None:
+def test_device_nodes_of_an_image_are_not_opened_on_the_host(tmp_path: Path) -> None:
     (tmp_path / "etc").mkdir()
     os.mknod(tmp_path / "etc/passwd", stat.S_IFCHR | 0o666, os.makedev(1, 5))
     (tmp_path / "link").symlink_to("/etc/passwd")
@@ -119,7 +119,7 @@ def test_device_nodes_of_an_image_are_not_opened_here(tmp_path: Path) -> None:
         open_inside(tmp_path, "/link", os.O_RDONLY | os.O_NOFOLLOW)
 
 
-def test_a_link_upwards_opens_while_other_files_are_renamed(tmp_path: Path) -> None:
+def test_symlink_with_dotdot_opens_during_concurrent_renames(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
     (tmp_path / "link").symlink_to("data/../" * 20 + "data")
     (tmp_path / "a").touch()

@@ -1,4 +1,4 @@
-"""The connection to conmon, with a plain socket in its place."""
+"""The connection to conmon, with a plain socket standing in for conmon."""
 
 import socket
 from pathlib import Path
@@ -10,7 +10,7 @@ from agent.runtime.oci.conmon import ATTACH
 from agent.runtime.runtime import STDOUT
 
 
-async def test_output_of_a_process_that_leaves_input_unread(
+async def test_output_is_received_when_the_process_leaves_input_unread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -1,4 +1,4 @@
-"""`docker top` asks the host's `ps`, which has a mind of its own about whom it shows."""
+"""`docker top` runs the host's `ps`, which selects processes by its own rules."""
 
 import os
 import subprocess
@@ -16,7 +16,7 @@ from tests.containers import make_container, make_record
 
 @pytest.fixture
 def on_a_terminal() -> Iterator[int]:
-    """A process with a terminal of its own."""
+    """A process with its own controlling terminal."""
     ours, theirs = os.openpty()
     program = ["setsid", "--ctty", "sleep", "60"]
     with subprocess.Popen(program, stdin=theirs, stdout=theirs) as process:
@@ -27,7 +27,7 @@ def on_a_terminal() -> Iterator[int]:
 
 
 @pytest.mark.parametrize("arguments", ["-o pid,comm", "-ef", "faux"])
-async def test_a_terminal_hides_no_process(
+async def test_process_with_a_terminal_is_listed(
     on_a_terminal: int, arguments: str, tmp_path: Path
 ) -> None:
     async def pids(_: str) -> tuple[int, ...]:

@@ -1,4 +1,4 @@
-"""Volumes with options on the real kernel: what they mount, for how long, and what is kept."""
+"""Volumes with mount options on the real kernel: mounting, unmounting and removal."""
 
 import asyncio
 import os
@@ -32,7 +32,7 @@ def user_of(volume: Volume, identity: str) -> Record:
     return make_record(identity, mounts=(mount,))
 
 
-async def test_a_directory_of_the_host_outlives_its_volume(
+async def test_removing_a_bind_volume_keeps_the_host_directory(
     volumes: Volumes, tmp_path: Path
 ) -> None:
     behind = tmp_path / "be hind"
@@ -46,10 +46,10 @@ async def test_a_directory_of_the_host_outlives_its_volume(
     finally:
         volumes.remove("v")
     assert (behind / "kept").exists()
-    assert "v" not in [each.name for each in volumes]
+    assert "v" not in [volume.name for volume in volumes]
 
 
-async def test_servers_that_are_away_hold_up_nobody_else(volumes: Volumes) -> None:
+async def test_hanging_nfs_mounts_do_not_block_the_thread_pool(volumes: Volumes) -> None:
     answer = threading.Event()
     options = {"type": "nfs", "device": ":/", "o": "addr=192.0.2.1"}
     made = [volumes.ensure(f"v{number}", options=options) for number in range(40)]
@@ -62,18 +62,18 @@ async def test_servers_that_are_away_hold_up_nobody_else(volumes: Volumes) -> No
             await asyncio.to_thread(answer.set)
 
 
-async def test_it_is_mounted_from_the_first_run_to_the_last(volumes: Volumes) -> None:
+async def test_volume_stays_mounted_until_its_last_container_stops(volumes: Volumes) -> None:
     options = {"type": "tmpfs", "device": "tmpfs", "o": "size=1m,mode=700"}
     volume = volumes.ensure("v", options=options)
     first, second = user_of(volume, "a"), user_of(volume, "b")
     mounts = VolumeMounts(volumes)
     try:
-        for each in (first, second, second):
-            await mounts.mount(each)
+        for record in (first, second, second):
+            await mounts.mount(record)
         assert os.statvfs(volume.mountpoint).f_blocks * os.statvfs(
             volume.mountpoint
         ).f_bsize == (1 << 20)
-        mounts = VolumeMounts(volumes)  # of the next agent
+        mounts = VolumeMounts(volumes)  # as after an agent restart
         mounts.add_running(first)
         mounts.add_running(second)
         await mounts.unmount(first)
@@ -85,7 +85,7 @@ async def test_it_is_mounted_from_the_first_run_to_the_last(volumes: Volumes) ->
         volumes.remove("v")
 
 
-async def test_what_cannot_be_mounted_says_why(volumes: Volumes) -> None:
+async def test_mount_failure_reports_the_reason(volumes: Volumes) -> None:
     options = {"type": "none", "o": "bind", "device": "/nowhere at all"}
     volume = volumes.ensure("v", options=options)
     with pytest.raises(
@@ -106,7 +106,7 @@ async def test_what_cannot_be_mounted_says_why(volumes: Volumes) -> None:
         ),
     ],
 )
-def test_options_that_cannot_be(
+def test_invalid_volume_options_are_rejected(
     volumes: Volumes, options: dict[str, str], sentence: str
 ) -> None:
     with pytest.raises(InvalidArgument, match=sentence):

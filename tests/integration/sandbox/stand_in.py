@@ -1,7 +1,7 @@
 """A stand-in for `shoal host`: the same flags, pids.json and socket, no containers.
 
-Its "agent" answers `/_ping`, and starts one process that outlives it in a container's control
-group, as conmon does. Daemons die with their parent, as the real ones do.
+Its "agent" serves `/_ping` and starts one process that outlives it in a container's cgroup,
+like conmon. Daemons exit with their parent, like the real ones.
 """
 
 import argparse
@@ -48,7 +48,7 @@ def forked(work: object) -> int:
 
 
 def agent(args: argparse.Namespace, recorded: int) -> None:
-    os.read(recorded, 1)  # a real agent, too, answers only after its pid is in the file
+    os.read(recorded, 1)  # like a real agent, serve only after the PID is in the file
     container = os.fork()
     if container == 0:
         os.setsid()

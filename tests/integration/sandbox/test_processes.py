@@ -13,8 +13,8 @@ ctypes.CDLL(None).syscall(60, 0)  # exit of this thread alone
 """
 
 
-def test_a_process_whose_first_thread_has_ended_runs_while_others_do() -> None:
-    """Etcd dies so: its control group is in use until the last of its threads is gone."""
+def test_process_is_alive_while_any_of_its_threads_runs() -> None:
+    """This happens when etcd exits: its cgroup is busy until the last thread ends."""
     with subprocess.Popen(
         [sys.executable, "-c", LEADER_LEAVES],
         stdin=subprocess.PIPE,

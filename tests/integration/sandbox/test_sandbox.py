@@ -19,7 +19,7 @@ STAND_IN = Path(__file__).with_name("stand_in.py")
 
 
 class Sandbox:
-    """Runs the command with a base directory, a name and a program of the test's own."""
+    """Runs `shoal sandbox` with a test-specific base directory, name and program."""
 
     def __init__(self, directory: Path, name: str) -> None:
         program = directory / "shoal"
@@ -47,7 +47,7 @@ class Sandbox:
             ],
             capture_output=True,
             text=True,
-            timeout=90,  # longer than it waits itself, so that it can say for what
+            timeout=90,  # longer than the command's own timeout, so that its error is shown
             env=self.environment,
         )
 
@@ -85,7 +85,7 @@ def traces(sandbox: Sandbox) -> list[str]:
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    """With a short name: paths of sockets have 107 bytes at most."""
+    """A directory with a short name, as socket paths are limited to 107 bytes."""
     with tempfile.TemporaryDirectory(prefix="s") as found:
         yield Path(found)
 
@@ -100,7 +100,7 @@ def sandbox(directory: Path) -> Iterator[Sandbox]:
         assert traces(made) == []
 
 
-def test_up_twice_exec_and_names(sandbox: Sandbox) -> None:
+def test_up_is_idempotent_and_exec_runs_inside_the_host(sandbox: Sandbox) -> None:
     told = json.loads(
         sandbox.run("up", "--bare", "--managers", "1", "--workers", "1", "--json")
     )
@@ -144,7 +144,7 @@ def test_stop_keeps_containers_and_a_power_cut_does_not(sandbox: Sandbox) -> Non
     assert set(sandbox.hosts()["m1"]["pids"]) == {"host", "agent", "manager", "etcd"}
 
 
-def test_kill_one_daemon_or_all(sandbox: Sandbox) -> None:
+def test_kill_stops_one_daemon_or_all(sandbox: Sandbox) -> None:
     sandbox.run("up", "--bare", "--managers", "1", "--workers", "0")
     before = sandbox.hosts()["m1"]["pids"]
     sandbox.run("kill", "m1", "etcd")
@@ -161,7 +161,7 @@ def test_kill_one_daemon_or_all(sandbox: Sandbox) -> None:
     assert sandbox.hosts()["m1"]["pids"] == {}
 
 
-def test_links(sandbox: Sandbox) -> None:
+def test_link_command_cuts_and_restores_connectivity(sandbox: Sandbox) -> None:
     sandbox.run("up", "--bare", "--managers", "2", "--workers", "1")
     m1 = sandbox.hosts()["m1"]["address"]
     assert sandbox.reaches("m2", m1)
@@ -177,7 +177,7 @@ def test_links(sandbox: Sandbox) -> None:
     assert sandbox.call("link", "m1", "drop", "m1").returncode == 1
 
 
-def test_packet_loss(sandbox: Sandbox) -> None:
+def test_link_loss_drops_the_given_share_of_packets(sandbox: Sandbox) -> None:
     sandbox.run("up", "--bare", "--managers", "2", "--workers", "1")
     m1, m2 = (sandbox.hosts()[name]["address"] for name in ("m1", "m2"))
     assert sandbox.reaches("m2", m1)  # ARP is answered before packets are lost
@@ -200,7 +200,7 @@ def test_packet_loss(sandbox: Sandbox) -> None:
         assert "takes 0 to 100" in sandbox.call("link", "m1", "loss", *wrong).stderr
 
 
-def test_a_host_that_does_not_start_leaves_nothing(sandbox: Sandbox) -> None:
+def test_failed_host_start_is_cleaned_up(sandbox: Sandbox) -> None:
     sandbox.base.mkdir()
     (sandbox.base / sandbox.name).mkdir()
     (sandbox.base / sandbox.name / "refuse").touch()
@@ -210,7 +210,7 @@ def test_a_host_that_does_not_start_leaves_nothing(sandbox: Sandbox) -> None:
     assert traces(sandbox) == []
 
 
-def test_two_at_once_take_two_ranges(sandbox: Sandbox, directory: Path) -> None:
+def test_concurrent_sandboxes_get_separate_subnets(sandbox: Sandbox, directory: Path) -> None:
     (directory / "second").mkdir()
     second = Sandbox(directory / "second", f"{sandbox.name}-b")
     arguments = ("--bare", "--managers", "1", "--workers", "0")

@@ -1,4 +1,4 @@
-"""The gRPC client against grpcio's server. `tests/contract` tries it against etcd's."""
+"""The gRPC client against a grpcio server; `tests/contract` tests it against etcd."""
 
 import asyncio
 import random
@@ -86,8 +86,8 @@ async def test_calls_of_every_size_share_a_connection(channel: Channel) -> None:
     sizes = [0, 1, *range(16378, 16386), 65530, 65531, WINDOW, 3 * WINDOW, 3 * WINDOW]
     sent = [random.Random(size).randbytes(size) for size in sizes]
     async with asyncio.TaskGroup() as group:
-        calls = [group.create_task(call(channel, "echo", each)) for each in sent]
-    assert [each.result() for each in calls] == sent
+        calls = [group.create_task(call(channel, "echo", message)) for message in sent]
+    assert [task.result() for task in calls] == sent
 
 
 @pytest.mark.usefixtures("server")
@@ -105,7 +105,7 @@ async def test_each_call_gets_its_own_status(channel: Channel) -> None:
     assert await call(channel, "echo") == b"x"
 
 
-async def test_the_server_learns_of_a_cancellation(channel: Channel, server: Server) -> None:
+async def test_cancellation_reaches_the_server(channel: Channel, server: Server) -> None:
     async with asyncio.TaskGroup() as group:
         waiting = group.create_task(call(channel, "wait"))
         await server.entered.wait()
@@ -116,7 +116,9 @@ async def test_the_server_learns_of_a_cancellation(channel: Channel, server: Ser
     assert await call(channel, "echo") == b"x"
 
 
-async def test_an_unread_stream_stops_only_itself(channel: Channel, server: Server) -> None:
+async def test_unread_stream_does_not_block_other_calls(
+    channel: Channel, server: Server
+) -> None:
     message = bytes(WINDOW // 4)
     with closing(await channel.open("/t/flood", message, ())) as stream:
         for _ in range(100):
@@ -127,7 +129,7 @@ async def test_an_unread_stream_stops_only_itself(channel: Channel, server: Serv
             await stream.receive()
 
 
-async def test_only_calls_that_may_have_happened_count_as_sent(
+async def test_only_calls_that_may_have_reached_the_server_count_as_sent(
     channel: Channel, server: Server
 ) -> None:
     async with asyncio.TaskGroup() as group:
@@ -135,25 +137,27 @@ async def test_only_calls_that_may_have_happened_count_as_sent(
         await server.entered.wait()
         await server.grpc.stop(None)
     assert under_way.result().was_sent
-    await failure(channel, "echo")  # may still go to the ended connection
+    await failure(channel, "echo")  # may still use the closed connection
     assert not (await failure(channel, "echo")).was_sent
     await server.start()
     assert await call(channel, "echo") == b"x"
 
 
-async def test_a_server_that_stops_finishes_its_calls(channel: Channel, server: Server) -> None:
+async def test_running_calls_finish_during_graceful_server_stop(
+    channel: Channel, server: Server
+) -> None:
     async with asyncio.TaskGroup() as group:
         under_way = group.create_task(call(channel, "wait"))
         await server.entered.wait()
         group.create_task(server.grpc.stop(60))
-        # grpcio may never answer a call that arrives just as it stops, so each has a deadline.
+        # grpcio may never respond to a call that arrives as it stops, so use a deadline.
         while (await failure(channel, "refuse", seconds=0.5)).was_sent:
             continue
         server.released.set()
     assert under_way.result() == b"x"
 
 
-async def test_a_new_connection_follows_the_last_stream_number(
+async def test_client_reconnects_when_stream_ids_run_out(
     channel: Channel, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(frames, "MAX_STREAM", 7)
@@ -165,7 +169,7 @@ async def test_a_new_connection_follows_the_last_stream_number(
     assert under_way.result() == b"x"
 
 
-async def test_nothing_is_sent_to_a_server_that_does_not_greet(
+async def test_nothing_is_sent_before_the_server_handshake(
     channel: Channel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "CONNECT_SECONDS", 0.05)
@@ -173,7 +177,9 @@ async def test_nothing_is_sent_to_a_server_that_does_not_greet(
         assert not (await failure(channel, "echo")).was_sent
 
 
-async def test_streams_end_if_the_server_falls_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_streams_fail_when_the_server_stops_responding(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(connection, "CHECK_SECONDS", 0.01)
     ours, theirs = socket.socketpair()
     with theirs:

@@ -1,4 +1,4 @@
-"""A real host process in directories of its own, and the questions tests ask about it."""
+"""A real supervisor process in temporary directories, with helpers to inspect it."""
 
 import json
 import os
@@ -36,7 +36,7 @@ except ClusterError as error:
 
 
 class RunningHost:
-    """One host process and its directories."""
+    """One supervisor process and its directories."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class RunningHost:
                 return reply
 
     def events(self, event: str) -> list[dict[str, Any]]:
-        """The lines the host has logged for an event."""
+        """Return the supervisor's log entries for an event."""
         lines = [
             json.loads(line) for line in self.log.read_text().splitlines() if line[:1] == "{"
         ]
@@ -116,7 +116,7 @@ def until(condition: Callable[[], bool], log: Path | None = None, limit: float =
 
 
 def gone(pid: int, limit: float = 30) -> bool:
-    """Whether a process ends within the limit; waits on the process itself."""
+    """Whether a process exits within the time limit; waits on its pidfd."""
     try:
         pidfd = os.pidfd_open(pid)
     except ProcessLookupError:

@@ -1,4 +1,4 @@
-"""Members of real etcds under real host processes: create, join, crash, remove, recover."""
+"""Real etcd members under real supervisors: create, join, crash, remove, recover."""
 
 import asyncio
 import os
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.root
 
 
 class AskedHost:
-    """The `EtcdHost` of a running host, by way of its agent."""
+    """The `EtcdHost` of a running host, controlled through its agent."""
 
     def __init__(self, running: RunningHost) -> None:
         self._running = running
@@ -49,7 +49,7 @@ class AskedHost:
 
 
 class Node:
-    """One host, its member and a client of it."""
+    """One host, its etcd member and an etcd client."""
 
     def __init__(self, running: RunningHost, kv: EtcdKV, member: EtcdMember) -> None:
         self.running = running
@@ -120,7 +120,7 @@ async def lab(directory: Path, hosts: ExitStack) -> AsyncIterator[Lab]:
 
 
 async def remove(at: Node, member: int, reachable: set[str]) -> None:
-    """Ask until etcd has seen the group connected for long enough."""
+    """Retry the removal until etcd has seen its members connected long enough."""
     while True:
         try:
             return await at.group.remove(member, reachable)
@@ -136,7 +136,7 @@ async def read(node: Node, key: bytes) -> bytes:
     return (await node.kv.range(key)).kvs[0].value
 
 
-async def test_three_join_two_of_them_at_once_and_one_is_killed(
+async def test_members_join_concurrently_survive_a_kill_and_rejoin(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
     async with lab(tmp_path, hosts) as made, asyncio.timeout(90):
@@ -171,7 +171,7 @@ async def test_three_join_two_of_them_at_once_and_one_is_killed(
         assert await read(three, b"k") == b"2"
 
 
-async def test_a_lost_quorum_is_recovered_and_joined_again(
+async def test_lost_quorum_is_recovered_and_other_member_rejoins(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
     async with lab(tmp_path, hosts) as made, asyncio.timeout(60):

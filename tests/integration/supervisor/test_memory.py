@@ -1,4 +1,4 @@
-"""Giving library pages back to the kernel."""
+"""Releasing library pages to the kernel."""
 
 import subprocess
 import sys
@@ -33,5 +33,5 @@ asyncio.run(serve())
 """
 
 
-def test_libraries_run_on_after_their_pages_were_given_back() -> None:
+def test_libraries_keep_working_after_their_pages_are_released() -> None:
     subprocess.run([sys.executable, "-c", _GIVE_BACK], check=True)

@@ -1,4 +1,4 @@
-"""Programs that an upgrade replaces under a running host: nothing runs half of each version."""
+"""An upgrade under a running host never leaves a process with mixed versions."""
 
 import os
 import signal
@@ -24,7 +24,7 @@ def main(config, control_fd):
 
 
 def install(directory: Path, version: int) -> None:
-    """Both parts in one version, as files that are new each time."""
+    """Install both modules at one version, as new files."""
     parts = {
         "shared_part": f"VERSION = {version}\n",
         "own_part": _PROGRAM.format(trivial=TRIVIAL, version=version),
@@ -37,7 +37,7 @@ def install(directory: Path, version: int) -> None:
 
 @pytest.fixture
 def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RunningHost]:
-    """A host whose agent and manager are what lies in `programs`."""
+    """A host that runs its agent and manager from the `programs` directory."""
     programs = tmp_path / "programs"
     programs.mkdir()
     install(programs, 1)
@@ -55,13 +55,15 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Running
 
 
 def versions(running: RunningHost, count: int) -> list[str]:
-    """Of both parts, of each program that has begun, once there are so many."""
+    """Wait for `count` process starts and return the module versions of each."""
     file = Path(running.config.state) / "versions"
     until(lambda: file.exists() and len(file.read_text().splitlines()) == count, running.log)
     return file.read_text().splitlines()
 
 
-def test_a_successor_is_wholly_of_the_new_version(running: RunningHost, tmp_path: Path) -> None:
+def test_restarted_children_run_only_the_new_version(
+    running: RunningHost, tmp_path: Path
+) -> None:
     running.ask("agent", {"start_manager": True})
     agent, manager = running.wait_pid("agent"), running.wait_pid("manager")
     versions(running, 2)  # both have imported what they need
@@ -73,11 +75,14 @@ def test_a_successor_is_wholly_of_the_new_version(running: RunningHost, tmp_path
     assert versions(running, 4) == ["1 1"] * 2 + ["2 2"] * 2
 
 
-def test_a_manager_is_not_begun_by_halves(running: RunningHost, tmp_path: Path) -> None:
+def test_manager_is_not_started_with_mixed_versions(
+    running: RunningHost, tmp_path: Path
+) -> None:
     agent = running.wait_pid("agent")
     versions(running, 1)
     install(tmp_path / "programs", 2)
-    running.ask("agent", {"start_manager": True})  # this one has no time to pass on why not
+    # the agent is restarted before it can relay the error
+    running.ask("agent", {"start_manager": True})
     running.wait_pid("agent", agent)
     assert running.ask("agent", {"start_manager": True})["pids"][1]
     assert versions(running, 3) == ["1 1", "2 2", "2 2"]

@@ -1,4 +1,4 @@
-"""The host process with trivial children and a real etcd: restarts, roles, locks, the end."""
+"""The supervisor with trivial children and a real etcd: restarts, roles, locks, exit."""
 
 import json
 import os
@@ -30,7 +30,7 @@ def etcd_command(port: int) -> list[str]:
     ]
 
 
-def test_a_killed_child_has_one_successor_at_once(tmp_path: Path) -> None:
+def test_killed_child_is_restarted_once_without_delay(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         first = running.wait_pid("agent")
         os.kill(first, signal.SIGKILL)
@@ -41,7 +41,7 @@ def test_a_killed_child_has_one_successor_at_once(tmp_path: Path) -> None:
         assert (death["cause"], death["restart_in"]) == ("killed by SIGKILL", 0)
 
 
-def test_a_child_that_ends_by_itself_is_restarted_and_its_cause_logged(tmp_path: Path) -> None:
+def test_exited_child_is_restarted_and_the_cause_is_logged(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         first = running.wait_pid("agent")
         running.ask("agent", {"exit": 3})
@@ -50,7 +50,7 @@ def test_a_child_that_ends_by_itself_is_restarted_and_its_cause_logged(tmp_path:
         assert running.events("child exited unexpectedly")[0]["cause"] == "exit status 3"
 
 
-def test_the_manager_comes_and_goes_as_the_agent_asks(tmp_path: Path) -> None:
+def test_only_the_agent_starts_and_stops_the_manager(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         _, manager, _ = running.ask("agent", {"start_manager": True})["pids"]
         assert running.ask("agent", {"start_manager": True})["pids"][1] == manager
@@ -63,7 +63,7 @@ def test_the_manager_comes_and_goes_as_the_agent_asks(tmp_path: Path) -> None:
         assert roles(running) == {"manager": False, "etcd": None}
 
 
-def test_children_die_with_a_killed_host_and_return_with_the_next(tmp_path: Path) -> None:
+def test_children_exit_with_killed_supervisor_and_restart_with_it(tmp_path: Path) -> None:
     port = 21384
     with host(tmp_path) as running:
         running.ask("agent", {"start_manager": True})
@@ -80,13 +80,14 @@ def test_children_die_with_a_killed_host_and_return_with_the_next(tmp_path: Path
             assert state.joinpath("etcd").stat().st_mode & 0o777 == 0o700
             assert Path(f"/proc/{after[2]}/oom_score_adj").read_text() == lowest_oom_score()
             slack = [Path(f"/proc/{pid}/timerslack_ns").read_text().strip() for pid in after]
-            assert slack == ["50000", "50000", "1000000"]  # an agent's goes on to containers
+            # containers inherit the agent's value
+            assert slack == ["50000", "50000", "1000000"]
             assert again.ask("manager", {"stop_etcd": True})["pids"][2] is None
             assert not state.joinpath("etcd").exists()
             assert roles(again) == {"manager": True, "etcd": None}
 
 
-def test_a_killed_etcd_has_one_successor(tmp_path: Path) -> None:
+def test_killed_etcd_is_restarted_once(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         etcd = running.ask("agent", {"start_etcd": etcd_command(21385)})["pids"][2]
         again = running.ask("agent", {"start_etcd": etcd_command(21385)})["pids"][2]
@@ -98,7 +99,7 @@ def test_a_killed_etcd_has_one_successor(tmp_path: Path) -> None:
         assert gone(successor, 0)
 
 
-def test_systemd_is_told_once_the_agent_says_that_the_host_is_ready(
+def test_systemd_is_notified_when_the_agent_reports_ready(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
@@ -114,10 +115,10 @@ def test_systemd_is_told_once_the_agent_says_that_the_host_is_ready(
                 "the manager may not report that the host is ready: only the agent may"
             )
             assert running.ask("agent", {"ready": True}) == {}
-            assert systemd.recv(100) == b"READY=1"  # the first that is said
+            assert systemd.recv(100) == b"READY=1"  # the first notification
 
 
-def test_flags_for_once_are_not_repeated(tmp_path: Path) -> None:
+def test_one_time_etcd_flags_are_dropped_on_restart(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         order = {"start_etcd": etcd_command(21386), "once": ["--force-new-cluster"]}
         first = running.ask("agent", order)["pids"][2]
@@ -128,7 +129,7 @@ def test_flags_for_once_are_not_repeated(tmp_path: Path) -> None:
         assert "--force-new-cluster" not in json.dumps(roles(running))
 
 
-def test_a_program_that_is_not_there_is_refused_and_forgotten(tmp_path: Path) -> None:
+def test_missing_etcd_binary_is_reported_and_not_retried(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         reply = running.ask("agent", {"start_etcd": ["/nonexistent/etcd"]})
         assert "etcd cannot be started" in reply["error"]
@@ -146,7 +147,7 @@ def test_a_second_host_on_the_same_state_is_refused(tmp_path: Path) -> None:
         assert len(children_of(running.process.pid)) == 1
 
 
-def test_a_terminated_host_ends_its_children_in_order(tmp_path: Path) -> None:
+def test_terminated_supervisor_stops_its_children_in_order(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         running.ask("agent", {"start_manager": True})
         running.ask("agent", {"start_etcd": etcd_command(21387)})
@@ -166,10 +167,10 @@ def test_a_terminated_host_ends_its_children_in_order(tmp_path: Path) -> None:
         ("stopping", "killed by SIGPWR", b"EXTEND_TIMEOUT"),
     ],
 )
-def test_the_agent_hears_whether_the_machine_stops_too(
+def test_agent_stop_signal_shows_whether_the_machine_shuts_down(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str, cause: str, said: bytes
 ) -> None:
-    """Then its containers end in order with it; systemd waits for that."""
+    """On shutdown the agent stops its containers, and systemd waits for it."""
     program = tmp_path / "systemctl"
     program.write_text(f"#!/bin/sh\necho {state}\n")
     program.chmod(0o755)
@@ -185,7 +186,7 @@ def test_the_agent_hears_whether_the_machine_stops_too(
         assert (systemd.recv(100) if said else b"").startswith(said)
 
 
-def test_the_agent_gets_the_time_that_its_containers_need(
+def test_agent_can_extend_the_systemd_stop_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
@@ -214,7 +215,7 @@ def test_kept_descriptors_outlive_the_agent(tmp_path: Path) -> None:
         assert taken == {f"dns-{n:03}": f"dns-{n:03}" for n in range(300) if n != 7}
 
 
-def test_a_missing_program_is_named(tmp_path: Path) -> None:
+def test_missing_module_is_named_in_the_error(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         running.wait_pid("agent")
         running.end()
@@ -223,7 +224,7 @@ def test_a_missing_program_is_named(tmp_path: Path) -> None:
         assert "module manager.absent cannot be imported" in running.log.read_text()
 
 
-def test_an_image_with_threads_is_refused(tmp_path: Path) -> None:
+def test_preloaded_module_that_starts_threads_is_rejected(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         running.wait_pid("agent")
         running.end()
@@ -238,10 +239,10 @@ def roles(running: RunningHost) -> object:
 
 def children_of(pid: int) -> list[int]:
     text = Path(f"/proc/{pid}/task/{pid}/children").read_text()
-    return sorted(int(each) for each in text.split())
+    return sorted(int(child) for child in text.split())
 
 
 def lowest_oom_score() -> str:
-    """What -900 becomes here: without CAP_SYS_RESOURCE it is refused."""
+    """Return the result of setting -900, which needs CAP_SYS_RESOURCE."""
     script = "echo -900 2>/dev/null >/proc/self/oom_score_adj; cat /proc/self/oom_score_adj"
     return subprocess.run(["sh", "-c", script], capture_output=True, text=True).stdout

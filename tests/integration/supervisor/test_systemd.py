@@ -1,4 +1,4 @@
-"""Descriptors that outlive the host process: given to systemd, and handed to a successor."""
+"""Descriptors that outlive the supervisor: stored in systemd or passed across exec."""
 
 import os
 import socket
@@ -29,7 +29,7 @@ else:
 
 
 @pytest.mark.parametrize("names", [[], ["one"], ["one", "other", "third"]])
-def test_a_successor_has_what_was_handed_over(names: list[str]) -> None:
+def test_descriptors_are_inherited_across_exec(names: list[str]) -> None:
     script = _TWICE.replace("sys.argv[0]", repr(_TWICE))
     done = subprocess.run(
         [sys.executable, "-c", script, *names],

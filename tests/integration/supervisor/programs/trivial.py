@@ -1,6 +1,6 @@
-"""A child that does what the host's own client can do, on orders from a socket in `run`.
+"""A child process that calls the supervisor on commands from a socket in `run`.
 
-Agent and manager alike in these tests: it serves one JSON object a line and replies likewise.
+It stands in for both agent and manager. Requests and replies are one JSON object per line.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ async def _serve(config: HostConfig, name: str, control: SupervisorClient) -> in
 
 
 async def _need_time(control: SupervisorClient, order: dict[str, Any]) -> dict[str, Any]:
-    """From now on it outlives the signal of a shutdown, as an agent does."""
+    """Request more time and ignore the shutdown signal from now on, like an agent."""
     asyncio.get_running_loop().add_signal_handler(MACHINE_SHUTDOWN_SIGNAL, lambda: None)
     try:
         await control.need_time(order["need_time"])
