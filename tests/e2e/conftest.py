@@ -1,4 +1,4 @@
-"""The sandboxes that files of tests share, and an order of files in which they idle least."""
+"""Shared sandbox fixtures, and a test file order that minimizes their idle time."""
 
 import json
 import os
@@ -16,19 +16,19 @@ IMAGES = ("busybox-latest", "demo-sleep-1", "demo-web-1", "demo-web-2", "demo-fa
 
 @pytest.fixture(scope="session")
 def images() -> None:
-    """The demo images, built."""
+    """Build the demo images."""
     build_images()
 
 
 class SharedCluster:
-    """Runs from the first file that needs it to the last one: idle, it takes 8 % of a core."""
+    """A cluster that runs only while test files need it; idle, it uses 8% of a core."""
 
     def __init__(self, given: str | None) -> None:
         self._given = given
         self._running: Cluster | None = None
 
     def start(self) -> Cluster:
-        """Return the cluster that runs, or a new one."""
+        """Return the running cluster, starting it if needed."""
         if self._running is None:
             self._running = Cluster(self._given or f"e{os.getpid() % 100000}")
             try:
@@ -62,13 +62,13 @@ def shared_cluster(pytestconfig: pytest.Config) -> Iterator[SharedCluster]:
 
 @pytest.fixture(scope="module")
 def started_cluster(images: None, shared_cluster: SharedCluster) -> Cluster:
-    """Its name tells the users of this `cluster` from files with a `cluster` of their own."""
+    """Start the shared cluster; the fixture name identifies files that use it."""
     return shared_cluster.start()
 
 
 @pytest.fixture(scope="module")
 def cluster(started_cluster: Cluster) -> Cluster:
-    """Three managers and two workers, for the tests of several files."""
+    """Return the shared cluster of three managers and two workers."""
     return started_cluster
 
 
@@ -80,9 +80,9 @@ def _stop_unused_cluster(request: pytest.FixtureRequest, shared_cluster: SharedC
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the shared cluster's files, then those with their own hosts, then the shared host's.
+    """Order files: shared cluster first, then private hosts, then the shared host.
 
-    The last are short, so parallel workers end together.
+    The last group is short, so parallel workers finish together.
     """
     places = [n for n, item in enumerate(items) if Path(__file__).parent in item.path.parents]
     ours = [items[place] for place in places]
@@ -100,7 +100,7 @@ def _files_with(fixture: str, items: list[pytest.Item]) -> set[Path]:
 
 @pytest.fixture(scope="session")
 def shared_host(images: None) -> Iterator[Cluster]:
-    """One host in no cluster, for the tests of several files."""
+    """Yield a standalone host that test files share."""
     found = Cluster(f"b{os.getpid() % 100000}")
     try:
         found.up(1, 0, "--bare")
@@ -112,21 +112,21 @@ def shared_host(images: None) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def host(shared_host: Cluster) -> Cluster:
-    """One host in no cluster, without what other files' tests have left there."""
+    """Return the shared standalone host, cleaned of other files' leftovers."""
     eventually(lambda: _remove_containers(shared_host), lambda found: not found)
     while "Deleted" in shared_host.docker("m1", "system", "prune", "-f", "--volumes"):
-        continue  # an image's parents are dangling once it is gone
+        continue  # removing an image leaves its parents dangling
     return shared_host
 
 
 def _remove_containers(host: Cluster) -> list[str]:
     found = host.docker("m1", "ps", "-aq").split()
     if found:
-        host.run("m1", "rm", "-fv", *found)  # one may be on its way out already
+        host.run("m1", "rm", "-fv", *found)  # a removal may already be in progress
     return found
 
 
 @pytest.fixture
 def client(host: Cluster, tmp_path_factory: pytest.TempPathFactory) -> BuildKitClient:
-    """buildx for that host, as a user has it who has never built there."""
+    """Return a buildx client for the host, with a fresh Docker config."""
     return BuildKitClient(host, "m1", tmp_path_factory.mktemp("docker"))

@@ -1,4 +1,4 @@
-"""An image of Debian's PostgreSQL, nginx and Python, for tests that reach no registry."""
+"""An image with Debian's PostgreSQL, nginx and Python, for tests without a registry."""
 
 import hashlib
 import subprocess
@@ -45,7 +45,7 @@ def import_debian_image(cluster: Cluster, host: str) -> None:
 
 
 def debian_archive() -> Path:
-    """Return the image's files. They are kept until this file changes."""
+    """Return the image's root file system archive, cached until this file changes."""
     recipe = hashlib.sha256(Path(__file__).read_bytes()).hexdigest()[:16]
     archive = ROOT / "build" / "debian-image" / f"{recipe}.tar"
     if not archive.exists():

@@ -27,7 +27,7 @@ PATH=/run/programs/sbin:/run/programs/bin:$PATH exec tini -- dockerd --config-fi
 
 @contextmanager
 def docker_swarm(sandbox: Cluster) -> Iterator[Cluster]:
-    """Yield hosts of the same names and addresses, whose sockets are Docker's; m1 manages."""
+    """Yield the sandbox's hosts with Docker's sockets; m1 is the manager."""
     swarm = Cluster(sandbox.name)
     with ExitStack() as stack:
         for name, host in sandbox.hosts.items():
@@ -58,7 +58,7 @@ def _dockerd(sandbox: str, host: str) -> Iterator[str]:
             "log-level": "error",
         }
         if b"version 20." in subprocess.check_output([UNPACKED / "usr/sbin/dockerd", "-v"]):
-            settings["deprecated-key-path"] = f"{directory}/key.json"  # else in /etc/docker
+            settings["deprecated-key-path"] = f"{directory}/key.json"  # default: /etc/docker
         file.write_text(json.dumps(settings))
         command = [
             *("nsenter", f"--net=/run/netns/shoal-{sandbox}-{host}"),
@@ -69,7 +69,7 @@ def _dockerd(sandbox: str, host: str) -> Iterator[str]:
             try:
                 yield socket
             finally:
-                # The first process takes all others of its namespace along; then unshare ends.
+                # Killing PID 1 kills the whole PID namespace; then unshare exits.
                 children = Path(f"/proc/{unshare.pid}/task/{unshare.pid}/children").read_text()
                 os.kill(int(children or unshare.pid), signal.SIGKILL)
                 unshare.wait()

@@ -73,7 +73,7 @@ def test_user_is_added_signs_in_at_any_manager_and_is_removed(
     expect(guest.page.get_by_role("button", name="Sign in")).to_be_visible()
 
 
-def test_a_service_on_a_published_port_gets_nothing(
+def test_page_on_published_port_cannot_access_dashboard_session(
     cluster: Cluster, dashboard: Dashboard
 ) -> None:
     cluster.docker(
@@ -90,7 +90,8 @@ def test_a_service_on_a_published_port_gets_nothing(
         assert other.evaluate(HOSTILE_PAGE, dashboard.origin) == ["error", "refused", "", 0]
         frame = other.frame_locator("iframe").locator("html")
         expect(frame).to_have_js_property("baseURI", "chrome-error://chromewebdata/")
-        assert other.context.cookies() == []  # nor a secure one, for a service with TLS
+        # including secure cookies, which a TLS service would get
+        assert other.context.cookies() == []
         dashboard.page.reload()
         dashboard.await_state()
     finally:

@@ -22,7 +22,7 @@ def set_delay(dashboard: Dashboard, delay: str) -> None:
     dashboard.submit()
 
 
-def test_alerts_channels_and_silences_on_a_phone(
+def test_alerts_channels_and_silences_are_managed_on_a_phone(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
     dashboard.page.set_viewport_size(PHONE)
