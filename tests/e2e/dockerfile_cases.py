@@ -1,4 +1,4 @@
-"""Documented features of Dockerfiles for BuildKit, each with its result or refusal.
+"""Documented BuildKit Dockerfile features, each with its expected result or error.
 
 The context has these files:
 
@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 
 class Case(NamedTuple):
-    """What a Dockerfile has in a stage, and what a shell in the image then finds."""
+    """Dockerfile instructions, a shell command to run in the image, and its output."""
 
     dockerfile: str
     look: str
@@ -95,7 +95,7 @@ COMMANDS = [
     ),
     Case('SHELL ["/bin/awk"]\nRUN <<EOF\nBEGIN { print "awk" > "/r6" }\nEOF', "cat /r6", "awk"),
 ]
-"""Behind a stage `scripted`, whose script must leave nothing in its image."""
+"""Cases that follow a `scripted` stage, whose script must leave no files in its image."""
 
 VARIABLES = [
     Case("ENV v1=abc\nENV v1=new v2=$v1", 'echo "$v1 $v2"', "new abc"),
@@ -116,7 +116,7 @@ VARIABLES = [
     Case("ARG given=default\nENV l=$given", "echo $l", "from the client"),
     Case("ARG m=arg\nENV m=env\nENV n=$m", "echo $n", "env"),
 ]
-"""Built for linux/arm64 with `given`, behind `ARG one=1` and `ARG outside=$one-2`."""
+"""Built for linux/arm64 with `given`, after `ARG one=1` and `ARG outside=$one-2`."""
 
 SETTINGS = [
     ('CMD x\nCMD ["a", "$b"]', "Cmd", ["a", "$b"]),
@@ -135,7 +135,7 @@ SETTINGS = [
     ("ONBUILD COPY <<EOF /x\n$a\nEOF", "OnBuild", ["COPY <<EOF /x\n$a\nEOF"]),
     ('SHELL ["sh", "-c"]', "Shell", ["sh", "-c"]),
 ]
-"""Instructions behind the `COMMANDS`, with a key of the image's configuration and its value."""
+"""Instructions to follow `COMMANDS`, with the expected image config key and value."""
 
 REFUSALS = [
     ("# syntax=docker/dockerfile:2\nFROM scratch", "docker/dockerfile:2"),
@@ -157,7 +157,7 @@ REFUSALS = [
     ("FROM busybox\nONBUILD FROM x", "isn't allowed as an ONBUILD trigger"),
     ("FROM busybox\nCOPPY a /b", "did you mean COPY?"),
 ]
-"""Dockerfiles with a part of what the client then says."""
+"""Invalid Dockerfiles, each with a substring of the expected error."""
 
 REMOTE = [
     Case("ADD {url}/a.txt /u1/", "cat /u1/a.txt; stat -c :%a /u1/a.txt", "a:600"),
@@ -171,7 +171,7 @@ REMOTE = [
     Case("ADD --keep-git-dir=true {url}/x.git /u9", "ls -A /u9", ".git\nnew\nsub"),
     Case("ADD --checksum={commit} {url}/x.git#v1 /u10/", "ls -A /u10", "sub"),
 ]
-"""`url` is a web server, `digest` is that of its a.txt, `commit` begins the id of `v1`."""
+"""`url` is a web server, `digest` is that of its a.txt, `commit` is a prefix of `v1`'s ID."""
 
 REMOTE_REFUSALS = [
     ("ADD --checksum=sha256:{commit} {url}/a.txt /x", "has the checksum sha256:{digest}"),

@@ -1,4 +1,4 @@
-"""A firewall on a host of a sandbox."""
+"""A firewall on a sandbox host."""
 
 import subprocess
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from tests.e2e.cluster import Cluster
 
 @contextmanager
 def firewall(cluster: Cluster, host: str, rule: str) -> Iterator[None]:
-    """Apply a rule of nftables to what a host receives."""
+    """Apply an nftables rule to a host's incoming traffic."""
     nft = ("ip", "netns", "exec", cluster.hosts[host]["netns"], "nft")
     chain = f"chain input {{ type filter hook input priority 0; {rule}; }}"
     subprocess.run([*nft, f"table inet firewall {{ {chain}; }}"], check=True)

@@ -1,4 +1,4 @@
-"""Debian's registry on the own loopback of a sandbox's host."""
+"""Debian's registry on the loopback interface of a sandbox host."""
 
 import subprocess
 import time

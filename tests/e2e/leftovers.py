@@ -1,4 +1,4 @@
-"""What a host has that containers and networks leave: taken before and after, and compared."""
+"""Snapshots of host resources, to detect leaks from containers and networks."""
 
 import json
 import os
@@ -10,11 +10,11 @@ from tests.e2e.cluster import Cluster
 CGROUPS = Path("/sys/fs/cgroup")
 
 Things = dict[str, list[str]]
-"""Sorted lines, by what they are of."""
+"""Sorted lines by resource type."""
 
 
 def things(cluster: Cluster, host: str) -> Things:
-    """All that must be as before once the last container and network are gone."""
+    """Snapshot the resources that containers and networks must not leak."""
     netns = cluster.hosts[host]["netns"]
     directory = cluster.run_directory(host).parent
     devices = _links(netns)
@@ -40,7 +40,7 @@ def things(cluster: Cluster, host: str) -> Things:
 
 
 def store(cluster: Cluster, manager: str) -> list[str]:
-    """All keys of the store, but for those of writes and logs, which end by themselves."""
+    """Return all store keys, except the self-expiring mutation and log keys."""
     keys = cluster.etcdctl(
         cluster.etcd_directory(manager), "get", "--prefix", "", "--keys-only"
     ).split()
@@ -50,7 +50,7 @@ def store(cluster: Cluster, manager: str) -> list[str]:
 
 
 def descriptors(cluster: Cluster, host: str) -> dict[str, int]:
-    """How many each daemon has open."""
+    """Return the number of open file descriptors per daemon."""
     return {
         name: len(os.listdir(f"/proc/{pid}/fd"))
         for name, pid in cluster.pids(host).items()
@@ -59,7 +59,7 @@ def descriptors(cluster: Cluster, host: str) -> dict[str, int]:
 
 
 def memory(cluster: Cluster, host: str) -> dict[str, float]:
-    """Proportional set size of each daemon, in MB."""
+    """Return the proportional set size of each daemon, in MB."""
     found: dict[str, float] = {}
     for name, pid in cluster.pids(host).items():
         if pid:
@@ -70,11 +70,11 @@ def memory(cluster: Cluster, host: str) -> dict[str, float]:
 
 
 def difference(before: Things, after: Things) -> dict[str, dict[str, list[str]]]:
-    """What came and what went; empty where nothing did."""
+    """Return the added and removed lines per changed resource type."""
     found: dict[str, dict[str, list[str]]] = {}
     for kind, lines in after.items():
-        come = [each for each in lines if each not in before[kind]]
-        gone = [each for each in before[kind] if each not in lines]
+        come = [line for line in lines if line not in before[kind]]
+        gone = [line for line in before[kind] if line not in lines]
         if come or gone or lines != before[kind]:
             found[kind] = {"come": come, "gone": gone}
     return found
@@ -82,7 +82,7 @@ def difference(before: Things, after: Things) -> dict[str, dict[str, list[str]]]
 
 def _lines(*words: str) -> list[str]:
     done = subprocess.run(words, capture_output=True, text=True, timeout=30, check=True)
-    # Whether a bridge has a link that is up is not of its routes.
+    # Ignore the bridge's carrier state when comparing routes.
     return sorted(line.replace(" linkdown", "").strip() for line in done.stdout.splitlines())
 
 
@@ -104,8 +104,8 @@ def _mounts(cluster: Cluster, host: str, directory: Path) -> list[str]:
 
 
 def _cgroups(prefix: str) -> list[str]:
-    """Of containers: below each hierarchy's own directory of the instance."""
-    roots = [CGROUPS, *(each for each in CGROUPS.iterdir() if each.is_dir())]
+    """Return the instance's container cgroups in all hierarchies."""
+    roots = [CGROUPS, *(child for child in CGROUPS.iterdir() if child.is_dir())]
     return sorted(
         str(found.relative_to(CGROUPS))
         for root in roots
@@ -115,7 +115,7 @@ def _cgroups(prefix: str) -> list[str]:
 
 
 def _processes(directory: Path, netns: str) -> list[str]:
-    """Names of all that speak of the host's directory or are in its network namespace."""
+    """Name the processes that use the host's directory or network namespace."""
     wanted = (Path("/run/netns") / netns).stat().st_ino
     found = []
     for entry in Path("/proc").iterdir():
@@ -132,7 +132,7 @@ def _processes(directory: Path, netns: str) -> list[str]:
 
 
 def _folders(directory: Path) -> list[str]:
-    """Everything in the host's directories, but for the store and the logs of ended tasks."""
+    """List the host's files, except the store and the logs of ended tasks."""
     kept = (("state", "etcd"), ("state", "task-logs"))
-    found = (each.relative_to(directory) for each in directory.rglob("*"))
-    return sorted(str(each) for each in found if each.parts[:2] not in kept)
+    found = (path.relative_to(directory) for path in directory.rglob("*"))
+    return sorted(str(path) for path in found if path.parts[:2] not in kept)

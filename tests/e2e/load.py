@@ -1,10 +1,10 @@
-"""Requests without a pause, and how many failed: a program, and the tests' hold on it.
+"""An HTTP load generator that counts failures, and its wrapper for tests.
 
-`load.py ADDRESS PORT FLOWS PAUSE` asks until its standard input ends, with some threads that
-open a connection a request and some that keep theirs for twenty, then prints one JSON object.
-Each line of its input is a number: it says when so many more were answered. It needs nothing
-but Python, so that it runs inside any network namespace. FLOWS is the file in which the kernel
-tells of that namespace's flows that leads to the backends: who a request that failed was for.
+`load.py ADDRESS PORT FLOWS PAUSE` sends requests until stdin closes, then prints one JSON
+object. Some threads open a connection per request; others reuse one for twenty. Each input line
+is a number: it prints a line after that many more responses. It needs only Python, so it runs
+in any network namespace. FLOWS is the conntrack file of the namespace that selects backends; it
+identifies the backend of a failed request.
 """
 
 import http.client
@@ -30,7 +30,7 @@ UNKNOWN = "?"
 
 
 class Failure(NamedTuple):
-    """A request that failed: when it was begun (`time.monotonic`), how, and who it was for."""
+    """A failed request: its start time (`time.monotonic`), error and backend."""
 
     begun: float
     error: str
@@ -38,11 +38,11 @@ class Failure(NamedTuple):
 
 
 class Load:
-    """Load on an address for as long as a `with` block lasts.
+    """A context manager that generates load on an address.
 
     Args:
-        pid: from the network namespace of this process; 0 is this machine's own.
-        router: the process in whose namespace the backends are chosen, if that is another.
+        pid: a process whose network namespace sends the requests; 0 for the current one.
+        router: a process in the namespace that selects backends, if it differs.
         pause: seconds between two requests of each thread.
     """
 
@@ -58,8 +58,8 @@ class Load:
 
     @property
     def failures(self) -> dict[str, int]:
-        """What went wrong, and how often."""
-        return dict(Counter(each.error for each in self.lost))
+        """Return the count of each error."""
+        return dict(Counter(failure.error for failure in self.lost))
 
     def __enter__(self) -> Self:
         self._running = subprocess.Popen(
@@ -69,7 +69,7 @@ class Load:
         return self
 
     def await_answers(self, count: int) -> None:
-        """Return once so many more requests were answered."""
+        """Wait for `count` more successful responses."""
         assert self._running.stdin is not None
         self._running.stdin.write(f"{count}\n")
         self._running.stdin.flush()
@@ -88,11 +88,11 @@ class Load:
         told, _ = self._running.communicate(timeout=30)
         found: dict[str, Any] = json.loads(told)
         self.answered = found["answered"]
-        self.lost = [Failure(*each) for each in found["lost"]]
+        self.lost = [Failure(*fields) for fields in found["lost"]]
 
 
 class _Line(http.client.HTTPConnection):
-    """A connection whose own port is known before anything is sent."""
+    """A connection whose source port is known before it connects."""
 
     source = 0
 
@@ -106,7 +106,7 @@ class _Line(http.client.HTTPConnection):
 
 
 class _Client:
-    """One thread's requests, so many a connection."""
+    """One thread's client, with a fixed number of requests per connection."""
 
     def __init__(self, address: str, port: int, kept: int, flows: str, pause: float) -> None:
         self._address = address
@@ -118,7 +118,7 @@ class _Client:
         self.lost: list[Failure] = []
 
     def ask(self, end: threading.Event) -> None:
-        """Ask until the end."""
+        """Send requests until `end` is set."""
         while not end.is_set():
             line = _Line(self._address, self._port)
             for _ in range(self._kept):
@@ -129,7 +129,7 @@ class _Client:
             line.close()
 
     def _request(self, line: _Line) -> bool:
-        """Whether the connection may be kept."""
+        """Send one request and return whether the connection can be reused."""
         begun = time.monotonic()
         try:
             line.request("GET", "/", headers={"Connection": "keep-alive"})
@@ -145,7 +145,7 @@ class _Client:
         return kept
 
     def _backend(self, source: int) -> str:
-        """Who the kernel sent the flow from that port to."""
+        """Return the backend that conntrack shows for a source port."""
         wanted = f"dst={self._address} sport={source} dport={self._port} "
         for flow in self._flows.read_text().splitlines():
             if wanted in flow:
@@ -158,7 +158,7 @@ def _answered(clients: Sequence[_Client]) -> int:
 
 
 def _tell(holds: Callable[[], bool]) -> None:
-    """Say that it holds, or that it does not even after a while."""
+    """Wait for a condition and print whether it was met in time."""
     deadline = time.monotonic() + PATIENCE
     while not holds() and time.monotonic() < deadline:
         time.sleep(0.01)
@@ -166,7 +166,7 @@ def _tell(holds: Callable[[], bool]) -> None:
 
 
 def main(address: str, port: int, flows: str, pause: float) -> None:
-    """Ask until standard input ends; says `answered` after the first answers and when asked."""
+    """Send requests until stdin closes; print `answered` at first and on demand."""
     end = threading.Event()
     clients = [
         _Client(address, port, 1 if n < SHORT else KEPT, flows, pause)
@@ -183,7 +183,7 @@ def main(address: str, port: int, flows: str, pause: float) -> None:
     for thread in threads:
         thread.join()
     answered = _answered(clients)
-    lost = [each for client in clients for each in client.lost]
+    lost = [failure for client in clients for failure in client.lost]
     print(json.dumps({"answered": answered, "lost": lost}))  # noqa: T201
 
 

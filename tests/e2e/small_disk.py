@@ -1,4 +1,4 @@
-"""A sandbox on a file system of its own, which tests can fill."""
+"""A sandbox on its own file system, which tests can fill."""
 
 import os
 import shutil
@@ -14,7 +14,7 @@ from tests.e2e.cluster import Cluster, eventually
 
 
 class SmallDisk(Cluster):
-    """A cluster on a file system of 400 MB for each manager."""
+    """A cluster on a file system with 400 MB per manager."""
 
     def __init__(self, mount: Path) -> None:
         super().__init__(f"f{os.getpid() % 100000}")
@@ -26,7 +26,7 @@ class SmallDisk(Cluster):
         return super().sandbox(*words, "--dir", str(self._mount), seconds=seconds)
 
     def fill(self) -> None:
-        """Leave no byte free."""
+        """Fill the file system completely."""
         with self._filler.open("ab", buffering=0) as file:
             for size in (1 << 20, 1 << 12):
                 try:
@@ -55,7 +55,7 @@ class SmallDisk(Cluster):
 
 @contextmanager
 def small_disk(workers: int, managers: int = 1) -> Iterator[SmallDisk]:
-    """Run the hosts, with the image `busybox`."""
+    """Start the hosts and load the `busybox` image."""
     with tempfile.TemporaryDirectory(prefix="disk") as place:
         size = f"size={400 * managers}m"
         subprocess.run(["mount", "-t", "tmpfs", "-o", size, "none", place], check=True)

@@ -1,4 +1,4 @@
-"""`shoal access` and the stock clients: a deployer works from outside, within the limits."""
+"""Tests for `shoal access`: a remote deployer with stock clients, and the role's limits."""
 
 import json
 import shlex
@@ -48,13 +48,15 @@ def docker(laptop: BuildKitClient, line: str) -> str:
     return (done.stdout + done.stderr).strip()
 
 
-def test_a_deployer_works_on_any_host(cluster: Cluster, laptop: BuildKitClient) -> None:
+def test_deployer_manages_containers_on_any_node(
+    cluster: Cluster, laptop: BuildKitClient
+) -> None:
     assert docker(laptop, "run --rm -v /data busybox echo hello") == "hello"
     file = laptop.config / "input"
     file.write_bytes(bytes(1_000_000))
     cluster.docker("w1", "run", "-d", "--name=access-plain", "busybox", "sleep", "999")
     try:
-        # The search for a container on other hosts gives up on one that is slow to answer.
+        # The container lookup on other nodes times out if a node responds slowly.
         eventually(
             lambda: laptop.run("docker", "cp", file, "access-plain:/input"),
             lambda done: done.returncode == 0,
@@ -70,7 +72,7 @@ def test_a_deployer_works_on_any_host(cluster: Cluster, laptop: BuildKitClient) 
     )
 
 
-def test_a_deployer_gets_no_host_mount(cluster: Cluster, laptop: BuildKitClient) -> None:
+def test_deployer_is_denied_host_access(cluster: Cluster, laptop: BuildKitClient) -> None:
     directory = cluster.run_directory("w1").parent / "access-bound"
     directory.mkdir()
     bind = f"-o type=none -o o=bind -o device={directory}"
@@ -107,7 +109,7 @@ def test_a_deployer_gets_no_host_mount(cluster: Cluster, laptop: BuildKitClient)
         directory.rmdir()
 
 
-def test_a_deployer_gets_no_macvlan_network_or_volume_password(
+def test_deployer_is_denied_macvlan_networks_and_volume_passwords(
     cluster: Cluster, laptop: BuildKitClient, tmp_path: Path
 ) -> None:
     share = "target=/n,source=nas,volume-opt=type=cifs,volume-opt=o=password=hush"
@@ -137,7 +139,7 @@ def test_a_deployer_gets_no_macvlan_network_or_volume_password(
         cluster.docker("m1", "service", "rm", "nas")
 
 
-def test_deployer_removes_no_host_volume_and_gets_no_service_by_its_removal(
+def test_deployer_cannot_remove_host_volume_or_update_its_service(
     cluster: Cluster, laptop: BuildKitClient, tmp_path: Path
 ) -> None:
     admin = partial(cluster.docker, "m1")
@@ -161,7 +163,9 @@ def test_deployer_removes_no_host_volume_and_gets_no_service_by_its_removal(
         admin("network", "rm", "access-config")
 
 
-def test_a_deployers_builds_are_confined(laptop: BuildKitClient, tmp_path: Path) -> None:
+def test_deployer_cannot_build_with_host_network(
+    laptop: BuildKitClient, tmp_path: Path
+) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN touch /access\n")
     assert REFUSED in laptop.build(tmp_path, "", "--network=host").stderr
     classic = laptop.run(
@@ -211,7 +215,7 @@ def test_a_deployer_cannot_replace_the_image_of_a_privileged_service(
 
 
 @needs_sshd
-def test_docker_and_the_dashboard_over_ssh(
+def test_docker_and_dashboard_work_over_ssh(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run = tmp_path / "run"

@@ -1,4 +1,4 @@
-"""Machines that were there before the cluster, on a LAN within its hosts' pool."""
+"""Tests for an existing LAN whose subnet lies within the cluster's address pool."""
 
 import os
 import subprocess
@@ -17,7 +17,7 @@ LAN = "10.129.7.0/24"
 
 @pytest.fixture
 def on_a_lan(images: None) -> Iterator[Cluster]:
-    """Two hosts in no cluster, with a second network of their own between them."""
+    """Yield two standalone hosts connected by a second, private network."""
     found = Cluster(f"a{os.getpid() % 100000}")
     try:
         found.up(1, 1, "--bare")
@@ -36,7 +36,7 @@ def ip(netns: str, *words: str) -> None:
 
 
 def subnet_of(cluster: Cluster, host: str) -> str:
-    """Of the host's containers; empty while it has none."""
+    """Return the host's container subnet, or an empty string."""
     form = "{{range .IPAM.Config}}{{.Subnet}}{{end}}"
     return cluster.docker(
         host, "network", "inspect", "-f", form, "docker_gwbridge", check=False
@@ -47,7 +47,7 @@ def message(cluster: Cluster) -> str:
     return cluster.docker("m1", "node", "inspect", "-f", "{{.Status.Message}}", "w1")
 
 
-def test_containers_reach_the_lan_that_was_there_first(on_a_lan: Cluster) -> None:
+def test_container_subnets_avoid_existing_lan(on_a_lan: Cluster) -> None:
     cluster = on_a_lan
     address = cluster.hosts["m1"]["address"]
     cluster.docker("m1", "swarm", "init", "--advertise-addr", address)
@@ -55,7 +55,7 @@ def test_containers_reach_the_lan_that_was_there_first(on_a_lan: Cluster) -> Non
     cluster.docker("w1", "swarm", "join", "--token", token, f"{address}:2377")
     cluster.docker("m1", "network", "create", "-d", "overlay", "--subnet", "10.155.7.0/24", "x")
     cluster.docker("m1", "network", "rm", "x")
-    # as clusters of earlier versions have it
+    # the subnet that earlier versions used
     cluster.docker("m1", "network", "rm", "ingress", stdin="y\n")
     pool = ("--ingress", "--subnet", "10.128.0.0/9")
     cluster.docker("m1", "network", "create", "-d", "overlay", *pool, "ingress")

@@ -1,4 +1,4 @@
-"""An app whose services use their own names before they are healthy, and fixed addresses."""
+"""Tests for services that resolve their own names before healthy, and static addresses."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -91,7 +91,7 @@ def test_own_names_and_fixed_addresses_work_across_nodes(
 
     client = partial(inside, cluster, "m1", service_name(APP, CLIENT))
     assert "172.29.7." in client(f"nslookup -type=a {CLIENT}.")
-    for node in ("w1", "m1", "w2"):  # from another node to the client's, and away again
+    for node in ("w1", "m1", "w2"):  # move to the client's node and away again
         deploy(cluster, tmp_path, node)
         fixed = partial(inside, cluster, node, f"{APP}_fixed")
         name = fixed("hostname")

@@ -1,4 +1,4 @@
-"""`shoal deploy` and `docker stack deploy` take turns with one app, and share its history."""
+"""`shoal deploy` and `docker stack deploy` alternate on one app and share its history."""
 
 import os
 import subprocess
@@ -46,7 +46,11 @@ def folder(cluster: Cluster, tmp_path: Path) -> Iterator[Path]:
 
 def containers(cluster: Cluster) -> set[str]:
     listing = ("ps", "-aq", "--filter", f"label=com.docker.stack.namespace={APP}")
-    return {one for host in cluster.hosts for one in cluster.docker(host, *listing).split()}
+    return {
+        container
+        for host in cluster.hosts
+        for container in cluster.docker(host, *listing).split()
+    }
 
 
 def shoal(cluster: Cluster, host: str, *words: str, succeeds: bool = True) -> str:
@@ -67,7 +71,7 @@ def key_of_web(cluster: Cluster) -> str:
     return cluster.docker("w1", "exec", web, "cat", "/run/secrets/key")
 
 
-def test_taking_over_restarts_nothing_and_a_rollback_brings_the_secret_back(
+def test_takeover_restarts_nothing_and_rollback_restores_secret(
     cluster: Cluster, folder: Path
 ) -> None:
     file = str(folder / "compose.yaml")
@@ -81,7 +85,7 @@ def test_taking_over_restarts_nothing_and_a_rollback_brings_the_secret_back(
     assert key_of_web(cluster) == "second"
     cluster.docker("m1", "stack", "deploy", "-c", file, APP)
     versions = cluster.call("m1", f"/shoal/v1/apps/{APP}/history")
-    assert [(one["Source"], one["Changes"]) for one in versions] == [
+    assert [(version["Source"], version["Changes"]) for version in versions] == [
         ("docker", ["db: added", "web: added"]),
         ("shoal deploy", ["db: update config, rollback config"]),
         ("shoal deploy", ["web: secrets"]),

@@ -1,4 +1,4 @@
-"""Who did what, and being told of a failure, through the finished programs."""
+"""End-to-end tests for the audit log and alerts."""
 
 import json
 import subprocess
@@ -25,9 +25,11 @@ def audit(cluster: Cluster, *words: str) -> list[Any]:
     return [json.loads(line) for line in shoal(cluster, "audit", "--json", *words).splitlines()]
 
 
-def test_the_audit_log_has_the_cluster_and_all_hosts(cluster: Cluster, tmp_path: Path) -> None:
+def test_audit_log_covers_cluster_and_all_nodes(cluster: Cluster, tmp_path: Path) -> None:
     socket = cluster.hosts["m1"]["docker_host"].removeprefix("unix://")
-    for_curl = [f"-v{one}:{one}:ro" for one in ("/usr", "/lib", "/lib64") if Path(one).exists()]
+    for_curl = [
+        f"-v{path}:{path}:ro" for path in ("/usr", "/lib", "/lib64") if Path(path).exists()
+    ]
     cluster.docker("w1", "run", "-d", "--name=audited", "-eA=t0ken", "busybox", "sleep", "600")
     try:
         eventually(lambda: cluster.run("m1", "exec", "audited", "echo", "t0ken").stdout, bool)
@@ -49,12 +51,16 @@ def test_the_audit_log_has_the_cluster_and_all_hosts(cluster: Cluster, tmp_path:
         cluster.docker("w1", "rm", "-f", "audited")
     entries = eventually(
         lambda: audit(cluster, "audited"),
-        lambda seen: any(one.get("Host") == "w1" for one in seen),
+        lambda seen: any(entry.get("Host") == "w1" for entry in seen),
     )
     assert "t0ken" not in str(entries)
-    done = [one for one in entries if not one.get("Error")]  # not the tries that were repeated
-    callers = {(one["Kind"], one["Action"], one.get("Host")): one["Caller"] for one in done}
-    assert {key: (one["Kind"], one["Origin"]) for key, one in callers.items()} == {
+    done = [
+        entry for entry in entries if not entry.get("Error")
+    ]  # skip attempts that were retried
+    callers = {
+        (entry["Kind"], entry["Action"], entry.get("Host")): entry["Caller"] for entry in done
+    }
+    assert {key: (caller["Kind"], caller["Origin"]) for key, caller in callers.items()} == {
         ("container", "create", "w1"): ("user", "w1"),
         ("container", "start", "w1"): ("user", "w1"),
         ("container", "exec", "w1"): ("user", "m1"),
@@ -84,11 +90,13 @@ def webhook(cluster: Cluster) -> Iterator[HttpReceiver]:
         shoal(cluster, "alerts", "set", "--delay=15s", "--repeat=4h")
 
 
-def test_a_crash_is_told_with_its_log_and_its_end(
+def test_crash_alert_includes_logs_and_is_resolved(
     cluster: Cluster, webhook: HttpReceiver
 ) -> None:
     def told(status: str) -> list[Any]:
-        return [one for one in webhook.alerts("service/alerted") if one["status"] == status]
+        return [
+            notice for notice in webhook.alerts("service/alerted") if notice["status"] == status
+        ]
 
     cluster.docker(
         *("m1", "service", "create", "-d", "--no-resolve-image", "--name=alerted"),
@@ -97,20 +105,23 @@ def test_a_crash_is_told_with_its_log_and_its_end(
     try:
         alert = eventually(
             lambda: [
-                one
-                for one in told("firing")
-                if "no database" in one["logs"] and one["exit_code"] == 3
+                notice
+                for notice in told("firing")
+                if "no database" in notice["logs"] and notice["exit_code"] == 3
             ],
             bool,
         )[0]
     finally:
         cluster.docker("m1", "service", "rm", "alerted")
-    eventually(lambda: [one["id"] for one in told("resolved")], lambda ids: alert["id"] in ids)
+    eventually(
+        lambda: [notice["id"] for notice in told("resolved")], lambda ids: alert["id"] in ids
+    )
     assert webhook.requests[0].headers["Authorization"] == "Bearer t0ken"
     wanted = {"service create", "task fail", "alert resolve", "service remove"}
     eventually(
         lambda: {
-            f"{one['Kind']} {one['Action']}" for one in audit(cluster, "--timeline", "alerted")
+            f"{entry['Kind']} {entry['Action']}"
+            for entry in audit(cluster, "--timeline", "alerted")
         },
         wanted.issubset,
     )

@@ -1,4 +1,4 @@
-"""Bad input on a real host's socket: a 4xx with a sentence, and the daemons are as before."""
+"""Bad input on a real host's socket gets a 4xx with a message and harms no daemon."""
 
 import gzip
 import json
@@ -55,7 +55,7 @@ RAW = {
 
 @pytest.fixture
 def sock(host: Cluster) -> Iterator[Path]:
-    """The socket of a host in no cluster that has a container; it is as before at the end."""
+    """Yield the socket of a standalone host; check afterwards that it is unchanged."""
     path = Path(host.hosts["m1"]["docker_host"].removeprefix("unix://"))
     host.docker("m1", "run", "-d", "--name", "victim", "busybox", "sleep", "3600")
     daemons, things = host.daemons("m1"), counts(path)
@@ -70,7 +70,7 @@ def sock(host: Cluster) -> Iterator[Path]:
 
 
 def counts(sock: Path) -> dict[str, int]:
-    """How many things of each kind the host has."""
+    """Return the host's object counts by type."""
     volumes = len(ask(sock, "GET", "/volumes").said["Volumes"])
     lists = {"volumes": volumes}
     for path in ("/containers/json?all=1", "/networks", "/images/json"):
@@ -83,7 +83,7 @@ def resident(pid: int) -> int:
 
 
 def judge(answer: Answer, asked: object, *, head: bool = False) -> None:
-    """Any answer but one that says that we broke; to HEAD one without a word."""
+    """Assert that a response is a success or a well-formed error, never a 500."""
     assert answer.status, f"no answer to {asked}"
     if answer.status >= 400:
         assert answer.status in (400, 401, 403, 404, 409, 501, 503), (asked, answer)
@@ -92,7 +92,7 @@ def judge(answer: Answer, asked: object, *, head: bool = False) -> None:
 
 
 def clean_up(sock: Path, path: str, answer: Answer) -> None:
-    """Take away what was made of a strange body that was no wrong one."""
+    """Remove the object that an unusual but valid body created."""
     if answer.status != 201 or path.endswith("/exec"):
         return
     kind = path.split("/")[1]
@@ -104,7 +104,8 @@ def sample(entry: Entry) -> list[tuple[str, bytes]]:
     assert entry.model is not None
     every = list(spoil(entry.model, entry.example.body))
     return [
-        (one.path, one.body) for one in random.Random(2).sample(every, min(SHARE, len(every)))
+        (spoiled.path, spoiled.body)
+        for spoiled in random.Random(2).sample(every, min(SHARE, len(every)))
     ]
 
 
@@ -116,13 +117,13 @@ def post_sample(sock: Path, entry: Entry) -> None:
             clean_up(sock, entry.path, answer)
 
 
-def test_bodies(sock: Path) -> None:
+def test_malformed_bodies_cause_no_server_error(sock: Path) -> None:
     for entry in HOST:
         if entry.model is not None:
             post_sample(sock, entry)
 
 
-def test_path_variables_queries_and_filters(sock: Path) -> None:
+def test_bad_paths_queries_and_filters_cause_no_server_error(sock: Path) -> None:
     for entry in HOST:
         method = entry.route.method
         for path in entry.bad_paths():
@@ -130,13 +131,13 @@ def test_path_variables_queries_and_filters(sock: Path) -> None:
 
 
 @pytest.mark.parametrize("what", RAW)
-def test_no_request_at_all(sock: Path, what: str) -> None:
+def test_malformed_or_oversized_http_requests_get_400(sock: Path, what: str) -> None:
     answer = raw(sock, *RAW[what])
     assert answer.status == 400, what
     assert refusal_fault(400, answer.said) == ""
 
 
-def test_half_open_connections_hold_nobody_up(sock: Path) -> None:
+def test_half_open_connections_do_not_block_other_clients(sock: Path) -> None:
     begun = [connected(sock) for _ in range(600)]
     for number, line in enumerate(begun):
         if number % 3 == 1:
@@ -155,7 +156,7 @@ def test_half_open_connections_hold_nobody_up(sock: Path) -> None:
     assert ask(sock, "GET", "/info").status == 200
 
 
-def test_a_refused_container_leaves_no_volume(sock: Path) -> None:
+def test_rejected_container_leaves_no_volume(sock: Path) -> None:
     mounts = [
         {"Type": "volume", "Source": "fresh", "Target": "/a"},
         {"Type": "volume", "Target": "/b"},
@@ -168,10 +169,10 @@ def test_a_refused_container_leaves_no_volume(sock: Path) -> None:
     assert "bind source path does not exist: /no/such/place" in answer.said["message"]
 
 
-def test_a_cluster_is_as_before(cluster: Cluster) -> None:
+def test_bad_input_leaves_cluster_unchanged(cluster: Cluster) -> None:
     path = Path(cluster.hosts["m2"]["docker_host"].removeprefix("unix://"))
     before = cluster.docker("m2", "service", "ls", "-q"), cluster.daemons("m2")
-    # What these accept would stay for other tests; the manager's unit tests send it.
+    # Accepted input here would affect other tests; the manager's unit tests cover these.
     lasting = ("/swarm/", "/networks/", "/internal", "/shoal/v1/ingress", "/shoal/v1/dashboard")
     for entry in CLUSTER:
         if entry.model is not None and not entry.path.startswith(lasting):

@@ -1,4 +1,4 @@
-"""`docker build` of the stock CLI on one host."""
+"""Tests for `docker build` with the stock CLI on one host."""
 
 import json
 import os
@@ -45,7 +45,7 @@ def context(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_an_image_of_two_stages(host: Cluster, context: Path) -> None:
+def test_two_stage_image_is_built_and_cached(host: Cluster, context: Path) -> None:
     before = set(host.docker("m1", "images", "-aq").split())
     command = ("build", "--build-arg", "greeting=hi", "-t", "built:1", str(context))
     said = host.docker("m1", *command)
@@ -65,7 +65,9 @@ def test_an_image_of_two_stages(host: Cluster, context: Path) -> None:
     assert set(host.docker("m1", "images", "-aq").split()) <= before
 
 
-def test_steps_count_for_no_images_of_their_own(host: Cluster, tmp_path: Path) -> None:
+def test_intermediate_images_are_not_counted_in_disk_usage(
+    host: Cluster, tmp_path: Path
+) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo some > /text\nCMD true\n")
     host.docker("m1", "build", "-t", "stepped:1", str(tmp_path))
     shown = set(host.docker("m1", "images", "-q", "--no-trunc").split())
@@ -76,7 +78,7 @@ def test_steps_count_for_no_images_of_their_own(host: Cluster, tmp_path: Path) -
     host.docker("m1", "rmi", "stepped:1")
 
 
-def test_what_fails_says_so(host: Cluster, tmp_path: Path) -> None:
+def test_failed_step_and_parse_error_are_reported(host: Cluster, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo before; exit 4\n")
     failed = host.run("m1", "build", str(tmp_path))
     assert failed.returncode == 4
@@ -84,14 +86,14 @@ def test_what_fails_says_so(host: Cluster, tmp_path: Path) -> None:
     assert "The command '/bin/sh -c echo before; exit 4' returned a non-zero code: 4" in (
         failed.stderr
     )
-    [left] = host.docker("m1", "ps", "-aq").split()  # to be looked into, as with Docker
+    [left] = host.docker("m1", "ps", "-aq").split()  # kept for debugging, as in Docker
     host.docker("m1", "rm", left)
     (tmp_path / "Dockerfile").write_text("FROM busybox\nFOO\n")
     refused = host.docker("m1", "build", str(tmp_path), check=False)
     assert "dockerfile parse error on line 2: unknown instruction: FOO" in refused
 
 
-def test_a_context_cannot_reach_out_of_itself(host: Cluster, tmp_path: Path) -> None:
+def test_copy_cannot_escape_build_context(host: Cluster, tmp_path: Path) -> None:
     (tmp_path / "inner").mkdir()
     (tmp_path / "inner" / "up").symlink_to("../../../../../../../../etc")
     (tmp_path / "host").symlink_to("/etc/hostname")
@@ -104,7 +106,7 @@ def test_a_context_cannot_reach_out_of_itself(host: Cluster, tmp_path: Path) -> 
         assert reason in host.docker("m1", "build", str(tmp_path), check=False)
 
 
-def test_a_client_that_leaves_ends_its_build(host: Cluster, tmp_path: Path) -> None:
+def test_client_disconnect_cancels_build(host: Cluster, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN sleep 50\n")
     command = ["docker", "-H", host.hosts["m1"]["docker_host"], "build", str(tmp_path)]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, env=os.environ) as client:
@@ -117,7 +119,7 @@ def _built(host: Cluster, context: Path) -> str:
     return host.docker("m1", "build", "-q", str(context))
 
 
-def test_a_build_whose_agent_dies_leaves_nothing(host: Cluster, tmp_path: Path) -> None:
+def test_agent_crash_during_build_leaves_no_containers(host: Cluster, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN sleep 50\n")
     command = ["docker", "-H", host.hosts["m1"]["docker_host"], "build", str(tmp_path)]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):

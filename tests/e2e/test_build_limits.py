@@ -1,4 +1,4 @@
-"""Input that is too large or too deep gets a clear refusal."""
+"""Build input that is too large or too deeply nested is rejected with a clear error."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(120)]
 DEEP = "d/" * 1100
 
 
-def test_arguments_that_multiply_are_refused(client: BuildKitClient, tmp_path: Path) -> None:
+def test_excessive_arg_expansion_is_rejected(client: BuildKitClient, tmp_path: Path) -> None:
     lines = (f"ARG A={'x' * 1000}", *["ARG A=$A$A"] * 9, *["ARG B=x$A"] * 20, "FROM busybox")
     (tmp_path / "Dockerfile").write_text("\n".join(lines))
     assert "variables expand to more than 8 MiB" in client.build(tmp_path, "").stderr

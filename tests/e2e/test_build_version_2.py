@@ -37,19 +37,23 @@ async def post(host: Cluster, body: bytes = b"", **query: str) -> list[dict[str,
 
 
 def output_of(messages: list[dict[str, Any]]) -> bytes:
-    traces = [each["aux"] for each in messages if each.get("id") == "moby.buildkit.trace"]
-    updates = [control_pb2.StatusResponse.FromString(base64.b64decode(each)) for each in traces]
+    traces = [
+        message["aux"] for message in messages if message.get("id") == "moby.buildkit.trace"
+    ]
+    updates = [
+        control_pb2.StatusResponse.FromString(base64.b64decode(trace)) for trace in traces
+    ]
     return b"".join(line.msg for update in updates for line in update.logs)
 
 
-async def test_context_in_the_request_body(host: Cluster) -> None:
+async def test_context_is_read_from_request_body(host: Cluster) -> None:
     messages = await post(host, ARCHIVE, t="version:2", buildargs='{"WORD": "body"}')
     assert output_of(messages) == b"body uploaded\n"
     image_id = host.docker("m1", "inspect", "-f{{.Id}}", "version:2")
     assert messages[-1] == {"id": "moby.image.id", "aux": {"ID": image_id}}
 
 
-async def test_context_in_a_second_request(host: Cluster) -> None:
+async def test_context_is_read_from_separate_upload_request(host: Cluster) -> None:
     async with asyncio.TaskGroup() as group:
         group.create_task(post(host, ARCHIVE, buildid="upload-request:paired"))
         [message] = await post(host, remote="upload-request", buildid="paired", q="1")
@@ -57,7 +61,7 @@ async def test_context_in_a_second_request(host: Cluster) -> None:
     assert host.docker("m1", "run", "--rm", image_id, "cat", "/b") == "uploaded"
 
 
-async def test_context_from_the_clients_session(host: Cluster, tmp_path: Path) -> None:
+async def test_context_is_read_from_client_session(host: Cluster, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_bytes(DOCKERFILE + b"; exit 3")
     (tmp_path / "a").write_text("served")
     url, server = host.hosts["m1"]["docker_host"], session_server()

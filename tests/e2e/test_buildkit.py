@@ -1,4 +1,4 @@
-"""Builds by BuildKit's protocol, with buildx."""
+"""Tests for builds over the BuildKit protocol, with buildx."""
 
 import json
 from pathlib import Path
@@ -22,7 +22,7 @@ CMD cat said; find context -type f | sort; stat -c %a context/run; readlink cont
 """
 
 
-def test_an_image_and_its_progress(
+def test_build_produces_image_and_progress_output(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text(DOCKERFILE)
@@ -54,10 +54,10 @@ def test_an_image_and_its_progress(
     assert again.stderr.count("CACHED") >= 3
 
 
-def test_a_failed_build_is_no_success(
+def test_failed_build_reports_error_and_keeps_old_tag(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
-    """The image that had the name keeps it, and the client learns which step failed and why."""
+    """The tag stays on the old image; the client sees which step failed and why."""
     (tmp_path / "Dockerfile").write_text("FROM busybox\nCMD echo old\n")
     assert client.build(tmp_path, "kit:old").returncode == 0
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo last words; exit 7\n")
@@ -68,7 +68,7 @@ def test_a_failed_build_is_no_success(
     assert host.docker("m1", "run", "--rm", "kit:old") == "old"
 
 
-def test_what_is_not_supported_is_refused_by_name(
+def test_unsupported_features_are_rejected_by_name(
     client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\n")
@@ -85,7 +85,7 @@ def test_what_is_not_supported_is_refused_by_name(
     assert "source policies" in done.stderr
 
 
-def test_checks_without_a_build(client: BuildKitClient, tmp_path: Path) -> None:
+def test_check_flag_lints_without_building(client: BuildKitClient, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox as a\nRUN exit 3\n")
     done = client.build(tmp_path, "", "--check")
     assert done.returncode == 1
@@ -96,7 +96,7 @@ def test_checks_without_a_build(client: BuildKitClient, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("program", ["bake", "compose"])
-def test_services_that_share_a_directory_and_build_on_each_other(
+def test_services_share_directory_and_build_on_each_other(
     host: Cluster, client: BuildKitClient, tmp_path: Path, program: str
 ) -> None:
     (tmp_path / "text").write_text(program)
@@ -111,14 +111,15 @@ def test_services_that_share_a_directory_and_build_on_each_other(
     (tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
     if program == "bake":
         printed = client.run(tool("docker-compose"), "build", "--print", cwd=tmp_path)
-        (tmp_path / "bake.json").write_text(printed.stdout)  # what Compose 5 gives to buildx
+        # the file that Compose 5 passes to buildx
+        (tmp_path / "bake.json").write_text(printed.stdout)
         client.buildx("bake", "--file=bake.json", cwd=tmp_path)
     else:
         client.compose_build(tmp_path / "compose.yaml")
     assert host.docker("m1", "run", "--rm", "kit:two", "cat", "/1", "/2") == program * 2
 
 
-def test_the_builder_describes_itself(host: Cluster, client: BuildKitClient) -> None:
+def test_builder_reports_status_and_platform(host: Cluster, client: BuildKitClient) -> None:
     platform = host.docker("m1", "version", "-f", "{{.Server.Os}}/{{.Server.Arch}}")
     for command in ("ls", "inspect"):
         said = client.buildx(command)

@@ -34,7 +34,7 @@ def volume_call(method: str, name: str) -> dict[str, Any]:
         case "Get":
             return {"Volume": {"Name": name}} if volume.exists() else {"Err": "no such volume"}
         case "List":
-            return {"Volumes": [{"Name": each.name} for each in volume.glob("*")]}
+            return {"Volumes": [{"Name": path.name} for path in volume.glob("*")]}
         case _:
             return {}
     return {"Mountpoint": str(volume)}

@@ -1,4 +1,4 @@
-"""`docker plugin`, with a plugin that is built here and runs the host's Python."""
+"""Tests for `docker plugin`, with a locally built plugin that runs the host's Python."""
 
 import json
 import os
@@ -47,7 +47,7 @@ def directory(parent: Path, version: str, **config: object) -> str:
 
 @pytest.fixture
 def own(images: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    """Two hosts in no cluster yet, each with a trust policy; they may lose their power."""
+    """Yield two standalone hosts with trust policies, which tests may power off."""
     program, shoal = tmp_path / "shoal", Path(sys.executable).with_name("shoal")
     program.write_text(
         f'#!/bin/sh\nexec {shoal} "$@" --signature-policy {tmp_path}/$(uname -n)\n'
@@ -70,7 +70,7 @@ def pid_of_plugin(cluster: Cluster, host: str) -> int:
     return int(json.loads(state.read_text())["init"]["pid"])
 
 
-def test_from_a_registry_through_an_upgrade_to_its_removal(
+def test_plugin_is_installed_from_registry_upgraded_and_removed(
     host: Cluster, tmp_path: Path
 ) -> None:
     docker, refusal = partial(host.docker, "m1"), partial(host.docker, "m1", check=False)
@@ -110,16 +110,19 @@ def test_from_a_registry_through_an_upgrade_to_its_removal(
     assert (mount_points_below(state), list(state.iterdir())) == ([], [])
 
 
-def test_docker_py_manages_it(host: Cluster, tmp_path: Path) -> None:
+def test_docker_py_manages_plugins(host: Cluster, tmp_path: Path) -> None:
     with registry_on(host, "m1", tmp_path) as registry, ExitStack() as undo:
         client = undo.enter_context(closing(DockerClient(host.hosts["m1"]["docker_host"])))
         name = f"{registry}/by-sdk:latest"
         undo.callback(host.run, "m1", "plugin", "rm", "-f", name)
         made = client.plugins.create(name, directory(tmp_path, "1"), gzip=True)
         assert made.attrs["Config"]["Entrypoint"] == CONFIG["entrypoint"]
-        host.docker("m1", "plugin", "push", name)  # docker-py's own push has a wrong path
+        host.docker("m1", "plugin", "push", name)  # docker-py's push uses a wrong path
         made.remove()
-        asked = {each["Name"]: each["Value"] for each in client.api.plugin_privileges(name)}
+        asked = {
+            privilege["Name"]: privilege["Value"]
+            for privilege in client.api.plugin_privileges(name)
+        }
         assert asked == {"mount": ["/usr"], "capabilities": ["CAP_SYS_ADMIN"]}
         with pytest.raises(APIError, match="incorrect privileges"):
             client.api.pull_plugin(name, [])
@@ -138,14 +141,16 @@ def test_docker_py_manages_it(host: Cluster, tmp_path: Path) -> None:
         plugin.enable()
         client.volumes.create(
             "share/photos", driver=name
-        )  # as GlusterFS and NFS plugins name them
+        )  # GlusterFS and NFS plugins use such names
         client.volumes.get("share/photos").remove()
         plugin.remove(force=True)
         with pytest.raises(NotFound):
             plugin.reload()
 
 
-def test_lines_wait_for_a_log_plugin(host: Cluster, tmp_path: Path) -> None:
+def test_log_lines_are_kept_until_log_plugin_is_enabled_again(
+    host: Cluster, tmp_path: Path
+) -> None:
     docker, refusal = partial(host.docker, "m1"), partial(host.docker, "m1", check=False)
     run = ("run", "--network=none", "--log-driver=keeper")
     assert "no log driver named 'keeper'" in refusal(*run, "busybox")
@@ -167,7 +172,9 @@ def test_lines_wait_for_a_log_plugin(host: Cluster, tmp_path: Path) -> None:
         assert docker("rm", "-f", "talker") == "talker"
 
 
-def test_one_that_does_not_start_says_why(host: Cluster, tmp_path: Path) -> None:
+def test_plugin_start_failure_reports_exit_code_and_output(
+    host: Cluster, tmp_path: Path
+) -> None:
     broken = directory(tmp_path, "1", entrypoint=["sh", "-c", "echo no licence; exit 3"])
     host.docker("m1", "plugin", "create", "broken", broken)
     refusal = host.docker("m1", "plugin", "enable", "broken", check=False)
@@ -175,7 +182,7 @@ def test_one_that_does_not_start_says_why(host: Cluster, tmp_path: Path) -> None
     assert "it exited with 3: no licence" in refusal
 
 
-def test_a_label_brings_it_to_a_newcomer_where_it_survives(
+def test_label_installs_plugin_on_new_node_and_it_survives_restarts(
     own: Cluster, tmp_path: Path
 ) -> None:
     m1, w1 = partial(own.docker, "m1"), partial(own.docker, "w1")
@@ -185,7 +192,8 @@ def test_a_label_brings_it_to_a_newcomer_where_it_survives(
             lambda: own.call("w1", "/plugins"),
             lambda found: (
                 found is not None
-                and [(each["Enabled"], each["Settings"]["Env"]) for each in found] == [*wanted]
+                and [(plugin["Enabled"], plugin["Settings"]["Env"]) for plugin in found]
+                == [*wanted]
             ),
             pause=0.3,
         )

@@ -1,4 +1,4 @@
-"""`rclone serve docker` as the volume plugin of three hosts; their remote is one directory."""
+"""`rclone serve docker` as the volume plugin of three hosts that share one remote."""
 
 import shutil
 import signal
@@ -24,7 +24,7 @@ pytestmark = [
     ),
 ]
 
-BINDERS = [f"binder{number}" for number in range(4)]  # as many as the runtime has slots
+BINDERS = [f"binder{number}" for number in range(4)]  # one per runtime slot
 
 
 class Rclone:
@@ -74,7 +74,9 @@ def rclone(cluster: Cluster, tmp_path: Path) -> Iterator[Rclone]:
     found.close()
 
 
-def test_a_service_finds_its_files_on_each_host(cluster: Cluster, rclone: Rclone) -> None:
+def test_service_keeps_its_files_when_moved_between_nodes(
+    cluster: Cluster, rclone: Rclone
+) -> None:
     docker, visits = partial(cluster.docker, "m1"), rclone.remote / "visits"
 
     def await_reason(reason: str) -> None:
@@ -132,9 +134,7 @@ def test_last_write_to_a_cached_volume_reaches_the_remote(
     eventually(lambda: [file.read_text() for file in rclone.remote.glob("n")], ["7\n"].__eq__)
 
 
-def test_a_container_outlives_a_mount_that_hangs_and_dies(
-    cluster: Cluster, rclone: Rclone
-) -> None:
+def test_container_survives_hung_and_crashed_mount(cluster: Cluster, rclone: Rclone) -> None:
     docker = partial(cluster.docker, "w1")
     rclone.start("w1")
     docker("volume", "create", "-d", "rclone", "-o", f"remote={rclone.remote}", "remote")
@@ -157,7 +157,7 @@ def test_a_container_outlives_a_mount_that_hangs_and_dies(
         assert docker("run", "--rm", "--network=none", "busybox", "echo", "free") == "free"
         assert "localhost" in docker("cp", "reader:/etc/hosts", "-")
         assert "Local Volumes" in docker("system", "df")
-        assert not any(each.done() for each in starts)
+        assert not any(start.done() for start in starts)
     rclone.start("w1")
     read = partial(docker, "exec", "reader", "cat", "/v/file", check=False)
     eventually(read, lambda text: text == "kept", pause=1)
