@@ -1,6 +1,8 @@
 """What `shoal doctor` reports about connectivity to other hosts."""
 
 import os
+import subprocess
+import sys
 
 import pytest
 
@@ -40,8 +42,19 @@ def test_peer_without_handshake_is_reported() -> None:
 
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_ping_succeeds_on_loopback_and_fails_elsewhere() -> None:
+def test_ping_succeeds_on_loopback_and_fails_without_a_reply() -> None:
     assert ping.answers("127.0.0.1", 28)
     assert ping.answers("127.0.0.1", 1500)
     assert not ping.answers("127.0.0.1", 100_000)  # no packet is that long
-    assert not ping.answers("240.0.0.1", 28)
+    silent = "ip link set lo up && echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all"
+    probe = "from shoal.common.linux import ping; print(ping.answers('127.0.0.1', 28))"
+    command = [
+        "unshare",
+        "--net",
+        "sh",
+        "-c",
+        f'{silent} && "$0" -c "$1"',
+        sys.executable,
+        probe,
+    ]
+    assert subprocess.check_output(command, text=True) == "False\n"
