@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from manager.ca.authority import AccessAuthority
 from manager.control.operations import Operations
-from manager.ingress.certificates.names import is_address
 from manager.view import managers_in
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import load_chain, new_key_pem
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings, User
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.domain_label import parse_domain
 
 # Apple's systems reject more than 825 days, even from a private CA
@@ -95,7 +95,7 @@ class Settings:
         names = {*_TUNNEL_NAMES, *self.addresses(), *self._hostnames(), *settings.extra_names}
         if names.issubset(settings.names) and now < settings.renew_at:
             return settings
-        addresses = set(filter(is_address, names))
+        addresses = set(filter(is_ip_address, names))
         key = new_key_pem()
         certificate = self.authority(settings).sign_server(
             key, sorted(names - addresses), sorted(addresses), now, _LIFETIME
@@ -117,7 +117,7 @@ def _with_name(settings: AccessSettings, address: str) -> AccessSettings:
     if not address:
         return settings
     try:
-        name = address if is_address(address) else parse_domain(address)
+        name = address if is_ip_address(address) else parse_domain(address)
     except ValueError as error:
         raise InvalidArgument(
             f"the address {address!r} must be a host name or an IP address, without a port"

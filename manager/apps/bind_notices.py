@@ -12,6 +12,7 @@ from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global, mounts_in
 from shoal.model.formats.units import format_size
+from shoal.model.formats.wording import counted, first_names
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 
@@ -82,7 +83,7 @@ def _filling(root: Root) -> str:
 def _amount(contents: Sequence[Content]) -> str:
     files = sum(content.files for content in contents)
     size = format_size(sum(content.size for content in contents))
-    return f"{files} file{'' if files == 1 else 's'}, {size}"
+    return f"{counted(files, 'file')}, {size}"
 
 
 def silence_notices(root: Root) -> Iterator[str]:
@@ -99,7 +100,7 @@ def changed_notices(root: Root) -> Iterator[str]:
         if root.volume is not None and copy.changed:
             yield (
                 f"{root.path}: a deploy leaves out the files that the app has changed in volume"
-                f" {root.volume.name} on {node}: {_some(copy.changed, copy.changed_count)}"
+                f" {root.volume.name} on {node}: {first_names(copy.changed, _NAMED, copy.changed_count)}"
             )
 
 
@@ -109,13 +110,8 @@ def left_out_notices(path: str, volume: str, state: VolumeState) -> Iterator[str
         if copy.left_out:
             yield (
                 f"{path}: not copied to volume {volume} on {node}, to keep what the app wrote:"
-                f" {_some(copy.left_out, copy.left_out_count)}"
+                f" {first_names(copy.left_out, _NAMED, copy.left_out_count)}"
             )
-
-
-def _some(names: Sequence[str], count: int) -> str:
-    shown = names[:_NAMED]
-    return ", ".join(shown) + (f" and {count - len(shown)} more" if count > len(shown) else "")
 
 
 def root_risks(root: Root) -> Iterator[RiskyChange]:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 
 from manager.view import View
 from shoal.model.apps.versions import app_of
+from shoal.model.formats.wording import first_names
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import aliases
@@ -79,5 +80,4 @@ def _aliases(spec: ServiceSpec, networks: set[NetworkID]) -> Iterator[str]:
 
 
 def _listed(services: set[str]) -> str:
-    more = f" and {len(services) - _NAMED} more" if len(services) > _NAMED else ""
-    return ", ".join(sorted(services)[:_NAMED]) + more
+    return first_names(sorted(services), _NAMED)

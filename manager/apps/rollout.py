@@ -27,6 +27,7 @@ from shoal.common.clock import Clock, monotonic
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
 from shoal.model.apps.versions import VersionState
 from shoal.model.errors import Conflict, Unavailable
+from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service, Task
 
 _log = structlog.get_logger(__name__)
@@ -198,7 +199,7 @@ class Rollout:
         if stopped:
             summary = f"the deploy of {self._app} has stopped: {stopped}"
         elif failures:
-            names = _some([failure.service for failure in failures])
+            names = first_names([failure.service for failure in failures], _NAMED)
             summary = f"deployment of {self._app} failed: {names} failed"
             summary += self._current_state(status.version)
         elif changed:
@@ -221,7 +222,9 @@ class Rollout:
             for service in self._services.values()
             if service.phase is Phase.FAILED and service.failure is None
         ]
-        text = f"; not deployed because of that: {_some(skipped)}" if skipped else ""
+        text = (
+            f"; not deployed because of that: {first_names(skipped, _NAMED)}" if skipped else ""
+        )
         versions = kept_versions(self._memory, self._app)
         good = [
             version.number for version in versions if version.state is VersionState.DEPLOYED
@@ -231,8 +234,3 @@ class Rollout:
         if good:
             return f"{text}; `shoal rollback {self._app} {good[-1]}` undoes the whole deploy"
         return text
-
-
-def _some(names: list[str]) -> str:
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return ", ".join(names[:_NAMED]) + more

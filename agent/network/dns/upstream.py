@@ -13,13 +13,13 @@ import os
 import random
 import socket
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from ipaddress import ip_address
 from pathlib import Path
 
 import structlog
 
 from agent.network.dns import messages
 from shoal.common.clock import monotonic
+from shoal.model.formats.addresses import is_ip_address
 
 _log = structlog.get_logger(__name__)
 _TOTAL_SECONDS = 4.0
@@ -105,11 +105,7 @@ async def query_servers(
 
 def is_address(server: str) -> bool:
     """Whether the server is an IP address. Resolving a name could loop back here."""
-    try:
-        ip_address(server.partition("%")[0])
-    except ValueError:
-        return False
-    return True
+    return is_ip_address(server.partition("%")[0])
 
 
 async def _query_server(

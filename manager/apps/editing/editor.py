@@ -25,6 +25,7 @@ from shoal.model.compose.compose_text import compose_text
 from shoal.model.compose.text_changes import with_value
 from shoal.model.compose.yaml_documents import parse_documents
 from shoal.model.errors import Conflict, InvalidArgument
+from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
 
 MAX_CHARACTERS = 1 << 20
@@ -188,9 +189,7 @@ class Editor:
 
 
 def _listed(places: Iterable[Place]) -> str:
-    names = sorted(".".join(place[1:]) for place in places)
-    more = f" and {len(names) - _NAMED_PLACES} more" if names[_NAMED_PLACES:] else ""
-    return ", ".join(names[:_NAMED_PLACES]) + more
+    return first_names(sorted(".".join(place[1:]) for place in places), _NAMED_PLACES)
 
 
 def _with_values(project: WrittenProject, values: Mapping[Place, object]) -> WrittenProject:

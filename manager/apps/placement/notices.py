@@ -7,6 +7,7 @@ from manager.apps.placement.members import Member
 from manager.apps.placement.path_rules import node_names
 from manager.view import View
 from shoal.model.apps.versions import short_name
+from shoal.model.formats.wording import first_names
 from shoal.model.host_paths import is_spread
 from shoal.model.ids import NodeID
 
@@ -33,7 +34,8 @@ def group_notices(
                 why = _why_apart(view, member, group, nodes)
                 apart.append(f"{short_name(member.spec)} ({why})")
         where = node_names(view, [home] if home else [])
-        text = _notice(link, where, _some(inside), _some(apart), is_cluster=is_cluster)
+        names = first_names(inside, _NAMED), first_names(apart, _NAMED)
+        text = _notice(link, where, *names, is_cluster=is_cluster)
         if text and link.reason is Reason.LOOPBACK and main and main.left and main.left != home:
             earlier = node_names(view, [main.left])
             text += f". To bring them back to {earlier}, deploy with --force-recreate"
@@ -69,8 +71,3 @@ def _why_apart(
         f"runs on {node_names(view, [nodes[group]])}" if group in nodes else "runs elsewhere"
     )
     return f"{where} because of constraints, data or lack of room"
-
-
-def _some(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return ", ".join(names[:_NAMED]) + more

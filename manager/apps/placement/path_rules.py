@@ -11,6 +11,7 @@ from manager.view import View
 from shoal.model.api.host_paths import OLD_VERSION
 from shoal.model.apps.placement import PathRule, PathUse
 from shoal.model.defaults import is_global
+from shoal.model.formats.wording import first_names
 from shoal.model.host_paths import concurrent_tasks, is_spread
 from shoal.model.ids import NodeID
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
@@ -20,9 +21,7 @@ _NAMED = 3
 
 
 def node_names(view: View, nodes: Iterable[NodeID]) -> str:
-    names = sorted(_name(view, node) for node in nodes)
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return ", ".join(names[:_NAMED]) + more
+    return first_names(sorted(_name(view, node) for node in nodes), _NAMED)
 
 
 def _name(view: View, identity: NodeID) -> str:

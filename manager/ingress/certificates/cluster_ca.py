@@ -8,10 +8,10 @@ from datetime import datetime
 
 from manager.ca.authority import IngressAuthority
 from manager.ingress.certificates.inventory import CA_NAME
-from manager.ingress.certificates.names import is_address
 from manager.ingress.certificates.pem_bundle import Bundle
 from manager.store.encryption import Sealer
 from shoal.common.pki.certificates import load_chain, new_key_pem
+from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.certificates import Certificate, IngressCA, Source
 
 
@@ -32,7 +32,7 @@ def sign(ca: IngressCA, name: str, sealer: Sealer, now: datetime) -> Certificate
     """Return a certificate with a new key."""
     authority = IngressAuthority(ca.certificate.encode(), sealer.open(ca.sealed_key, ca.id))
     key_pem = new_key_pem()
-    hosts, addresses = ([], [name]) if is_address(name) else ([name], [])
+    hosts, addresses = ([], [name]) if is_ip_address(name) else ([name], [])
     chain = load_chain(authority.sign(key_pem, hosts, addresses, now))
     bundle = Bundle(chain=chain, names=(name,), key_pem=key_pem)
     return bundle.sealed(Source.CLUSTER, sealer, now)

@@ -1,8 +1,8 @@
 """Decides which names get ACME certificates; the cluster's CA signs the others. Pure."""
 
-from ipaddress import ip_address
 from urllib.parse import urlsplit
 
+from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.api import IngressSpec
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
@@ -24,7 +24,7 @@ def directory_of(spec: IngressSpec) -> str:
 
 def why_not_acme(name: str, spec: IngressSpec) -> str:
     """Return why no certificate is ordered for a name, or "" if one is."""
-    if is_address(name):
+    if is_ip_address(name):
         return "no certificates are ordered for IP addresses"
     directory = directory_of(spec)
     is_public = _within(urlsplit(directory or LETS_ENCRYPT).hostname or "", _PUBLIC_AUTHORITIES)
@@ -36,14 +36,6 @@ def why_not_acme(name: str, spec: IngressSpec) -> str:
     if is_wildcard(name) and not spec.dns_hook:
         return "a wildcard needs DNS-01: run `shoal ingress on --dns-hook PROGRAM`"
     return ""
-
-
-def is_address(name: str) -> bool:
-    try:
-        ip_address(name)
-    except ValueError:
-        return False
-    return True
 
 
 def is_wildcard(name: str) -> bool:

@@ -3,7 +3,6 @@
 import argparse
 from collections.abc import Iterator
 
-from shoal.cli.apps.listings import counted
 from shoal.cli.apps.targets import app_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -12,6 +11,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.apps import AppRemoval
 from shoal.model.api.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVE
 from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.wording import counted
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from shoal import __version__
 from shoal.cli.apps.bind_notices import scan_notices
 from shoal.cli.apps.display import Display
-from shoal.cli.apps.listings import counted
 from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import folder_user
@@ -39,6 +38,7 @@ from shoal.model.apps.project_binds import (
 )
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.formats.units import format_size
+from shoal.model.formats.wording import counted
 
 T = TypeVar("T")
 _BAR_CELLS = 20

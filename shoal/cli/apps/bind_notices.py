@@ -3,12 +3,12 @@
 import posixpath
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from shoal.cli.apps.listings import counted
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.scan import Scan
 from shoal.cli.build.code_binds import code_binds
 from shoal.cli.compose.project import Project
 from shoal.model.formats.units import format_size
+from shoal.model.formats.wording import counted, first_names
 
 _SHOWN_NAMES = 3
 
@@ -71,5 +71,4 @@ def _outward_links(entries: Iterable[Entry]) -> Iterator[Entry]:
 
 
 def _first(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _SHOWN_NAMES} more" if len(names) > _SHOWN_NAMES else ""
-    return ", ".join(names[:_SHOWN_NAMES]) + more
+    return first_names(names, _SHOWN_NAMES)

@@ -5,12 +5,9 @@ from datetime import datetime
 
 from shoal.cli.tables import print_table
 from shoal.model.api.apps import PlannedChange, ServiceStatus
+from shoal.model.formats.wording import counted
 
 _UNITS = (("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1))
-
-
-def counted(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def ago(then: datetime, now: datetime) -> str:

@@ -7,6 +7,7 @@ from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import Progress, ServiceStatus
 from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.formats.wording import counted
 
 DEFAULT_SECONDS = 120
 _DOUBT_SECONDS = 10
@@ -41,7 +42,7 @@ async def await_answer(
     if hosts := {
         probe.host for probe in probes if probe.outcome is not ProbeOutcome.UNREACHABLE
     }:
-        detail = f"on {len(hosts)} host{'' if len(hosts) == 1 else 's'}"
+        detail = f"on {counted(len(hosts), 'host')}"
         display.update(
             Progress(
                 kind="address", name=service.name, state="Answers", detail=detail, done=True

@@ -51,6 +51,15 @@ def network_of(text: str) -> AnyNetwork:
     return ip_network(text)
 
 
+def is_ip_address(text: str) -> bool:
+    """Whether a text is an IPv4 or IPv6 address; the latter may have a zone (`%eth0`)."""
+    try:
+        ip_address(text)
+    except ValueError:
+        return False
+    return True
+
+
 def is_subnet(text: str) -> bool:
     """Whether `network_of` accepts a text. For subnets that other programs report."""
     try:

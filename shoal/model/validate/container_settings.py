@@ -7,12 +7,12 @@ and again for tasks.
 
 import re
 from collections.abc import Iterable, Mapping
-from ipaddress import ip_address
 from typing import Protocol
 
 from shoal.model.container import HealthConfig
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats import signals
+from shoal.model.formats.addresses import is_ip_address
 from shoal.model.linux import RLIMITS, capability
 from shoal.model.logs.options import logging_fault
 from shoal.model.shoal_labels import PREFIX, Check, label_correction
@@ -224,8 +224,4 @@ def check_shoal_labels(labels: Mapping[str, str], known: Mapping[str, Check]) ->
 
 
 def _is_address(text: str) -> bool:
-    try:
-        ip_address(text)
-    except ValueError:
-        return False
-    return "%" not in text
+    return is_ip_address(text) and "%" not in text
