@@ -14,6 +14,7 @@ from agent.images.store import ImageStore
 from agent.metrics.recent_activity import RecentActivity
 from agent.network.peer_probe import PeerProbe
 from shoal import __version__
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router, handles
@@ -76,10 +77,8 @@ class HealthTrialHandlers:
         if trial is None or health is None or health.log:
             return call.empty(204)
         trial.wanted.set()
-        with suppress(TimeoutError):  # the next request gets the result
-            async with asyncio.timeout(_TRIAL_SECONDS):
-                await trial.has_result.wait()
-        if trial.result is None:
+        await wait_for_event(trial.has_result, _TRIAL_SECONDS)
+        if trial.result is None:  # the next request gets the result
             return call.empty(204)
         return call.json(HealthCheck(trial.result.exit_code, trial.result.output))
 

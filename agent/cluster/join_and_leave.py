@@ -1,7 +1,6 @@
 """`docker swarm init`, `join` and `leave`, and restoring a backup: they need no manager."""
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 
 import msgspec
@@ -12,6 +11,7 @@ from agent.cluster.local_manager import (
     check_force_new_cluster,
     check_restore_in_place,
 )
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.cluster import advertise
 from shoal.common.cluster.join_client import JoiningHost, join
 from shoal.common.cluster.known_managers import save_managers
@@ -237,6 +237,4 @@ async def _first_assignments(event: asyncio.Event) -> None:
 
     The host has already joined; if the managers are slow, the wait just times out.
     """
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(FIRST_ASSIGNMENTS_SECONDS):
-            await event.wait()
+    await wait_for_event(event, FIRST_ASSIGNMENTS_SECONDS)

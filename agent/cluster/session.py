@@ -15,6 +15,7 @@ from agent.cluster.assignments import NOTHING, merge
 from agent.cluster.status_report import Reports
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable
@@ -227,12 +228,8 @@ class Session:
                 await self._stream.write(beat)
                 last = monotonic()
                 due = last + self._heartbeat
-            try:
-                async with asyncio.timeout_at(due):
-                    await self._woken.wait()
-            except TimeoutError:
-                continue  # time for a heartbeat
-            self._woken.clear()
+            if await wait_for_event(self._woken, due - monotonic()):
+                self._woken.clear()
 
     def _messages_to_send(self) -> list[dispatcher_pb2.AgentMessage]:
         messages = []

@@ -19,6 +19,7 @@ from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Attachment, ExecProcess, ExecSpec, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.background import TaskOwner
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, Conflict, Internal, InvalidArgument, NotFound
@@ -252,9 +253,7 @@ class Execs(TaskOwner):
         Raises:
             Conflict: the exec has exited, or was not started in time.
         """
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_START_SECONDS):
-                await instance.start_finished.wait()
+        await wait_for_event(instance.start_finished, _START_SECONDS)
         if instance.process is None or instance.exit_code is not None:
             raise Conflict(f"exec {instance.id} is not running")
         await instance.process.resize(height, width)

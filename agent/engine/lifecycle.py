@@ -22,6 +22,7 @@ from agent.engine.grace_periods import grace_at_shutdown, grace_period
 from agent.engine.health.health_check import ended_health
 from agent.runtime.runtime import Exit, Runtime
 from shoal.common.aio.background import TaskOwner
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.model.errors import ClusterError, Conflict, NotFound, ResourceExhausted, Unavailable
 from shoal.model.formats import signals
@@ -295,7 +296,7 @@ class Lifecycle(TaskOwner):
         """
         attempt: timedelta | None = None
         while True:
-            await _wait_before_restart(container, attempt or delay)
+            await wait_for_event(container.cancel_restart, (attempt or delay).total_seconds())
             async with container.lock:
                 if container.removed or self._shutting_down:
                     return False
@@ -470,13 +471,6 @@ def _check_running(container: Container) -> None:
         raise Conflict(f"Container {container.id} is already paused")
     if container.state.status != "running":
         raise Conflict(f"Container {container.id} is not running")
-
-
-async def _wait_before_restart(container: Container, delay: timedelta) -> None:
-    """Wait until the delay is over or the container is stopped."""
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(delay.total_seconds()):
-            await container.cancel_restart.wait()
 
 
 async def _wait_for_kill(container: Container, ended: "asyncio.Future[int]") -> None:

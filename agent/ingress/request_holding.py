@@ -19,6 +19,7 @@ from yarl import URL
 
 from agent.ingress.traefik_config import HOLD_PORT, hold_addresses
 from agent.network.published_ports.userland_proxy import relay
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.model.defaults import HOLD_SECONDS
 from shoal.model.ingress.delivery import Routing
@@ -119,9 +120,7 @@ class HeldConnections:
             servers, is_held = self._state_of(address)
             if servers or not is_held:
                 return bool(servers)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(min(deadline, monotonic() + _CHECK_SECONDS)):
-                    await self._changed.wait()
+            await wait_for_event(self._changed, min(deadline - monotonic(), _CHECK_SECONDS))
         return False
 
     def _state_of(self, address: str) -> tuple[list[tuple[str, int]], bool]:

@@ -98,9 +98,10 @@ def changed_notices(root: Root) -> Iterator[str]:
     """For a dry run, list the project files that the app has changed in the volume."""
     for node, copy in sorted(root.state.copies.items()):
         if root.volume is not None and copy.changed:
+            names = first_names(copy.changed, _NAMED, copy.changed_count)
             yield (
                 f"{root.path}: a deploy leaves out the files that the app has changed in volume"
-                f" {root.volume.name} on {node}: {first_names(copy.changed, _NAMED, copy.changed_count)}"
+                f" {root.volume.name} on {node}: {names}"
             )
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from datetime import timedelta
 
 import structlog
@@ -23,6 +22,7 @@ from manager.apps.status import app_status
 from manager.apps.target import Target
 from manager.apps.versions import kept_versions
 from manager.control.operations import Operations
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock, monotonic
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
 from shoal.model.apps.versions import VersionState
@@ -120,9 +120,7 @@ class Rollout:
                         raise
                     await send(DeployEvent())
                 await asyncio.sleep(_REST_SECONDS)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(_POLL_SECONDS):
-                        await changed.wait()
+                await wait_for_event(changed, _POLL_SECONDS)
 
     async def _advance(self, send: Send) -> bool:
         """Advance each service by one step. Return whether the deploy has finished."""

@@ -7,7 +7,6 @@ certificate identifies its node.
 """
 
 import asyncio
-import contextlib
 from collections.abc import AsyncIterator, Mapping
 
 import grpc.aio
@@ -25,6 +24,7 @@ from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import from_message
 from proto.dispatcher_pb2_grpc import DispatcherServicer
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.cluster.rpc import EVERY_ROLE
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.tls import CallContext, peer_of_call
@@ -228,9 +228,7 @@ class Dispatcher(DispatcherServicer):
     async def _watch_silence(self, session: AgentSession) -> None:
         while (seconds_left := self._sessions.seconds_until_silent(session)) > 0:
             session.heartbeat_changed.clear()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(seconds_left):
-                    await session.heartbeat_changed.wait()
+            await wait_for_event(session.heartbeat_changed, seconds_left)
         _log.warning("agent is silent", node=session.node, seconds=session.silence_limit)
         session.end()
 

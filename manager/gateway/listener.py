@@ -16,6 +16,7 @@ from manager.api.backend import Backend
 from manager.gateway.deployer_write_checks import StoreLimits
 from manager.gateway.host_resources import HostResources
 from shoal.common.aio.late_imports import import_in_thread
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.host.config import HostConfig
 from shoal.model.access.records import AccessSettings, DeployerImages, DeployerSidecar, User
@@ -103,9 +104,7 @@ async def _keep_certificate_current(access: AccessControl, port: int) -> None:
             except ClusterError as error:
                 _log.info("dashboard's certificate not renewed yet", reason=str(error))
                 pause = _RETRY_SECONDS
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause):
-                    await changed.wait()
+            await wait_for_event(changed, pause)
 
 
 def _describe(error: OSError, port: int) -> str:

@@ -1,12 +1,12 @@
 """Asks the user before a risky or destructive change."""
 
 import argparse
-import asyncio
 import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
+from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
 
@@ -27,11 +27,6 @@ async def confirm(lines: Sequence[str], question: str = "Continue?") -> None:
     if not sys.stderr.isatty():  # otherwise the command would wait on an invisible prompt
         with suppress(OSError):  # the terminal may be open for reading only
             os.write(terminal, text.encode(errors="replace"))
-    loop, typed = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_reader(terminal, typed.set)  # a blocking read would ignore Ctrl-C
-    try:
-        await typed.wait()
-    finally:
-        loop.remove_reader(terminal)
+    await wait_until_readable(terminal)  # a blocking read would ignore Ctrl-C
     if os.read(terminal, 4096).strip().lower() not in (b"y", b"yes"):
         raise FailedPrecondition("cancelled")

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import asynccontextmanager
 from weakref import WeakValueDictionary
 
+from shoal.common.aio.waiting import wait_for_event
 from shoal.model.errors import Conflict, NotFound
 
 _PAIRING_SECONDS = 10.0
@@ -39,11 +40,8 @@ class ContextUploads:
             raise Conflict(f"the context of the build {build_id} is already being uploaded")
         upload.is_offered = True
         upload.archive.put_nowait(archive)
-        try:
-            async with asyncio.timeout(_PAIRING_SECONDS):
-                await upload.started.wait()
-        except TimeoutError as error:
-            raise NotFound(f"no build with the id {build_id} waits for a context") from error
+        if not await wait_for_event(upload.started, _PAIRING_SECONDS):
+            raise NotFound(f"no build with the id {build_id} waits for a context")
         await upload.ended.wait()
 
     @asynccontextmanager

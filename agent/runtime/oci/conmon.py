@@ -20,6 +20,7 @@ from agent.runtime.oci.oci_program import ENVIRONMENT, OciProgram
 from agent.runtime.oci.pidfd import Process, identify, kill_descendants, open_process
 from agent.runtime.oci.spawner import Command, Spawner
 from agent.runtime.runtime import Bundle, ExecSpec, Exit
+from shoal.common.aio.waiting import wait_until_readable
 from shoal.model.errors import Conflict, Internal
 
 LOG = "log"
@@ -105,13 +106,9 @@ class Conmon:
     async def reap(self) -> None:
         """Wait for the started process, which exits once conmon runs in the background."""
         fd = os.pidfd_open(self.pid)
-        loop = asyncio.get_running_loop()
-        ended = asyncio.Event()
-        loop.add_reader(fd, ended.set)
         try:
-            await ended.wait()
+            await wait_until_readable(fd)
         finally:
-            loop.remove_reader(fd)
             os.close(fd)
         reap(self.pid)
 

@@ -16,9 +16,10 @@ from typing import Any, ClassVar
 import structlog
 from typing_extensions import override
 
-from agent.runtime.oci.oci_program import OciProgram, readable
+from agent.runtime.oci.oci_program import OciProgram
 from agent.runtime.oci.seccomp_bpf import compile_bpf
 from agent.runtime.task_controller import RuntimeFailure
+from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.host import oci_runtimes
 
 _log = structlog.get_logger()
@@ -106,4 +107,4 @@ async def _wait_until_closed(fd: int) -> None:
     """Wait until no process has the reading end of this pipe open."""
     with select.epoll() as watch:
         watch.register(fd, 0)  # epoll always reports errors; no other event is needed
-        await readable(watch.fileno())
+        await wait_until_readable(watch.fileno())

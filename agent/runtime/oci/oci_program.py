@@ -176,14 +176,3 @@ def _name_of(pid: int) -> str:
         return Path(f"/proc/{pid}/comm").read_text()
     except OSError:  # the process has already exited
         return ""
-
-
-async def readable(fd: int) -> None:
-    """Wait until the descriptor has data, or all writers have closed it."""
-    loop = asyncio.get_running_loop()
-    ready = asyncio.Event()
-    loop.add_reader(fd, ready.set)
-    try:
-        await ready.wait()
-    finally:
-        loop.remove_reader(fd)

@@ -15,8 +15,9 @@ from typing import Any, ClassVar
 from typing_extensions import override
 
 from agent.runtime.oci import open_files
-from agent.runtime.oci.oci_program import OciProgram, readable
+from agent.runtime.oci.oci_program import OciProgram
 from agent.runtime.task_controller import RuntimeFailure
+from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.host import oci_runtimes
 
 _MESSAGE = re.compile(r'msg="((?:[^"\\]|\\.)*)"')
@@ -44,12 +45,12 @@ class Runc(OciProgram):
             await self._command("start", container)
             return
         try:
-            await readable(fd)
+            await wait_until_readable(fd)
             if not os.read(fd, 1):
                 raise RuntimeFailure(f"container {container} ended before it could start")
             released.set()
             fifo.unlink(missing_ok=True)  # without the fifo, `runc state` reports "running"
-            await readable(fd)
+            await wait_until_readable(fd)
         finally:
             os.close(fd)
 

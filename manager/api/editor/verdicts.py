@@ -18,6 +18,7 @@ from manager.apps.rollout import Send
 from manager.apps.service_watch import ServiceWatch
 from manager.apps.status import service_status
 from manager.control.lookup import find_service
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.deploy_checks.verification import unanswered_services, verify
 from shoal.common.engine_http.call import Call
@@ -147,9 +148,7 @@ class VerdictHandlers:
                     )
                 )
                 await asyncio.sleep(_REST_SECONDS)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(_LOOK_SECONDS):
-                        await changed.wait()
+                await wait_for_event(changed, _LOOK_SECONDS)
 
 
 class _Events:

@@ -17,6 +17,7 @@ from manager.api.live.revisions import following_revisions
 from manager.api.live.snapshot import Picture, difference, snapshot, take_picture
 from manager.monitoring.problem_watch import ProblemWatch
 from shoal.common.aio.broadcast import Broadcast, Relist
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
@@ -98,7 +99,7 @@ class _Feed:
             group.create_task(self._watch.follow(), name="quorum and hosts")
             # The first render must not show a healthy cluster before that is known.
             await self._watch.knows_quorum.wait()
-            await _wait(self._watch.hosts.have_answered, _FIRST_ANSWERS_SECONDS)
+            await wait_for_event(self._watch.hosts.have_answered, _FIRST_ANSWERS_SECONDS)
             memory = self._backend.operations.memory
             with (
                 memory.woken_by(Object) as woken,
@@ -111,7 +112,7 @@ class _Feed:
                     pause = (time.thread_time() - begun) / _SHARE_OF_A_CORE
                     pause = min(max(pause, _SHORTEST_PAUSE), _LONGEST_PAUSE)
                     await asyncio.sleep(pause)
-                    await _wait(woken, _LOOK_SECONDS - pause)
+                    await wait_for_event(woken, _LOOK_SECONDS - pause)
 
     async def _publish(self, revisions: Revisions) -> None:
         old, now = self._picture, monotonic()
@@ -126,9 +127,3 @@ class _Feed:
                 self._lines.publish(msgspec.json.encode(change) + b"\n")
                 self._sent_at = now
         self._has_picture.set()
-
-
-async def _wait(event: asyncio.Event, seconds: float) -> None:
-    with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await event.wait()

@@ -40,6 +40,7 @@ from manager.store.memory import Memory
 from manager.view import View
 from shoal.common.aio.pacing import Pace
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Decision, Event, Group
 from shoal.model.defaults import replicas_of
@@ -173,11 +174,7 @@ class ControlLoop:
             if any(self._dirty):
                 return
             self._woken.clear()
-            try:
-                async with asyncio.timeout(self._timers.seconds_until_next(now)):
-                    await self._woken.wait()
-            except TimeoutError:
-                continue
+            await wait_for_event(self._woken, self._timers.seconds_until_next(now))
 
     async def _pass(self) -> None:
         async with self._memory.changing:

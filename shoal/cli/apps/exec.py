@@ -17,6 +17,7 @@ from msgspec import Struct
 from shoal.cli.apps.targets import find_target, list_replicas, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.engine_http.frames import STDOUT
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
@@ -161,16 +162,11 @@ async def _send_input(writer: asyncio.StreamWriter) -> None:
 
 async def _read_input() -> bytes:
     """Read standard input without making it non-blocking, which the shell would inherit."""
-    loop, readable = asyncio.get_running_loop(), asyncio.Event()
     # always true for files, which the loop cannot watch
     if select.select([_STDIN], [], [], 0)[0]:
         await asyncio.sleep(0)
     else:
-        loop.add_reader(_STDIN, readable.set)
-        try:
-            await readable.wait()
-        finally:
-            loop.remove_reader(_STDIN)
+        await wait_until_readable(_STDIN)
     return os.read(_STDIN, _CHUNK)
 
 

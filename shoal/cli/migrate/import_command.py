@@ -1,7 +1,6 @@
 """`shoal import swarm`: shows the plan and applies it after confirmation."""
 
 import argparse
-import asyncio
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -19,6 +18,7 @@ from shoal.cli.migrate.rollback import go_back, plan_return
 from shoal.cli.migrate.secrets_file import ask_secrets
 from shoal.cli.migrate.services import wait_until_running
 from shoal.cli.migrate.survey import Clusters, Survey
+from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.units import parse_duration
@@ -191,12 +191,7 @@ async def _agreed(arguments: argparse.Namespace, obstacles: Sequence[str]) -> bo
 async def _asked() -> bool:
     """Prompt for confirmation. `input` would block the event loop and Ctrl-C."""
     print("Continue? [y/N] ", end="", flush=True)
-    loop, typed = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_reader(sys.stdin, typed.set)
-    try:
-        await typed.wait()
-    finally:
-        loop.remove_reader(sys.stdin)
+    await wait_until_readable(sys.stdin.fileno())
     return sys.stdin.buffer.readline().strip().lower() in (b"y", b"yes")
 
 

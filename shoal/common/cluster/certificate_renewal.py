@@ -15,6 +15,7 @@ import structlog
 from msgspec import Struct
 
 from shoal.common.aio.backoff import Backoff
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.common.linux.inotify import MOVED_TO, Inotify
 from shoal.common.pki.certificates import BACKDATE, new_csr_pem, new_key_pem
@@ -105,11 +106,7 @@ class RenewalLoop:
             remaining = (due - self._clock.now()).total_seconds()
             if remaining <= 0:
                 return
-            try:
-                async with asyncio.timeout(min(remaining, LONGEST_WAIT_SECONDS)):
-                    await self._forced.wait()
-            except TimeoutError:
-                continue
+            await wait_for_event(self._forced, min(remaining, LONGEST_WAIT_SECONDS))
 
     async def _renew_with_retries(self) -> None:
         delays = RETRY_DELAYS.delays(self._rng)
@@ -127,11 +124,7 @@ class RenewalLoop:
                     not_after=identity.not_after.isoformat(),
                 )
                 return
-            try:
-                async with asyncio.timeout(delay):
-                    await self._forced.wait()
-            except TimeoutError:
-                continue
+            await wait_for_event(self._forced, delay)
 
 
 async def follow_identity(store: IdentityStore, current: CurrentIdentity) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.host.supervisor_messages import (
     MAX_DESCRIPTORS,
     MAX_MESSAGE,
@@ -129,7 +130,7 @@ class SupervisorClient:
             )
         socket.send_fds(self._socket, [message], [] if descriptor is None else [descriptor])
         while True:
-            await self._wait_until_readable()
+            await wait_until_readable(self._socket.fileno())
             data, descriptors, _, _ = socket.recv_fds(
                 self._socket, MAX_MESSAGE, MAX_DESCRIPTORS, socket.MSG_CMSG_CLOEXEC
             )
@@ -140,12 +141,3 @@ class SupervisorClient:
                 return reply, descriptors
             for late in descriptors:
                 socket.close(late)
-
-    async def _wait_until_readable(self) -> None:
-        loop = asyncio.get_running_loop()
-        ready = asyncio.Event()
-        loop.add_reader(self._socket, ready.set)
-        try:
-            await ready.wait()
-        finally:
-            loop.remove_reader(self._socket)

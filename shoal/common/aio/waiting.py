@@ -1,0 +1,23 @@
+"""Wait for an event with a timeout, or for input on a file descriptor."""
+
+import asyncio
+
+
+async def wait_for_event(event: asyncio.Event, seconds: float | None) -> bool:
+    """Wait until the event is set; return False if `seconds` pass first."""
+    try:
+        async with asyncio.timeout(seconds):
+            return await event.wait()
+    except TimeoutError:
+        return False
+
+
+async def wait_until_readable(fd: int) -> None:
+    """Wait until the descriptor has data, or all writers have closed it."""
+    loop = asyncio.get_running_loop()
+    ready = asyncio.Event()
+    loop.add_reader(fd, ready.set)
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_reader(fd)
