@@ -97,11 +97,11 @@ class EngineController:
         secrets_and_configs: SecretsAndConfigs,
         task: AssignedTask,
         *,
-        assignments: Callable[[], Assignments] = Assignments,
-        slow_starts: SlowStarts | None = None,
+        assignments: Callable[[], Assignments],
+        slow_starts: SlowStarts,
     ) -> None:
         self._assignments = assignments
-        self._slow_starts = slow_starts or SlowStarts()
+        self._slow_starts = slow_starts
         self._engine = engine
         self._task_images = TaskImages(images, lambda: credentials.of(task.id))
         self._seeds = TaskSeeds(engine, self._task_images, task)

@@ -187,7 +187,7 @@ class Runtime(Protocol):
         """Start the created container; return the start time."""
         ...
 
-    async def kill(self, container: str, signal: int, *, all_processes: bool = False) -> None:
+    async def kill(self, container: str, signal: int) -> None:
         """Send a signal; raises `Conflict` if the container is not running."""
         ...
 

@@ -80,20 +80,11 @@ class Election:
     can lead at once.
     """
 
-    def __init__(
-        self,
-        store: kv.KV,
-        me: Candidate,
-        rng: random.Random,
-        *,
-        settings: ElectionSettings | None = None,
-        key: bytes = LEADER_KEY,
-    ) -> None:
+    def __init__(self, store: kv.KV, me: Candidate, rng: random.Random) -> None:
         self._store = store
         self._me = me
         self._rng = rng
-        self._settings = settings or ElectionSettings()
-        self._key = key
+        self._settings = ElectionSettings()
         self._leader: Leader | None = None
         self._known_revision = 0
         self._leader_changed = asyncio.Condition()
@@ -117,7 +108,7 @@ class Election:
         epoch = self.epoch
         if not epoch:
             raise errors.Unavailable("this manager is not the leader", retry_after=1.0)
-        return kv.CreateRevisionIs(self._key, epoch)
+        return kv.CreateRevisionIs(LEADER_KEY, epoch)
 
     async def changed(self, known: Leader | None) -> Leader | None:
         """Wait until the leader differs from `known`. Return the new one, or None."""
@@ -155,12 +146,12 @@ class Election:
 
     async def _read_leader(self) -> int:
         async with asyncio.timeout(self._settings.attempt):
-            found = await self._store.range(self._key)
+            found = await self._store.range(LEADER_KEY)
         await self._set_leader(found.kvs[0] if found.kvs else None, found.revision)
         return found.revision
 
     async def _watch_from(self, revision: int) -> None:
-        async with self._store.watch(self._key, start_revision=revision) as watch:
+        async with self._store.watch(LEADER_KEY, start_revision=revision) as watch:
             async for response in watch:
                 for event in response.events:
                     await self._set_leader(
@@ -216,12 +207,12 @@ class Election:
             async with asyncio.timeout_at(held.until):
                 try:
                     await self._store.txn(
-                        (kv.CreateRevisionIs(self._key, 0),),
-                        (kv.Put(self._key, json.encode(self._me), held.id),),
+                        (kv.CreateRevisionIs(LEADER_KEY, 0),),
+                        (kv.Put(LEADER_KEY, json.encode(self._me), held.id),),
                     )
                 except kv.OutcomeUnknown:
                     _log.info("outcome of the campaign unknown, reading it back")
-                found = await self._store.range(self._key)
+                found = await self._store.range(LEADER_KEY)
         except TimeoutError as error:
             raise errors.Unavailable("the store did not answer a campaign in time") from error
         holder = found.kvs[0] if found.kvs else None
@@ -293,7 +284,7 @@ class Election:
         try:
             async with asyncio.timeout(self._settings.attempt):
                 result = await self._store.txn(
-                    (kv.CreateRevisionIs(self._key, observed),), (kv.DeleteRange(self._key),)
+                    (kv.CreateRevisionIs(LEADER_KEY, observed),), (kv.DeleteRange(LEADER_KEY),)
                 )
         except TimeoutError as error:
             raise kv.OutcomeUnknown("the store did not answer a removal in time") from error

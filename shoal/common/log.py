@@ -26,11 +26,7 @@ _QUIET_LOGGERS = ("aiohttp.access", "asyncio", "grpc", "grpc._cython")
 
 
 def set_up_logging(
-    program: str,
-    *,
-    level: str = "info",
-    as_json: bool | None = None,
-    stream: TextIO | None = None,
+    program: str, *, as_json: bool | None = None, stream: TextIO | None = None
 ) -> None:
     """Write all logs to `stream` (stderr): JSON lines, or aligned text on a terminal.
 
@@ -68,7 +64,7 @@ def set_up_logging(
     )
     root = logging.getLogger()
     root.handlers[:] = [handler]
-    root.setLevel(level.upper())
+    root.setLevel(logging.INFO)
     for name in _QUIET_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
 

@@ -56,10 +56,10 @@ class Hierarchies(msgspec.Struct, frozen=True, kw_only=True):
         return self.mode is Mode.V2
 
 
-def detect(mountinfo: str | None = None) -> Hierarchies:
+def detect() -> Hierarchies:
     """Find the cgroup hierarchies in this process's mounts."""
     mount_points: dict[str, Path] = {}
-    for mount in mounts(mountinfo):
+    for mount in mounts():
         if mount.filesystem == "cgroup2":
             mount_points.setdefault("unified", mount.mount_point)
         elif mount.filesystem == "cgroup":
@@ -147,11 +147,11 @@ def processes(cgroups: Hierarchies, path: str) -> tuple[int, ...]:
     return tuple(sorted(found))
 
 
-def kill_all(cgroups: Hierarchies, path: str, number: int = signal.SIGKILL) -> None:
-    """Send a signal to every process of a cgroup."""
+def kill_all(cgroups: Hierarchies, path: str) -> None:
+    """Kill every process of a cgroup."""
     for pid in processes(cgroups, path):
         with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, number)
+            os.kill(pid, signal.SIGKILL)
 
 
 def remove(cgroups: Hierarchies, path: str) -> bool:

@@ -36,6 +36,7 @@ from agent.runtime.oci.spawner import Spawner
 from agent.runtime.runtime import AdoptedContainer, Bundle, ExecSpec, Exit, Stats
 from agent.task_delays import mount_deadline
 from shoal.common.aio.background import TaskOwner
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.common.host import oci_runtimes
 from shoal.common.linux.synced_files import replace_file
@@ -180,11 +181,9 @@ class OciRuntime(TaskOwner):
         await wait_for_exec(tracked.init.identity.pid, tracked.program.init)
         return started
 
-    async def kill(self, container: str, signal: int, *, all_processes: bool = False) -> None:
+    async def kill(self, container: str, signal: int) -> None:
         tracked = self._running(container)
-        if all_processes:
-            cgroups.kill_all(self._hierarchies, tracked.cgroup, signal)
-        elif tracked.init is None or not tracked.init.send(signal):
+        if tracked.init is None or not tracked.init.send(signal):
             raise Conflict(f"container {container} is not running")
         if signal == _KILL:
             # A paused process dies only when it is resumed.
@@ -418,10 +417,7 @@ class OciRuntime(TaskOwner):
         if tracked.init is not None:
             tracked.init.send(_KILL)
             cgroups.resume(self._hierarchies, tracked.cgroup)
-        try:
-            async with asyncio.timeout(_KILL_SECONDS):
-                await tracked.ended.wait()
-        except TimeoutError:
+        if not await wait_for_event(tracked.ended, _KILL_SECONDS):
             _log.warning("container did not exit; forcing it", container=tracked.id)
             await self._force_delete(tracked)
             if tracked.conmon is not None:

@@ -96,11 +96,9 @@ class EngineServer:
             task.cancel()
         await self._group.__aexit__(kind, error, trace)
 
-    async def serve_unix(
-        self, path: Path, *, mode: int = 0o660, group: int = -1, guard: Guard | None = None
-    ) -> None:
+    async def serve_unix(self, path: Path, *, mode: int = 0o660) -> None:
         """Listen on a unix socket, replacing a stale socket file."""
-        await self.serve_socket(bind_unix(path, mode=mode, group=group), guard)
+        await self.serve_socket(bind_unix(path, mode=mode))
 
     async def serve_socket(self, bound: socket.socket, guard: Guard | None = None) -> None:
         """Listen on a socket that is already bound."""

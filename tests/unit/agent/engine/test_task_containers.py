@@ -22,12 +22,13 @@ from agent.engine.engine import Engine
 from agent.engine.events import EventBus
 from agent.engine.lifecycle import Lifecycle
 from agent.engine.restart_counts import RestartCounts
+from agent.engine.slow_starts import SlowStarts
 from agent.engine.task_images import ImagePuller
 from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from agent.task.manager import TaskManager
 from shoal.common.clock import SystemClock
-from shoal.model.assignment import AssignedTask
+from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.container import ContainerConfig, RestartPolicy
 from shoal.model.errors import Conflict
 from shoal.model.formats import signals
@@ -120,6 +121,8 @@ class Bench:
             cast("Credentials", None),
             cast("SecretsAndConfigs", NoDependencies()),
             TASK,
+            assignments=Assignments,
+            slow_starts=SlowStarts(),
         )
 
 

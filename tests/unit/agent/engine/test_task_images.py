@@ -11,11 +11,12 @@ from msgspec.structs import replace
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.controller import Credentials, EngineController
 from agent.engine.engine import Engine
+from agent.engine.slow_starts import SlowStarts
 from agent.engine.task_images import TaskImages
 from agent.images.image import Image, ImageConfig, Progress
 from agent.images.progress import EXTRACTING, PullProgress
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
-from shoal.model.assignment import AssignedTask
+from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.container import ContainerCreate, HostConfig, Mount
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied
 from shoal.model.formats.registry_auth import RegistryAuth
@@ -84,7 +85,13 @@ async def prepare(images: Images, *mounts: Mount) -> list[str]:
     created = Created()
     files = cast("SecretsAndConfigs", NoFiles())
     await EngineController(
-        cast("Engine", created), images, Credentials(), files, task
+        cast("Engine", created),
+        images,
+        Credentials(),
+        files,
+        task,
+        assignments=Assignments,
+        slow_starts=SlowStarts(),
     ).prepare()
     return created.images
 
