@@ -24,16 +24,13 @@ from shoal.model.formats.addresses import (
     int_to_address,
     without_prefix,
 )
-from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
+from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID, id_from_bits
 from shoal.model.objects import Network, Task, TaskStatus, UserContainer
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.validate.spec_errors import invalid, not_found
 
 ADDRESS_SECONDS = 5.0
-
-_DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz"
-_LENGTH = 25
 
 
 class AttachmentRequest(Struct, frozen=True, kw_only=True):
@@ -169,12 +166,7 @@ class Attachments:
 def attachment_task_id(node: NodeID, container: str, network: NetworkID) -> TaskID:
     """Return the deterministic task ID for a container on a network."""
     digest = blake2b(f"{node}/{container}/{network}".encode(), digest_size=16).digest()
-    number = int.from_bytes(digest)
-    digits = []
-    for _ in range(_LENGTH):
-        number, digit = divmod(number, len(_DIGITS))
-        digits.append(_DIGITS[digit])
-    return TaskID("".join(reversed(digits)))
+    return TaskID(id_from_bits(int.from_bytes(digest)))
 
 
 def _normalized(request: AttachmentRequest) -> AttachmentRequest:

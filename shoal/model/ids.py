@@ -35,8 +35,13 @@ def id_from_bits(bits: int) -> str:
     >>> id_from_bits(35)
     '000000000000000000000000z'
     """
+    return base36(bits, ID_LENGTH)
+
+
+def base36(number: int, length: int) -> str:
+    """Format a number in base 36 with exactly `length` digits, in lower case."""
     digits = []
-    for _ in range(ID_LENGTH):
-        bits, digit = divmod(bits, 36)
+    for _ in range(length):
+        number, digit = divmod(number, 36)
         digits.append(_ALPHABET[digit])
     return "".join(reversed(digits))

@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 
 from shoal.common.clock import monotonic
+from shoal.common.linux.process_stat import START_TIME, STATE, stat_fields
 from shoal.model.errors import FailedPrecondition
 
 # The kernel kills the children at once, but etcd may still be in a slow fsync.
@@ -63,9 +64,5 @@ def _is_running(holder: str) -> bool:
 
 def _start_time(pid: int) -> str:
     """Return the process's start time, which detects pid reuse."""
-    try:
-        status = Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return ""
-    state, *fields = status.rpartition(")")[2].split()
-    return "" if state in "ZX" else fields[18]
+    fields = stat_fields(pid)
+    return fields[START_TIME] if fields and fields[STATE] not in "ZX" else ""

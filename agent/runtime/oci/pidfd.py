@@ -12,6 +12,8 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.common.linux.process_stat import START_TIME, stat_fields
+
 
 class ProcessID(msgspec.Struct, frozen=True, kw_only=True):
     """A pid and its start time (field 22 of /proc/PID/stat), unique within one boot."""
@@ -22,12 +24,8 @@ class ProcessID(msgspec.Struct, frozen=True, kw_only=True):
 
 def identify(pid: int) -> ProcessID | None:
     """Return the identity of an existing process (even a zombie), or None."""
-    try:
-        text = Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return None
-    # The process name, in brackets, may itself contain spaces and brackets.
-    return ProcessID(pid=pid, started=int(text.rpartition(")")[2].split()[19]))
+    fields = stat_fields(pid)
+    return ProcessID(pid=pid, started=int(fields[START_TIME])) if fields else None
 
 
 def kill_descendants(pid: int) -> list[ProcessID]:

@@ -16,6 +16,7 @@ from shoal.cli.sandbox import cgroups, network
 from shoal.cli.sandbox.plan import HostPlan
 from shoal.common.clock import monotonic
 from shoal.common.linux.mountinfo import mounts
+from shoal.common.linux.process_stat import stat_fields
 from shoal.model.errors import Internal
 
 DAEMONS = ("host", "agent", "manager", "etcd")
@@ -144,17 +145,8 @@ def _all_pids() -> list[int]:
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
 
 
-def _stat(pid: int) -> list[str]:
-    """Return the fields of /proc/PID/stat from the third on; empty if the process is gone."""
-    try:
-        text = Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return []
-    return text.rpartition(")")[2].split()
-
-
 def _state(pid: int) -> str:
-    fields = _stat(pid)
+    fields = stat_fields(pid)
     return fields[0] if fields else ""
 
 
@@ -166,7 +158,7 @@ def _threads(pid: int) -> int:
 
 
 def _parent(pid: int) -> int:
-    fields = _stat(pid)
+    fields = stat_fields(pid)
     return int(fields[1]) if fields else 0
 
 

@@ -14,9 +14,9 @@ from msgspec import Struct
 from typing_extensions import override
 
 from shoal.model.errors import InvalidArgument
+from shoal.model.ids import base36
 
 _PREFIX = "SWMTKN-1"
-_DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz"
 _DIGEST_LENGTH = 50
 _SECRET_LENGTH = 25
 _SECRET_BYTES = 16
@@ -36,15 +36,6 @@ class JoinToken(Struct, frozen=True, kw_only=True):
     @override
     def __repr__(self) -> str:
         return f"JoinToken(digest={self.digest!r})"
-
-
-def base36(number: int, length: int) -> str:
-    """Format a number in base 36 with exactly `length` digits, in lower case."""
-    digits = []
-    for _ in range(length):
-        number, digit = divmod(number, 36)
-        digits.append(_DIGITS[digit])
-    return "".join(reversed(digits))
 
 
 def root_digest(root: x509.Certificate) -> str:

@@ -8,7 +8,7 @@ from cryptography.x509.oid import NameOID
 
 from manager.ca.authority import ClusterAuthority, EtcdAuthority, Subject
 from manager.ca.tokens import new_tokens, role_of_token
-from shoal.common.cluster.join_token import JoinToken, base36, parse_token, root_digest
+from shoal.common.cluster.join_token import JoinToken, parse_token, root_digest
 from shoal.common.pki.certificates import (
     Role,
     find_root,
@@ -23,6 +23,7 @@ from shoal.model.errors import (
     PermissionDenied,
     Unauthenticated,
 )
+from shoal.model.ids import base36
 
 NOW = datetime(2026, 11, 24, 12, tzinfo=UTC)
 WORKER = Subject(
