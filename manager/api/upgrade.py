@@ -5,12 +5,13 @@ a version that does not write it.
 """
 
 import asyncio
-from typing import TypeVar
+from functools import partial
 
 import msgspec
 from aiohttp import web
 
 from manager.agents import agent_http
+from manager.agents.node_queries import NodeQueries
 from manager.api.backend import Backend
 from manager.store.memory import Memory
 from manager.store.sole_writer import may_write
@@ -20,18 +21,12 @@ from shoal.common.engine_http.router import handles
 from shoal.model import releases
 from shoal.model.api import shoal_routes
 from shoal.model.changes import Create, Group, Update
-from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, NodeSession
 from shoal.model.releases import CLUSTER_FORMAT, ClusterFormat, Format, NodeRelease
 
-T = TypeVar("T")
 _ANSWER_SECONDS = 10.0
-_AT_ONCE = 16
-
-
-class _EngineVersion(msgspec.Struct, frozen=True, rename="pascal"):
-    git_commit: str
 
 
 class UpgradeHandlers:
@@ -39,7 +34,7 @@ class UpgradeHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._connections = asyncio.Semaphore(_AT_ONCE)
+        self._queries = NodeQueries(partial(agent_http.get, backend.agents), _ANSWER_SECONDS)
 
     @handles(shoal_routes.UPGRADE_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
@@ -66,25 +61,18 @@ class UpgradeHandlers:
         return releases.upgrade_status([task.result() for task in answers], memory.format)
 
     async def _release(self, node: Node) -> NodeRelease:
-        engine = await self._ask(node, "/version", _EngineVersion)
+        version = await self._queries.version(node.id)
         host = None
-        if engine is not None and may_write(node):
-            host = await self._ask(node, shoal_routes.HOST_RELEASE.path(), releases.HostRelease)
+        if version is not None and may_write(node):
+            target = shoal_routes.HOST_RELEASE.path()
+            host = await self._queries.read_or_none(node.id, target, releases.HostRelease)
         return NodeRelease(
             id=node.id,
             hostname=node.hostname or node.id,
             is_manager=may_write(node),
-            version=engine.git_commit.removeprefix("shoal-") if engine else "",
+            version=version or "",
             member=host.member if host else None,
         )
-
-    async def _ask(self, node: Node, path: str, kind: type[T]) -> T | None:
-        try:
-            async with self._connections, asyncio.timeout(_ANSWER_SECONDS):
-                status, body = await agent_http.get(self._backend.agents, node.id, path)
-            return msgspec.json.decode(body, type=kind) if status == 200 else None
-        except (ClusterError, TimeoutError, msgspec.MsgspecError):
-            return None
 
 
 def _manager_sessions(memory: Memory) -> dict[NodeID, NodeSession | None]:

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from urllib.parse import urlencode
 
+from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.bind_volumes import admin_images
-from manager.apps.image_pinning import AskAgent
 from manager.apps.seed_states import VolumeState
 from manager.apps.versions import current_specs, stored_versions
 from manager.control.operations import Operations
@@ -25,7 +25,6 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
 
 _SECONDS = 10.0
-_AT_ONCE = 16
 _OK = 200
 
 
@@ -35,14 +34,13 @@ class ReusableImages:
     def __init__(self, operations: Operations, app: str, ask: AskAgent) -> None:
         self._operations = operations
         self._view = view = operations.memory
-        self._ask = ask
+        self._queries = NodeQueries(ask, _SECONDS)
         self._trusted = admin_images(view, app)
         self._specs = list(current_specs(view, app).values())
         for version in stored_versions(view, app)[-1:]:  # it may have been rolled back
             self._specs += version.services.values()
         self._found: dict[str, bool] = {}
         self._silent: set[NodeID] = set()
-        self._connections = asyncio.Semaphore(_AT_ONCE)
 
     async def for_path(
         self,
@@ -100,9 +98,8 @@ class ReusableImages:
     async def _has(self, node: NodeID, image: str) -> bool:
         path = f"{IMAGE_ALLOW.path()}?{urlencode({'image': image})}"
         try:
-            async with self._connections, asyncio.timeout(_SECONDS):
-                status, _ = await self._ask(node, path, {})
-        except (ClusterError, TimeoutError):
+            status, _ = await self._queries.get(node, path)
+        except ClusterError:
             self._silent.add(node)
             return False
         return status == _OK

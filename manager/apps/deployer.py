@@ -10,11 +10,12 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.agents.node_queries import AskAgent
 from manager.apps.app_records import AppRecords
 from manager.apps.dry_run import forecast
 from manager.apps.external_volumes import missing_volumes
 from manager.apps.host_path_query import survey_paths
-from manager.apps.image_pinning import AskAgent, ImagePinner, with_credentials
+from manager.apps.image_pinning import ImagePinner, with_credentials
 from manager.apps.ingress_ports import check_ingress_ports, with_present_domains
 from manager.apps.node_versions import check_node_versions
 from manager.apps.placement.plan import has_placement, paths_to_survey, with_placement

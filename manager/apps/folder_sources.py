@@ -8,10 +8,10 @@ import posixpath
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
+from manager.agents.node_queries import AskAgent
 from manager.apps.bind_volumes import bind_volumes, known_volumes
 from manager.apps.compose.project_binds import path_below
 from manager.apps.host_path_query import survey_paths
-from manager.apps.image_pinning import AskAgent
 from manager.apps.versions import current_specs
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited

@@ -6,7 +6,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from manager.apps.image_pinning import AskAgent
+from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.host_paths import MAX_PATHS, OLD_VERSION, PathKind, PathState, PathSurvey
@@ -17,7 +17,6 @@ from shoal.model.objects import Node
 from shoal.model.states import NodeState
 
 _SECONDS = 10.0
-_AT_ONCE = 16
 
 
 async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathSurvey:
@@ -32,11 +31,10 @@ async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathS
     if caller_is_limited():
         raise PermissionDenied(f"the host path {wanted[0]} needs the role admin, not deployer")
     survey: dict[str, dict[NodeID, PathState]] = {path: {} for path in wanted}
-    connections = asyncio.Semaphore(_AT_ONCE)
+    queries = NodeQueries(ask, _SECONDS)
 
     async def add(node: Node, some: Sequence[str]) -> None:
-        async with connections:
-            states = await _states(node, some, ask)
+        states = await _states(node, some, queries)
         for path in some:
             survey[path][node.id] = states[path]
 
@@ -48,7 +46,9 @@ async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathS
     return survey
 
 
-async def _states(node: Node, paths: Sequence[str], ask: AskAgent) -> Mapping[str, PathState]:
+async def _states(
+    node: Node, paths: Sequence[str], queries: NodeQueries
+) -> Mapping[str, PathState]:
     def unknown(why: str) -> dict[str, PathState]:
         return dict.fromkeys(paths, PathState(kind=PathKind.UNKNOWN, error=why))
 
@@ -56,9 +56,8 @@ async def _states(node: Node, paths: Sequence[str], ask: AskAgent) -> Mapping[st
         return unknown("it is down")
     query = urlencode([("path", path) for path in paths])
     try:
-        async with asyncio.timeout(_SECONDS):
-            status, body = await ask(node.id, f"{HOST_PATHS.path()}?{query}", {})
-    except (ClusterError, TimeoutError):
+        status, body = await queries.get(node.id, f"{HOST_PATHS.path()}?{query}")
+    except ClusterError:
         return unknown("it does not answer")
     if status != 200:  # a 0.2 worker rejects this as a manager route
         return unknown(OLD_VERSION if status in (404, 501, 503) else f"status {status}")

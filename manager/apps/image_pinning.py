@@ -5,13 +5,14 @@ service create` does.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from typing import TypeVar
 from urllib.parse import urlencode
 
 import msgspec
 from msgspec.structs import replace
 
+from manager.agents.node_queries import AskAgent
 from manager.apps.compose.app_spec import AppService
 from manager.apps.target import Target
 from manager.view import View, managers_in, nodes_without_image_sharing
@@ -29,8 +30,6 @@ from shoal.model.spec.task import Placement, Platform
 from shoal.model.states import NodeState
 
 T = TypeVar("T")
-AskAgent = Callable[[NodeID, str, Mapping[str, str]], Awaitable[tuple[int, bytes]]]
-"""Sends a GET with these headers to a node's Engine API; returns the status and the body."""
 
 ANSWER_SECONDS = 30.0
 _AT_ONCE = 8

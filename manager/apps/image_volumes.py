@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import msgspec
 import structlog
 
-from manager.apps.image_pinning import AskAgent
+from manager.agents.node_queries import AskAgent
 from manager.serving import is_wanted_and_running
 from manager.view import View, adopted_volumes
 from shoal.common.clock import monotonic

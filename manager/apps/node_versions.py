@@ -5,14 +5,14 @@ from collections.abc import Callable
 
 import msgspec
 
+from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.bind_mounts import has_bind_volume, mounts_image
-from manager.apps.image_pinning import AskAgent
 from manager.apps.planner import DeployPlan
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.endpoint_options import has_endpoint_options
-from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.domain_label import TLS_PORT_LABEL
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import OVERLAP, is_on
@@ -21,8 +21,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
 
 _SECONDS = 10.0
-_AT_ONCE = 16
-_BEFORE_0_3 = ("shoal-0.1.", "shoal-0.2.")
+_BEFORE_0_3 = ("0.1.", "0.2.")
 
 
 class Feature(msgspec.Struct, frozen=True):
@@ -47,10 +46,6 @@ FEATURES = (
     Feature("a read-only bind of the project's folder, or an image mount", mounts_image),
     Feature("a domain for a port with its own TLS", lambda spec: TLS_PORT_LABEL in spec.labels),
 )
-
-
-class _Version(msgspec.Struct, frozen=True, rename="pascal"):
-    git_commit: str
 
 
 async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> None:
@@ -92,17 +87,12 @@ async def _old_and_silent_nodes(view: View, ask: AskAgent) -> tuple[list[str], l
     """Return the ready nodes that are older than 0.3, and the unresponsive ones."""
     old: list[str] = []
     silent: list[Node] = []
-    connections = asyncio.Semaphore(_AT_ONCE)
+    queries = NodeQueries(ask, _SECONDS)
 
     async def check(node: Node) -> None:
-        try:
-            async with connections, asyncio.timeout(_SECONDS):
-                _, body = await ask(node.id, "/version", {})
-            version = msgspec.json.decode(body, type=_Version).git_commit
-        except (ClusterError, TimeoutError, msgspec.MsgspecError):
+        if (version := await queries.version(node.id)) is None:
             silent.append(node)
-            return
-        if version.startswith(_BEFORE_0_3):
+        elif version.startswith(_BEFORE_0_3):
             old.append(name_of(node))
 
     async with asyncio.TaskGroup() as group:

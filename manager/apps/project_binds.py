@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from manager.agents.node_queries import AskAgent
 from manager.apps import bind_notices
 from manager.apps.bind_contents import Root
 from manager.apps.bind_images import ReusableImages
@@ -24,7 +25,6 @@ from manager.apps.folder_sources import (
     travelling_sources,
     with_relative_sources,
 )
-from manager.apps.image_pinning import AskAgent
 from manager.apps.seed_states import VolumeState, volume_states
 from manager.apps.target import BindOutcome, chosen_services
 from manager.apps.versions import current_specs

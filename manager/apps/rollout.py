@@ -6,12 +6,12 @@ from datetime import timedelta
 
 import structlog
 
+from manager.agents.node_queries import AskAgent
 from manager.apps.address_budget import AddressBudget
 from manager.apps.app_records import AppRecords
 from manager.apps.app_writer import AppWriter
 from manager.apps.bind_notices import left_out_notices
 from manager.apps.bind_volumes import bind_volumes
-from manager.apps.image_pinning import AskAgent
 from manager.apps.image_volumes import image_volume_notices
 from manager.apps.planner import Action, DeployPlan
 from manager.apps.seed_states import volume_states

@@ -6,19 +6,16 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.bind_volumes import nodes_with
-from manager.apps.image_pinning import AskAgent
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.shoal_routes import VOLUME_SEED_STATE
 from shoal.model.apps.project_binds import SeedState
-from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
 
 _SECONDS = 20.0
-_AT_ONCE = 16
-_OK = 200
 
 
 class VolumeState(msgspec.Struct, frozen=True):
@@ -47,19 +44,13 @@ async def volume_states(
     view: View, volumes: Iterable[str], ask: AskAgent, seconds: float = _SECONDS
 ) -> dict[str, VolumeState]:
     """Return each volume's state. A node slower than `seconds` counts as `silent`."""
-    connections = asyncio.Semaphore(_AT_ONCE)
+    queries = NodeQueries(ask, seconds)
 
     async def state_on(node: Node, volume: str) -> SeedState | None:
         if node.state is not NodeState.READY:
             return None
-        try:
-            async with connections, asyncio.timeout(seconds):
-                status, body = await ask(
-                    node.id, f"{VOLUME_SEED_STATE.path()}?{urlencode({'name': volume})}", {}
-                )
-            return msgspec.json.decode(body, type=SeedState) if status == _OK else None
-        except (ClusterError, TimeoutError, msgspec.MsgspecError):
-            return None
+        target = f"{VOLUME_SEED_STATE.path()}?{urlencode({'name': volume})}"
+        return await queries.read_or_none(node.id, target, SeedState)
 
     async with asyncio.TaskGroup() as group:
         asked = {

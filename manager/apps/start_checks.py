@@ -11,8 +11,8 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.dry_run import Forecast
-from manager.apps.image_pinning import AskAgent
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.apps import PlannedChange
@@ -22,7 +22,7 @@ from shoal.model.api.start_check import MAX_PORTS, NodeNeeds, NodePort
 from shoal.model.apps.versions import short_name
 from shoal.model.container import HostConfig
 from shoal.model.defaults import endpoint_of, host_ports, is_host_port, protocol_of
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError
 from shoal.model.ids import NetworkID
 from shoal.model.ingress.domain_label import DOMAIN_LABEL, INGRESS_PORTS
 from shoal.model.objects import Node
@@ -35,7 +35,6 @@ from shoal.model.volumes.local_volumes import volume_mounts
 _log = structlog.get_logger(__name__)
 
 _SECONDS = 8.0
-_AT_ONCE = 16
 _NAMED = 3
 
 
@@ -44,8 +43,7 @@ class StartChecks:
 
     def __init__(self, view: View, ask: AskAgent) -> None:
         self._view = view
-        self._ask = ask
-        self._connections = asyncio.Semaphore(_AT_ONCE)
+        self._queries = NodeQueries(ask, _SECONDS)
         # The planner and the scheduler already detect conflicts with these ports.
         self._published = {
             (port.published_port, protocol_of(port))
@@ -117,12 +115,8 @@ class StartChecks:
 
     async def _answer(self, node: Node, path: str) -> Sequence[str]:
         try:
-            async with self._connections, asyncio.timeout(_SECONDS):
-                status, body = await self._ask(node.id, path, {})
-            if status != 200:
-                raise Unavailable(f"status {status}")
-            found = msgspec.json.decode(body, type=list[str])
-        except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
+            found = await self._queries.read(node.id, path, list[str])
+        except ClusterError as error:
             _log.info("node not checked for a deploy", node=node.id, reason=repr(error))
             return ()
         return [f"on {name_of(node)}, {obstacle}" for obstacle in found]

@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from manager.apps.image_pinning import AskAgent
+from manager.agents.node_queries import AskAgent
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes

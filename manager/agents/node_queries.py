@@ -1,0 +1,59 @@
+"""GET requests to many nodes, with a timeout for each and a limit on open connections."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from http import HTTPStatus
+from typing import TypeVar
+
+import msgspec
+
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.ids import NodeID
+
+T = TypeVar("T")
+AskAgent = Callable[[NodeID, str, Mapping[str, str]], Awaitable[tuple[int, bytes]]]
+"""Sends a GET with these headers to a node's Engine API; returns the status and the body."""
+
+_AT_ONCE = 16
+
+
+class _Version(msgspec.Struct, frozen=True, rename="pascal"):
+    git_commit: str
+
+
+class NodeQueries:
+    """Requests that share one limit. The `seconds` of each start when it gets its turn."""
+
+    def __init__(self, ask: AskAgent, seconds: float) -> None:
+        self._ask = ask
+        self._seconds = seconds
+        self._connections = asyncio.Semaphore(_AT_ONCE)
+
+    async def get(self, node: NodeID, target: str) -> tuple[int, bytes]:
+        """Return the status and the body; raise `ClusterError` without a response."""
+        try:
+            async with self._connections, asyncio.timeout(self._seconds):
+                return await self._ask(node, target, {})
+        except TimeoutError as error:
+            raise Unavailable(f"no response within {self._seconds:g} s") from error
+
+    async def read(self, node: NodeID, target: str, kind: type[T]) -> T:
+        """Return the decoded body; raise `ClusterError` unless it is valid, with status 200."""
+        status, body = await self.get(node, target)
+        if status != HTTPStatus.OK:
+            raise Unavailable(f"status {status}")
+        try:
+            return msgspec.json.decode(body, type=kind)
+        except msgspec.MsgspecError as error:
+            raise Unavailable(f"invalid response: {error}") from error
+
+    async def read_or_none(self, node: NodeID, target: str, kind: type[T]) -> T | None:
+        try:
+            return await self.read(node, target, kind)
+        except ClusterError:
+            return None
+
+    async def version(self, node: NodeID) -> str | None:
+        """Return the node's version of Shoal, such as `0.2.0`; None without a response."""
+        found = await self.read_or_none(node, "/version", _Version)
+        return found.git_commit.removeprefix("shoal-") if found else None
