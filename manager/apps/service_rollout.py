@@ -22,6 +22,7 @@ from manager.control.list_filters import count_tasks
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import compare_specs, name_of, unreachable
+from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.sidecars import is_healthy
 from manager.view import View
 from shoal.common.clock import Clock
@@ -35,11 +36,6 @@ from shoal.model.sidecars import owner_names
 from shoal.model.states import FailureAction, TaskState, UpdateOrder, UpdateState
 from shoal.model.validate.spec_errors import plain_sentence
 
-_ROLLBACK = (
-    UpdateState.ROLLBACK_STARTED,
-    UpdateState.ROLLBACK_PAUSED,
-    UpdateState.ROLLBACK_COMPLETED,
-)
 _AWAITED = {
     Condition.STARTED: "start",
     Condition.HEALTHY: "be healthy",
@@ -227,7 +223,7 @@ class ServiceRollout:
             return
         watch = self._watch = self._watch or self._new_watch(service)
         if self._rolls_back_for is None and service.spec != self.step.spec:
-            if update_state(service) in _ROLLBACK:
+            if update_state(service) in ROLLBACK_STATES:
                 await self._writer.restore_credentials(self.step)
                 self._rolls_back_for = watch.trouble or watch.cause(self._view, service)
                 watch = self._watch = self._new_watch(service)

@@ -18,6 +18,7 @@ from manager.apps.rollout import Send
 from manager.apps.service_watch import ServiceWatch
 from manager.apps.status import service_status
 from manager.control.lookup import find_service
+from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.deploy_checks.verification import unanswered_services, verify
@@ -34,14 +35,8 @@ from shoal.model.api.apps import (
 )
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.objects import Service, Task
-from shoal.model.states import UpdateState
 
 _LOOK_SECONDS, _REST_SECONDS = 0.5, 0.05
-_ROLLED_BACK = (
-    UpdateState.ROLLBACK_STARTED,
-    UpdateState.ROLLBACK_PAUSED,
-    UpdateState.ROLLBACK_COMPLETED,
-)
 
 
 def timeout_of(call: Call) -> int:
@@ -133,7 +128,7 @@ class VerdictHandlers:
                 changed.clear()
                 service = find_service(view, wanted.id)
                 if service.spec_version != wanted.spec_version:
-                    if update_state(service) not in _ROLLED_BACK:
+                    if update_state(service) not in ROLLBACK_STATES:
                         return "it was changed by another update in the meantime"
                     return f"{watch.cause(view, service).message}; it was rolled back"
                 watch.look(view, service, clock.now())

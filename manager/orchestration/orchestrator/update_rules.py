@@ -8,7 +8,7 @@ from shoal.model.objects import Service
 from shoal.model.sidecars import network_owner
 from shoal.model.states import UpdateOrder, UpdateState
 
-_ROLLBACK = frozenset(
+ROLLBACK_STATES = frozenset(
     {
         UpdateState.ROLLBACK_STARTED,
         UpdateState.ROLLBACK_PAUSED,
@@ -19,7 +19,7 @@ _ROLLBACK = frozenset(
 
 def rolls_back(service: Service) -> bool:
     """Whether the service's last update is a rollback."""
-    return service.update_status is not None and service.update_status.state in _ROLLBACK
+    return service.update_status is not None and service.update_status.state in ROLLBACK_STATES
 
 
 def rule_of(service: Service) -> UpdateRule:

@@ -16,7 +16,7 @@ from shoal.cli.sandbox import cgroups, network
 from shoal.cli.sandbox.plan import HostPlan
 from shoal.common.clock import monotonic
 from shoal.common.linux.mountinfo import mounts
-from shoal.common.linux.process_stat import stat_fields
+from shoal.common.linux.process_stat import PARENT, STATE, stat_fields
 from shoal.model.errors import Internal
 
 DAEMONS = ("host", "agent", "manager", "etcd")
@@ -147,7 +147,7 @@ def _all_pids() -> list[int]:
 
 def _state(pid: int) -> str:
     fields = stat_fields(pid)
-    return fields[0] if fields else ""
+    return fields[STATE] if fields else ""
 
 
 def _threads(pid: int) -> int:
@@ -159,7 +159,7 @@ def _threads(pid: int) -> int:
 
 def _parent(pid: int) -> int:
     fields = stat_fields(pid)
-    return int(fields[1]) if fields else 0
+    return int(fields[PARENT]) if fields else 0
 
 
 def _inode(path: Path) -> int:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-STATE, START_TIME = 0, 19
+STATE, PARENT, START_TIME = 0, 1, 19
 """Indexes in the result of `stat_fields`."""
 
 
