@@ -18,10 +18,10 @@ from manager.dispatcher.service import ACCESS as DISPATCHER_ACCESS
 from manager.images.locations import ACCESS as IMAGES_ACCESS
 from manager.images.locations import ImageLocations
 from manager.ingress.certificates.challenge_check import ChallengeCheck
-from manager.membership.ca_backends import NodeRegistrar, StoreCABackend
 from manager.membership.join_listener import JoiningListener
 from manager.membership.members_service import ACCESS as MEMBERS_ACCESS
 from manager.membership.members_service import MembersService
+from manager.membership.node_registrar import NodeRegistrar
 from manager.membership.port_probe import is_host_up, is_listening
 from manager.monitoring.alerts.delivery import deliver
 from manager.store.election import Candidate
@@ -73,7 +73,7 @@ class ActiveManager:
         blueprint = Blueprint(controllers=CONTROLLERS)
         self.parts = parts = ManagerParts(me, memory, sealer, environment, blueprint)
         self._certificates = CertificateService(
-            StoreCABackend(parts.authorities, memory, parts.barrier), host.clock
+            parts.authorities, memory, parts.barrier, host.clock
         )
         self._admission = MembersService(
             parts.members, parts.managers, memory, parts.barrier, data_key, host.kv

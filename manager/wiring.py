@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from manager.agents.connector import AgentConnector
 from manager.backup.scheduled_backups import Save
+from manager.ca.authorities import Authorities
 from manager.control.attachments import Attachments
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations, RandomSources
@@ -30,7 +31,6 @@ from manager.images.hosts import ImageHosts
 from manager.ingress.certificates.challenge_check import ChallengeCheck
 from manager.ingress.delivery import IngressDelivery
 from manager.leader import Leadership
-from manager.membership.ca_backends import Authorities
 from manager.membership.etcd_member import EtcdMember, EtcdMembership
 from manager.membership.leader_failover import reset_grace
 from manager.membership.members_service import ManagerList

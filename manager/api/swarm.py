@@ -34,8 +34,8 @@ class SwarmHandlers:
 
     @handles(docker_routes.SWARM_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
-        settings = (await self._backend.read(call)).settings
-        cluster, secrets = settings.cluster(), settings.secrets()
+        operations = await self._backend.read(call)
+        cluster, secrets = operations.memory.loaded_cluster(), operations.settings.secrets()
         tls_info = cluster_tls(cluster)
         return call.json(
             swarm_json(cluster, tls_info, secrets.worker_token, secrets.manager_token)
@@ -84,7 +84,7 @@ class SwarmHandlers:
             await self._backend.read(call)
         except Unavailable as refusal:
             error = str(refusal)
-        cluster = operations.settings.cluster()
+        cluster = operations.memory.loaded_cluster()
         nodes = list(operations.memory.nodes())
         swarm = info_json(operations.me, nodes, cluster, cluster_tls(cluster))
         if error:

@@ -5,19 +5,20 @@ changed role takes effect with the next renewal. `manager.active_manager` adds t
 its gRPC server, with the permissions in `ACCESS`.
 """
 
-from datetime import timedelta
-from typing import Any, Protocol
+from typing import Any
 
 import structlog
 from typing_extensions import override
 
-from manager.ca.authority import ClusterAuthority, EtcdAuthority, Subject
+from manager.ca.authorities import Authorities
+from manager.ca.authority import Subject
+from manager.store.memory import Memory
+from manager.store.read_barrier import ReadBarrier
 from proto import ca_pb2, ca_pb2_grpc
 from shoal.common.clock import Clock
 from shoal.common.cluster.rpc import EVERY_ROLE, MANAGERS, Access
 from shoal.common.pki.tls import peer_of_call
-from shoal.model.errors import Unauthenticated
-from shoal.model.ids import NodeID
+from shoal.model.errors import NotFound, Unauthenticated
 
 ACCESS: Access = {
     "/shoal.CA/Renew": EVERY_ROLE,
@@ -27,51 +28,26 @@ ACCESS: Access = {
 _log = structlog.get_logger(__name__)
 
 
-class CABackend(Protocol):
-    """What the service needs from the store."""
-
-    async def subject(self, node_id: NodeID) -> Subject:
-        """Return the node's stored desired role, cluster and addresses.
-
-        Raises:
-            NotFound: the node was removed from the cluster.
-            Unavailable: there is no quorum.
-        """
-        ...
-
-    def authority(self) -> ClusterAuthority:
-        """Return the CA that signs now; Unavailable while the cluster is locked."""
-        ...
-
-    def etcd_authority(self) -> EtcdAuthority:
-        """Return the CA of etcd peers; Unavailable while the cluster is locked."""
-        ...
-
-    def roots_pem(self) -> bytes:
-        """Return all roots that nodes must trust: more than one during a rotation."""
-        ...
-
-    def lifetime(self) -> timedelta:
-        """Return how long node certificates are valid (`CAConfig.NodeCertExpiry`)."""
-        ...
-
-
 class CertificateService(ca_pb2_grpc.CAServicer):
     """Renews the certificates of nodes and issues those of etcd members."""
 
-    def __init__(self, backend: CABackend, clock: Clock) -> None:
-        self._backend = backend
+    def __init__(
+        self, authorities: Authorities, memory: Memory, barrier: ReadBarrier, clock: Clock
+    ) -> None:
+        self._authorities = authorities
+        self._memory = memory
+        self._barrier = barrier
         self._clock = clock
 
     @override
     async def Renew(self, request: ca_pb2.RenewRequest, context: Any) -> ca_pb2.RenewResponse:
         subject = await self._caller(context)
-        certificate = self._backend.authority().sign(
-            request.csr_pem, subject, self._clock.now(), self._backend.lifetime()
+        certificate = self._authorities.root().sign(
+            request.csr_pem, subject, self._clock.now(), self._authorities.lifetime()
         )
         _log.info("certificate renewed", node=subject.node_id, role=subject.role)
         return ca_pb2.RenewResponse(
-            certificate_pem=certificate, roots_pem=self._backend.roots_pem()
+            certificate_pem=certificate, roots_pem=self._authorities.roots_pem()
         )
 
     @override
@@ -79,7 +55,7 @@ class CertificateService(ca_pb2_grpc.CAServicer):
         self, request: ca_pb2.IssueEtcdPeerRequest, context: Any
     ) -> ca_pb2.IssueEtcdPeerResponse:
         subject = await self._caller(context)
-        authority = self._backend.etcd_authority()
+        authority = self._authorities.etcd()
         certificate = authority.sign(request.csr_pem, subject, self._clock.now())
         _log.info("etcd certificate issued", node=subject.node_id)
         return ca_pb2.IssueEtcdPeerResponse(
@@ -88,7 +64,11 @@ class CertificateService(ca_pb2_grpc.CAServicer):
 
     async def _caller(self, context: Any) -> Subject:
         peer = peer_of_call(context)
-        subject = await self._backend.subject(peer.node_id)
+        await self._barrier.wait()
+        node = self._memory.node(peer.node_id)
+        if node is None:
+            raise NotFound(f"node {peer.node_id} was removed from the cluster")
+        subject = self._authorities.subject(node)
         if subject.cluster_id != peer.cluster_id:
             raise Unauthenticated(f"node {peer.node_id} belongs to another cluster")
         return subject

@@ -25,7 +25,7 @@ from shoal.common.clock import Clock
 from shoal.common.pki.certificates import load_chain
 from shoal.common.pki.unlock_key import KEY_BYTES, format_unlock_key
 from shoal.model.changes import Group, Update
-from shoal.model.errors import Conflict, Unavailable
+from shoal.model.errors import Conflict
 from shoal.model.objects import Cluster, Node
 from shoal.model.spec.cluster import ClusterSpec
 from shoal.model.validate.cluster import check_cluster
@@ -65,16 +65,9 @@ class ClusterSettings:
         self._clock = clock
         self._random_bytes = random_bytes
 
-    def cluster(self) -> Cluster:
-        """Return the cluster object; Unavailable until memory is loaded."""
-        found = self._memory.cluster()
-        if found is None:
-            raise Unavailable("the cluster's state is not loaded yet", retry_after=1.0)
-        return found
-
     def secrets(self) -> ClusterSecrets:
         """Return the cluster's tokens and keys, decrypted."""
-        cluster = self.cluster()
+        cluster = self._memory.loaded_cluster()
         return open_secrets(self._sealer, cluster.id, cluster.sealed)
 
     def unlock_key(self) -> str:
@@ -90,7 +83,7 @@ class ClusterSettings:
         check_cluster(spec)
 
         def decide() -> tuple[Group, None]:
-            cluster = self.cluster()
+            cluster = self._memory.loaded_cluster()
             if version != cluster.version:
                 raise out_of_sequence()
             present = open_secrets(self._sealer, cluster.id, cluster.sealed)

@@ -11,7 +11,7 @@ from pathlib import Path
 import structlog
 from aiohttp import web
 
-from manager.membership.ca_backends import Authorities
+from manager.ca.authorities import Authorities
 from manager.membership.secret_files import ManagerFiles
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router

@@ -14,7 +14,7 @@ import structlog
 from cryptography import x509
 from msgspec.structs import replace
 
-from manager.membership.ca_backends import Authorities
+from manager.ca.authorities import Authorities
 from manager.membership.secret_files import ManagerFiles
 from manager.store.memory import Memory
 from shoal.common.clock import Clock

@@ -21,6 +21,7 @@ from manager.store.tables import Tables
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.changes import Event
+from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import (
     Applied,
@@ -142,6 +143,13 @@ class Memory(Tables):
     def leader(self) -> NodeID | None:
         """The leading manager; None if there is none."""
         return self._leader
+
+    def loaded_cluster(self) -> Cluster:
+        """Return the cluster object; Unavailable until memory is loaded."""
+        found = self.cluster()
+        if found is None:
+            raise Unavailable("the cluster's state is not loaded yet", retry_after=1.0)
+        return found
 
     @property
     def format(self) -> Format:

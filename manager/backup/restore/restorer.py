@@ -14,8 +14,8 @@ from manager.backup.restore import adoption, conflicts, report, takeover, volume
 from manager.backup.restore.node_choice import NodeChoice
 from manager.backup.snapshot import Record, Snapshot, write_records
 from manager.backup.verification import checked_snapshot
+from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject
-from manager.membership.ca_backends import Authorities
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
 from manager.orchestration.orchestrator import waivers

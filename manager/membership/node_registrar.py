@@ -1,20 +1,12 @@
-"""Connects the CA's gRPC service and the join listener with the store.
-
-`StoreCABackend` and `NodeRegistrar` read the cluster object and its secrets through
-`Authorities`. Certificates are signed in `manager.ca`.
-"""
-
-from datetime import timedelta
+"""Registers joining nodes in the store, and signs their certificates."""
 
 import structlog
 
-from manager.ca import rotation_steps
-from manager.ca.authority import ClusterAuthority, EtcdAuthority, Subject, requested_key
-from manager.ca.cluster_secrets import ClusterSecrets, open_secrets
+from manager.ca.authorities import Authorities
+from manager.ca.authority import requested_key
 from manager.ca.tokens import role_of_token
 from manager.membership.join_listener import JoiningHost, SignedCertificate
 from manager.store.commit import Commit
-from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from shoal.common.clock import Clock
@@ -22,87 +14,12 @@ from shoal.common.pki.certificates import Role, find_root, load_chain, peer_of, 
 from shoal.model.changes import Create, Group
 from shoal.model.errors import NotFound, PermissionDenied, Unauthenticated, Unavailable
 from shoal.model.ids import IdSource, NodeID
-from shoal.model.objects import Cluster, Node
+from shoal.model.objects import Node
 from shoal.model.spec.node import NodeSpec
 
 _log = structlog.get_logger(__name__)
 
 ATTEMPTS = 5
-
-
-class Authorities:
-    """The cluster's current CAs and join tokens, read from memory."""
-
-    def __init__(self, memory: Memory, sealer: Sealer) -> None:
-        self._memory = memory
-        self._sealer = sealer
-        self._opened: tuple[int, ClusterSecrets] | None = None
-
-    def cluster(self) -> Cluster:
-        """Return the cluster object; Unavailable until memory is loaded."""
-        found = self._memory.cluster()
-        if found is None:
-            raise Unavailable("the cluster's state is not loaded yet", retry_after=1.0)
-        return found
-
-    def secrets(self) -> ClusterSecrets:
-        """Return the cluster's secrets; they are decrypted once per version."""
-        cluster = self.cluster()
-        if self._opened is None or self._opened[0] != cluster.guard:
-            secrets = open_secrets(self._sealer, cluster.id, cluster.sealed)
-            self._opened = (cluster.guard, secrets)
-        return self._opened[1]
-
-    def root(self) -> ClusterAuthority:
-        return rotation_steps.signing_ca(self.cluster(), self.secrets())
-
-    def roots_pem(self) -> bytes:
-        return rotation_steps.roots_pem(self.cluster())
-
-    def etcd(self) -> EtcdAuthority:
-        return EtcdAuthority(self.cluster().etcd_ca.encode(), self.secrets().etcd_ca_key)
-
-    def lifetime(self) -> timedelta:
-        """Return how long node certificates are valid."""
-        return timedelta(microseconds=self.cluster().spec.ca_config.node_cert_expiry / 1000)
-
-    def subject(self, node: Node) -> Subject:
-        """Return the subject of the node's next certificate, with its desired role."""
-        addresses = {node.addr, node.joined_from} - {""}
-        return Subject(
-            node_id=node.id,
-            role=Role(node.assigned_role.value),
-            cluster_id=self.cluster().id,
-            addresses=tuple(sorted(addresses)),
-        )
-
-
-class StoreCABackend:
-    """Implements `manager.ca.service.CABackend`."""
-
-    def __init__(self, authorities: Authorities, memory: Memory, barrier: ReadBarrier) -> None:
-        self._authorities = authorities
-        self._memory = memory
-        self._barrier = barrier
-
-    async def subject(self, node_id: NodeID) -> Subject:
-        await self._barrier.wait()
-        node = self._memory.node(node_id)
-        if node is None:
-            raise NotFound(f"node {node_id} was removed from the cluster")
-        return self._authorities.subject(node)
-
-    def authority(self) -> ClusterAuthority:
-        return self._authorities.root()
-
-    def etcd_authority(self) -> EtcdAuthority:
-        return self._authorities.etcd()
-
-    def roots_pem(self) -> bytes:
-        return self._authorities.roots_pem()
-
-    def lifetime(self) -> timedelta:
-        return self._authorities.lifetime()
 
 
 class NodeRegistrar:
