@@ -48,7 +48,7 @@ from agent.engine.grace_periods import grace_at_shutdown
 from agent.engine.limits import Machine
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_cleanup.old_deploy_images import OldDeployImages
-from agent.image_cleanup.removal import ImageRemoval
+from agent.image_cleanup.removal import ImageRemoval, check_periodically
 from agent.image_cleanup.unused_project_files import UnusedProjectFiles
 from agent.images.registry.endpoints import RegistrySettings
 from agent.images.settings import ImageSettings
@@ -347,8 +347,12 @@ def _image_cleanup(
     )
     return {
         "image garbage collection": collector.run(),
-        "old images": OldDeployImages(images, removal).run(),
-        "project files": UnusedProjectFiles(images, removal, clock).run(),
+        "old images": check_periodically(
+            OldDeployImages(images, removal).check, "old deploy images"
+        ),
+        "project files": check_periodically(
+            UnusedProjectFiles(images, removal, clock).check, "uploaded project files"
+        ),
     }
 
 

@@ -5,7 +5,6 @@ or stored app version uses it. Only managers know the latter, so nothing is dele
 their response.
 """
 
-import asyncio
 import contextlib
 import itertools
 
@@ -15,11 +14,9 @@ from agent.image_cleanup.removal import ImageRemoval
 from agent.images.image import Image
 from agent.images.store import ImageStore
 from shoal.model.apps.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
-from shoal.model.errors import ClusterError, NotFound
+from shoal.model.errors import NotFound
 
 _log = structlog.get_logger(__name__)
-
-CHECK_SECONDS = 30.0
 
 
 def is_built_by_deploy(image: Image) -> bool:
@@ -50,15 +47,6 @@ class OldDeployImages:
         self._store = store
         self._removal = removal
         self._unused: set[str] = set()
-
-    async def run(self) -> None:
-        """Check periodically, until cancelled."""
-        while True:
-            await asyncio.sleep(CHECK_SECONDS)
-            try:
-                await self.check()
-            except (ClusterError, OSError) as error:
-                _log.info("cleanup of old deploy images postponed", reason=str(error))
 
     async def check(self) -> None:
         """Delete the images that were also unused at the previous check."""

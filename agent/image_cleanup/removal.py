@@ -4,7 +4,9 @@ Called by the API, and by `agent.image_cleanup.garbage_collection` when a disk f
 last copy of an image that a service needs and no registry has is only removed by force.
 """
 
+import asyncio
 import contextlib
+from collections.abc import Awaitable, Callable
 
 import structlog
 
@@ -13,10 +15,11 @@ from agent.images.image import Image
 from agent.images.other_hosts import LastCopies
 from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
-from shoal.model.errors import Conflict, NotFound, PermissionDenied, Unavailable
+from shoal.model.errors import ClusterError, Conflict, NotFound, PermissionDenied, Unavailable
 
 _log = structlog.get_logger(__name__)
 
+_CHECK_SECONDS = 30.0
 Removed = tuple[tuple[str, str], ...]
 """Pairs of an action (`Untagged` or `Deleted`) and a name or id."""
 
@@ -114,3 +117,13 @@ class ImageRemoval:
 def _conflict(image: Image, reason: str) -> Conflict:
     short = image.id.removeprefix("sha256:")[:12]
     return Conflict(f"conflict: unable to delete {short} (must be forced) - {reason}")
+
+
+async def check_periodically(check: Callable[[], Awaitable[None]], what: str) -> None:
+    """Run a cleanup's `check` until cancelled. A failure only postpones the cleanup."""
+    while True:
+        await asyncio.sleep(_CHECK_SECONDS)
+        try:
+            await check()
+        except (ClusterError, OSError) as error:
+            _log.info("cleanup postponed", of=what, reason=str(error))

@@ -4,7 +4,6 @@ Only managers know which ones services and stored versions use, so nothing is de
 their response. An upload that no manager has referenced yet is kept for its deploy.
 """
 
-import asyncio
 import contextlib
 from datetime import timedelta
 
@@ -15,11 +14,10 @@ from agent.images.image import Image, Origin, parse_rfc3339
 from agent.images.project_files import holds_project_files
 from agent.images.store import ImageStore
 from shoal.common.clock import Clock
-from shoal.model.errors import ClusterError, NotFound
+from shoal.model.errors import NotFound
 
 _log = structlog.get_logger(__name__)
 
-CHECK_SECONDS = 30.0
 DEPLOY_TIME = timedelta(hours=24)
 """How long an upload waits for its deploy, which may upload and build much more first."""
 
@@ -33,15 +31,6 @@ class UnusedProjectFiles:
         self._clock = clock
         self._deployed: set[str] = set()
         self._unused: set[str] = set()
-
-    async def run(self) -> None:
-        """Check periodically, until cancelled."""
-        while True:
-            await asyncio.sleep(CHECK_SECONDS)
-            try:
-                await self.check()
-            except (ClusterError, OSError) as error:
-                _log.info("cleanup of uploaded project files postponed", reason=str(error))
 
     async def check(self) -> None:
         """Delete the images that were also unused at the previous check."""

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 from cryptography.x509 import IPAddress, SubjectAlternativeName
-from manager.membership.node_registrar import NodeRegistrar
 from msgspec import Struct
 
 from manager.ca.authorities import Authorities
@@ -16,6 +15,7 @@ from manager.ca.authority import DEFAULT_LIFETIME, EtcdAuthority, Subject
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.rotation_steps import single_root_trust
 from manager.ca.tokens import new_tokens
+from manager.membership.node_registrar import NodeRegistrar
 from manager.membership.own_certificates import OwnCertificates
 from manager.membership.secret_files import ManagerFiles
 from manager.store.codec import encode
