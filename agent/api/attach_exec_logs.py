@@ -132,7 +132,7 @@ class StreamHandlers:
         now = self._clock.now()
         query = LogQuery(
             follow=call.flag("follow"),
-            tail=_tail(call.text("tail", "all")),
+            tail=parse_integer(call.text("tail", "all")),  # any non-number means all
             since=parse_datetime(call.text("since"), "since", now),
             until=parse_datetime(call.text("until"), "until", now),
             stdout=call.flag("stdout"),
@@ -279,7 +279,3 @@ class _LogFormatter(msgspec.Struct, frozen=True, kw_only=True):
 
     def _timestamp(self, line: LogLine) -> bytes:
         return f"{line.time} ".encode() if self.timestamps else b""
-
-
-def _tail(text: str) -> int | None:
-    return parse_integer(text)  # None means all; Docker treats any non-number that way

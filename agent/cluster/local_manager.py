@@ -5,15 +5,14 @@
 """
 
 import asyncio
-import contextlib
 import math
-import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
 import structlog
 
+from agent.disk.tree_removal import remove_tree
 from shoal.common.cluster import advertise
 from shoal.common.cluster.known_managers import save_managers
 from shoal.common.engine_http.callers import (
@@ -227,7 +226,7 @@ class LocalManager:
         """Stop manager and etcd permanently, and delete all their data."""
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=True)
-        await asyncio.to_thread(_remove_tree, self._config.manager_secrets)
+        await asyncio.to_thread(remove_tree, self._config.manager_secrets)
         remove_unlocked_key(self._config)
         clear_force_new_cluster_request(self._config.state)
 
@@ -287,8 +286,3 @@ def check_restore_in_place(role: Role, removed: str, *, force: bool) -> None:
 
 def _error(status: int, body: bytes) -> ClusterError:
     return error_from_status(status, parse_error(status, body).message)
-
-
-def _remove_tree(directory: Path) -> None:
-    with contextlib.suppress(FileNotFoundError):
-        shutil.rmtree(directory)

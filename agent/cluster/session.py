@@ -18,7 +18,7 @@ from proto.convert import from_message, to_message
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.model.assignment import Assignments, Difference, Stamp
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError, Unavailable, first_of
 from shoal.model.objects import NodeReport
 from shoal.model.releases import FIRST_VERSION
 from shoal.model.volumes.locations import HostVolumes
@@ -117,7 +117,7 @@ class Session:
         try:
             await self._run()
         except ExceptionGroup as group:
-            raise _translate_timeout(_first_error(group)) from group
+            raise _translate_timeout(first_of(group)) from group
         except TimeoutError as error:
             raise _translate_timeout(error) from error
         raise Unavailable("the manager ended the session")
@@ -265,14 +265,6 @@ def _volumes_message(report: HostVolumes | None) -> dispatcher_pb2.VolumeReport 
     if report is None:
         return None
     return to_message(report, dispatcher_pb2.VolumeReport())
-
-
-def _first_error(group: ExceptionGroup[Exception]) -> Exception:
-    """Return the first single error of a group, however nested."""
-    error: Exception = group
-    while isinstance(error, ExceptionGroup):
-        error = error.exceptions[0]
-    return error
 
 
 def _translate_timeout(error: Exception) -> Exception:

@@ -22,7 +22,7 @@ import msgspec
 from agent.images import manifest as documents
 from agent.images import zstd
 from agent.images.image import Origin
-from agent.images.manifest import Descriptor, Index, Manifest
+from agent.images.manifest import Descriptor, Index, Manifest, blob_path
 from agent.images.platforms import Platform, fits
 from agent.images.written_files import WrittenFiles
 from shoal.common.aio.uninterrupted import open_in_thread
@@ -338,7 +338,7 @@ class _ArchiveReader:
         staged = {}
         for layer in parsed.layers:
             if not self._link(layer.digest, self._staging_path(layer.digest)):
-                path = _blob_path(layer.digest)
+                path = blob_path(layer.digest)
                 if path not in self._staged:
                     self._staged[path] = self._copy_to_staging(self._resolve(path))
                 staged[layer.digest] = self._staging_path(self._staged[path])
@@ -367,10 +367,10 @@ class _ArchiveReader:
         )
 
     def _has(self, digest: str) -> bool:
-        return _blob_path(digest) in self._members
+        return blob_path(digest) in self._members
 
     def _blob(self, entry: Descriptor) -> bytes:
-        content = self._document(_blob_path(entry.digest))
+        content = self._document(blob_path(entry.digest))
         if documents.digest_of(content) != entry.digest:
             raise InvalidArgument(
                 f"wrong digest: the archive's blob {entry.digest} "
@@ -424,10 +424,6 @@ class _ArchiveReader:
 
     def _staging_path(self, digest: str) -> Path:
         return self._staging / digest.removeprefix("sha256:")
-
-
-def _blob_path(digest: str) -> str:
-    return "blobs/" + digest.replace(":", "/", 1)
 
 
 def _names_in_layout(entry: Descriptor) -> tuple[str, ...]:

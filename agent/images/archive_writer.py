@@ -14,7 +14,7 @@ import msgspec
 from agent.images import manifest as documents
 from agent.images.catalog import Catalog, ImageRecord, familiar
 from agent.images.image import unix_seconds
-from agent.images.manifest import Descriptor, Manifest
+from agent.images.manifest import Descriptor, Manifest, blob_path
 from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import NotFound
 from shoal.model.formats.image_reference import parse_reference
@@ -108,7 +108,7 @@ class ImageArchive:
                 times[digest] = min(created, times.get(digest, created))
         for digest in sorted(times):
             async for data in _file_member(
-                _blob_path(digest), self._blob(digest), times[digest]
+                blob_path(digest), self._blob(digest), times[digest]
             ):
                 yield data
         for name, content in (
@@ -148,9 +148,9 @@ def _manifest_entry(image: ImageContent, all_images: Sequence[ImageContent]) -> 
         parent=parent
         if any(other.selected.record.id == parent for other in all_images)
         else "",
-        config=_blob_path(image.manifest.config.digest),
+        config=blob_path(image.manifest.config.digest),
         repo_tags=tuple(familiar(tag) for tag in image.selected.tags) or None,
-        layers=tuple(_blob_path(layer.digest) for layer in image.manifest.layers),
+        layers=tuple(blob_path(layer.digest) for layer in image.manifest.layers),
     )
 
 
@@ -175,7 +175,3 @@ def _header(name: str, size: int, kind: bytes = tarfile.REGTYPE, modified_at: in
 
 def _padding(size: int) -> bytes:
     return bytes(-size % _BLOCK)
-
-
-def _blob_path(digest: str) -> str:
-    return "blobs/sha256/" + digest.removeprefix("sha256:")

@@ -79,6 +79,11 @@ def _decode(content: bytes, kind: type[T]) -> T:
     return msgspec.convert(fold_keys(msgspec.json.decode(content), kind), kind)
 
 
+def blob_path(digest: str) -> str:
+    """Return the path of a blob in an OCI image layout."""
+    return "blobs/" + digest.replace(":", "/", 1)
+
+
 def digest_of(content: bytes) -> str:
     """Return the sha256 digest as `sha256:<hex>`."""
     return "sha256:" + hashlib.sha256(content).hexdigest()

@@ -17,11 +17,12 @@ from agent.network.desired_state import (
     GatewayNetwork,
     Interface,
 )
-from agent.network.ipam import Address, AddressPool, mac_of
+from agent.network.ipam import Address, AddressPool
 from agent.network.link_plan import KernelNames, ipv6_of
 from agent.network.local_networks import ON_LINK, LocalNetwork, Pool
 from agent.network.tunnel_plan import inner_addresses
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument
+from shoal.model.formats.addresses import mac_of
 
 
 class AddressPools:

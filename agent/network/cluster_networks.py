@@ -11,11 +11,11 @@ from ipaddress import ip_interface, ip_network
 import msgspec
 
 from agent.network.desired_state import Attachment, ClusterNetworks, Interface
-from agent.network.ipam import mac_of
 from agent.network.link_plan import Overlay, VxlanEntries
 from agent.network.local_networks import LocalNetwork, interface_type
 from shoal.model.assignment import AssignedNetwork, NetworkEndpoint
 from shoal.model.errors import InvalidArgument, Unavailable
+from shoal.model.formats.addresses import mac_of
 from shoal.model.ids import NetworkID, NodeID, ServiceID
 
 MAX_MTU = 65535

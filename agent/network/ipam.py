@@ -14,11 +14,6 @@ Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
 
 
-def mac_of(address: IPv4Address | str) -> str:
-    """Derive a container's MAC address from its IPv4 address, as Docker does."""
-    return "02:42:" + ":".join(f"{byte:02x}" for byte in IPv4Address(address).packed)
-
-
 def link_local_of(mac: str) -> str:
     """Derive the IPv6 link-local address from a MAC address (EUI-64)."""
     octets = bytes.fromhex(mac.replace(":", "").replace("-", ""))

@@ -25,10 +25,10 @@ from agent.network.desired_state import (
     Interface,
     Peer,
 )
-from agent.network.ipam import mac_of
 from agent.network.local_networks import LocalNetwork, Vlan, parse_vlan
 from agent.network.tunnel_plan import SLOTS, overhead
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.addresses import mac_of
 from shoal.model.ids import NetworkID
 
 VXLAN_OVERHEAD = 50

@@ -224,13 +224,13 @@ class Sessions:
             revision = await self._write(node, report_writes, stored_key)
         except BaseException:
             # The key may be in the store already, or be written later: delete it.
-            until = self._time() + UNKNOWN_OUTCOME_SECONDS
+            until = monotonic() + UNKNOWN_OUTCOME_SECONDS
             self._delete_later(msgspec.structs.replace(stored_key, until=until))
             raise
         older = self._open.pop(node, None)
         if older is not None:
             older.end()
-        session = AgentSession(node, identity, revision, self._time(), stored_key)
+        session = AgentSession(node, identity, revision, monotonic(), stored_key)
         self._open[node] = session
         _log.info("agent connected", node=node, session=identity)
         return session
@@ -334,23 +334,20 @@ class Sessions:
         except (TimeoutError, Unavailable) as error:
             _log.info("session key not deleted yet", reason=str(error))
             return False
-        return result.succeeded or self._time() >= stored_key.until
+        return result.succeeded or monotonic() >= stored_key.until
 
     def record_message(self, session: AgentSession) -> None:
         """Record that the agent sent a message."""
-        session.last_heard = self._time()
+        session.last_heard = monotonic()
 
     def seconds_until_silent(self, session: AgentSession) -> float:
         """Return the seconds until the heartbeat timeout; 0 or less if it has passed."""
-        return session.last_heard + session.silence_limit - self._time()
+        return session.last_heard + session.silence_limit - monotonic()
 
     def end_all(self) -> None:
         """End every session: this manager has lost its lease."""
         for session in self._open.values():
             session.end()
-
-    def _time(self) -> float:
-        return monotonic()
 
 
 def _report_writes(

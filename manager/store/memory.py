@@ -195,7 +195,7 @@ class Memory(Tables):
             event = self._apply_one(entry, table, identity)
             if event is not None:
                 events.append(event)
-        self._advance(revision)
+        self.advance(revision)
         self._notify(events)
         return tuple(events)
 
@@ -225,10 +225,7 @@ class Memory(Tables):
             self._usages[manager] = usage
 
     def advance(self, revision: int) -> None:
-        """Raise the revision without a change (a progress notification)."""
-        self._advance(revision)
-
-    def _advance(self, revision: int) -> None:
+        """Raise the revision, after a change or a progress notification."""
         self._revision = max(self._revision, revision)
         due = [waiter for wanted, waiter in self._waiting if wanted <= self._revision]
         if due:

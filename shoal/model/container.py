@@ -174,6 +174,12 @@ class TmpfsOptions(EngineJSON, frozen=True, kw_only=True):
     mode: int = 0
     options: tuple[tuple[str, ...], ...] = ()
 
+    def mount_options(self) -> list[str]:
+        """Return the options as mount(8) spells them."""
+        size = [f"size={self.size_bytes}"] if self.size_bytes else []
+        mode = [f"mode={self.mode:o}"] if self.mode else []
+        return [*size, *mode, *("=".join(pair) for pair in self.options)]
+
 
 class Mount(EngineJSON, frozen=True, kw_only=True):
     """A mount as `--mount` and services describe it."""

@@ -106,3 +106,10 @@ class Unimplemented(ClusterError):
 
 class Internal(ClusterError):
     """A bug in Shoal. The log has the details; the message is for the user."""
+
+
+def first_of(error: Exception) -> Exception:
+    """Return the first single error of a group, however nested; any other error as it is."""
+    while isinstance(error, ExceptionGroup):
+        error = error.exceptions[0]
+    return error

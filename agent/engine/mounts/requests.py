@@ -194,11 +194,7 @@ def _mount(mount: Mount) -> RequestedMount:
 def _tmpfs_mount(mount: Mount) -> TmpfsMount:
     options: list[str] = ["ro"] if mount.read_only else []
     if mount.tmpfs_options is not None:
-        if mount.tmpfs_options.size_bytes:
-            options.append(f"size={mount.tmpfs_options.size_bytes}")
-        if mount.tmpfs_options.mode:
-            options.append(f"mode={mount.tmpfs_options.mode:o}")
-        options += ["=".join(pair) for pair in mount.tmpfs_options.options]
+        options += mount.tmpfs_options.mount_options()
     return TmpfsMount(
         destination=_clean_destination(mount.target, mount.target), options=tuple(options)
     )

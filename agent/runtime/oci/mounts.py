@@ -70,11 +70,7 @@ def _tmpfs(request: ContainerRequest) -> list[dict[str, Any]]:
             continue
         options = list(_TMPFS)
         if mount.tmpfs_options is not None:
-            if mount.tmpfs_options.size_bytes:
-                options.append(f"size={mount.tmpfs_options.size_bytes}")
-            if mount.tmpfs_options.mode:
-                options.append(f"mode={mount.tmpfs_options.mode:o}")
-            options += ["=".join(pair) for pair in mount.tmpfs_options.options]
+            options += mount.tmpfs_options.mount_options()
         if mount.read_only:
             options.append("ro")
         found.append(_mount("tmpfs", "tmpfs", mount.target, options))

@@ -17,6 +17,7 @@ from shoal.cli.client.endpoint import Endpoint, SshEndpoint, UnixEndpoint, find_
 from shoal.cli.client.relay import relay
 from shoal.cli.client.ssh import ssh_dialer
 from shoal.cli.client.version_check import check_version
+from shoal.model.errors import first_of
 
 
 def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
@@ -85,9 +86,7 @@ def first_error() -> Iterator[None]:
     try:
         yield
     except ExceptionGroup as group:
-        first: Exception = group
-        while isinstance(first, ExceptionGroup):
-            first = first.exceptions[0]
+        first = first_of(group)
         raise first from first.__cause__
 
 

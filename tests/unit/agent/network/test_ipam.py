@@ -4,8 +4,9 @@ from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 
-from agent.network.ipam import AddressPool, mac_of
+from agent.network.ipam import AddressPool
 from shoal.model.errors import ResourceExhausted
+from shoal.model.formats.addresses import mac_of
 
 
 def test_addresses_are_allocated_in_order_and_freed_ones_last() -> None:
