@@ -17,11 +17,12 @@ from weakref import WeakKeyDictionary
 
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import CALLER, forwarded_caller
+from shoal.common.linux.process_files import process_file
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.errors import Unavailable
 
 _CREDENTIALS = struct.Struct("iII")
-_CONTAINER_ID = re.compile(rb"[0-9a-f]{64}")
+_CONTAINER_ID = re.compile(r"[0-9a-f]{64}")
 _NO_LOGIN = 0xFFFFFFFF
 
 
@@ -78,13 +79,13 @@ class SocketPeers:
     async def _name(self, pid: int, uid: int) -> tuple[CallerKind, str]:
         if not pid:  # the process is outside of this agent's PID namespace
             return CallerKind.USER, await self._user(uid)
-        groups = _process_file(pid, "cgroup")
+        groups = process_file(pid, "cgroup")
         if not groups:  # it may have been in a container, so do not attribute it to the user
             return CallerKind.USER, f"ended process of uid {uid}"
         for found in _CONTAINER_ID.findall(groups):
-            if name := self._container_name(found.decode()):
+            if name := self._container_name(found):
                 return CallerKind.CONTAINER, name
-        user, login = await self._user(uid), int(_process_file(pid, "loginuid") or uid)
+        user, login = await self._user(uid), int(process_file(pid, "loginuid") or uid)
         if login in (uid, _NO_LOGIN):
             return CallerKind.USER, user
         return CallerKind.USER, f"{await self._user(login)} as {user}"
@@ -104,10 +105,3 @@ def _peer_of(connection: socket.socket) -> tuple[int, int]:
     packed = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     pid, uid, _ = _CREDENTIALS.unpack(packed)
     return pid, uid
-
-
-def _process_file(pid: int, name: str) -> bytes:
-    try:
-        return Path(f"/proc/{pid}/{name}").read_bytes()
-    except OSError:
-        return b""

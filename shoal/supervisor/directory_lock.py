@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from shoal.common.clock import monotonic
-from shoal.common.linux.process_stat import START_TIME, STATE, stat_fields
+from shoal.common.linux.process_files import START_TIME, STATE, stat_fields
 from shoal.model.errors import FailedPrecondition
 
 # The kernel kills the children at once, but etcd may still be in a slow fsync.

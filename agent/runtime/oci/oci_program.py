@@ -16,6 +16,7 @@ import msgspec
 
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.child_processes import child_process
+from shoal.common.linux.process_files import process_file
 from shoal.model.errors import Conflict, FailedPrecondition, Internal
 
 NOT_FOUND = 127
@@ -166,13 +167,6 @@ async def wait_for_exec(pid: int, before: str) -> None:
     before the exec.
     """
     for _ in range(_MAX_POLLS):
-        if not _name_of(pid).startswith(before):
+        if not process_file(pid, "comm").startswith(before):
             return
         await asyncio.sleep(0.001)
-
-
-def _name_of(pid: int) -> str:
-    try:
-        return Path(f"/proc/{pid}/comm").read_text()
-    except OSError:  # the process has already exited
-        return ""

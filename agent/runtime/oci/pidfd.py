@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.common.linux.process_stat import START_TIME, stat_fields
+from shoal.common.linux.process_files import START_TIME, stat_fields
 
 
 class ProcessID(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from pathlib import Path
 from shutil import which
 
 from shoal.common.linux.mountinfo import Mount, mount_containing, mounts
+from shoal.common.linux.process_files import process_file
 
 _PROC = Path("/proc")
 _CONTAINER_ID = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")
@@ -80,23 +81,15 @@ def _mount_tables() -> Iterator[tuple[str, list[Mount]]]:
     """Yield each distinct mount table with the first process that has it."""
     seen = set()
     for pid in sorted(filter(str.isdigit, os.listdir(_PROC)), key=int):
-        text = _process_file(pid, "mountinfo")
+        text = process_file(pid, "mountinfo")
         if text.endswith("\n") and hash(text) not in seen:
             seen.add(hash(text))
             yield pid, mounts(text)
 
 
-def _process_file(pid: str, name: str) -> str:
-    """Read a file of /proc/PID; return "" if the process has exited or is hidden."""
-    try:
-        return os.fsdecode((_PROC / pid / name).read_bytes())
-    except OSError:
-        return ""
-
-
 def _describe(pid: str) -> str:
-    process = f"process {pid}, {_process_file(pid, 'comm').strip()}"
-    found = _CONTAINER_ID.findall(_process_file(pid, "cgroup"))
+    process = f"process {pid}, {process_file(pid, 'comm').strip()}"
+    found = _CONTAINER_ID.findall(process_file(pid, "cgroup"))
     return f"container {found[-1]} ({process})" if found else f"a container ({process})"
 
 

@@ -16,7 +16,7 @@ from shoal.cli.sandbox import cgroups, network
 from shoal.cli.sandbox.plan import HostPlan
 from shoal.common.clock import monotonic
 from shoal.common.linux.mountinfo import mounts
-from shoal.common.linux.process_stat import PARENT, STATE, stat_fields
+from shoal.common.linux.process_files import PARENT, STATE, stat_fields
 from shoal.model.errors import Internal
 
 DAEMONS = ("host", "agent", "manager", "etcd")

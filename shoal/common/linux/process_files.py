@@ -1,0 +1,21 @@
+"""Read the files in /proc/PID of a process that may exit at any time."""
+
+import os
+from pathlib import Path
+
+STATE, PARENT, START_TIME = 0, 1, 19
+"""Indexes in the result of `stat_fields`."""
+
+
+def process_file(pid: int | str, name: str) -> str:
+    """Read a file of /proc/PID; return "" if the process has exited or is hidden."""
+    try:
+        return os.fsdecode(Path(f"/proc/{pid}/{name}").read_bytes())
+    except OSError:
+        return ""
+
+
+def stat_fields(pid: int) -> list[str]:
+    """Return the fields of /proc/PID/stat from the third on; empty if the process is gone."""
+    # The process name, in brackets, may itself contain spaces and brackets.
+    return process_file(pid, "stat").rpartition(")")[2].split()
