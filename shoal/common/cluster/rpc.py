@@ -39,6 +39,7 @@ from shoal.model.errors import (
     Unauthenticated,
     Unavailable,
     Unimplemented,
+    first_of,
 )
 
 _log = structlog.get_logger(__name__)
@@ -320,10 +321,7 @@ def _single_error(error: Exception) -> Exception:
     ours, others = error.split((ClusterError, grpc.aio.InternalError))
     if ours is None or others is not None:
         return error
-    first: Exception = ours
-    while isinstance(first, ExceptionGroup):
-        first = first.exceptions[0]
-    return first
+    return first_of(ours)
 
 
 async def _abort(method: str, context: Any, error: Exception) -> None:

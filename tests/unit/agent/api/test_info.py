@@ -3,13 +3,13 @@
 from pathlib import Path
 
 from aiohttp import web
-from tests.unit.agent.api.test_other_hosts import Node
 
 from agent.api.cluster import ClusterGateway
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.errors import Unavailable
+from tests.unit.agent.api.test_remote_containers import Node
 
 
 async def told(call: Call) -> web.StreamResponse:

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 from aiohttp import web
-from tests.unit.agent.api.test_other_hosts import Node
 
 from agent.api.cluster import ClusterGateway, add_routes
 from shoal.common.engine_http.call import Call
@@ -18,6 +17,7 @@ from shoal.common.engine_http.response_parser import BodyDecoder, parse_head
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.engine_http.unix_client import UnixClient
+from tests.unit.agent.api.test_remote_containers import Node
 
 LARGE = 40 << 20
 PATIENCE = 20
