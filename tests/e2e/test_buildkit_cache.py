@@ -1,4 +1,4 @@
-"""Build cache from other places: a registry, an image, a directory of the client's."""
+"""Importing and exporting the build cache: registry, inline and local."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -46,7 +46,7 @@ def forget(host: Cluster, image: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["registry", "local"])
-def test_the_cache_of_all_stages(
+def test_exported_cache_restores_all_stages(
     host: Cluster, client: BuildKitClient, context: Path, registry: str, kind: str
 ) -> None:
     to = source = f"type=registry,ref={registry}/cache:1"
@@ -62,7 +62,7 @@ def test_the_cache_of_all_stages(
     forget(host, image)
 
 
-def test_an_image_is_the_cache_of_its_own_steps(
+def test_inline_cache_restores_steps_of_its_image(
     host: Cluster, client: BuildKitClient, context: Path, registry: str
 ) -> None:
     name = f"{registry}/inline:1"
@@ -76,7 +76,7 @@ def test_an_image_is_the_cache_of_its_own_steps(
     assert host.docker("m1", "inspect", "-f", "{{.Id}}", name) == first
 
 
-def test_a_cache_that_is_not_there_fails_nothing(
+def test_missing_cache_source_and_ignored_export_error_pass(
     client: BuildKitClient, context: Path, registry: str
 ) -> None:
     unwritable = f"--cache-to=type=local,dest={context.parent}/größe"

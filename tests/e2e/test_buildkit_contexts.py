@@ -1,4 +1,4 @@
-"""Files for builds of BuildKit's clients: which travel, and from where."""
+"""Build contexts of BuildKit clients: which files are sent, and from where."""
 
 import fcntl
 import signal
@@ -13,7 +13,7 @@ from tests.e2e.cluster import Cluster, eventually
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 
-def test_only_needed_files_travel(
+def test_only_referenced_files_are_transferred(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "large").write_bytes(b"x" * 20_000_000)
@@ -31,7 +31,7 @@ def test_only_needed_files_travel(
     assert host.docker("m1", "run", "--rm", "files:1").split() == ["two.txt"]
 
 
-def test_triggers_of_a_base_image_get_all_files(
+def test_onbuild_triggers_get_the_whole_context(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text(
@@ -46,8 +46,10 @@ def test_triggers_of_a_base_image_get_all_files(
     assert "3/4] ONBUILD RUN echo trigger" in done.stderr
 
 
-def test_named_contexts(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None:
-    for name in ("named:1", "named:2", "named:3"):  # contexts take the place of these
+def test_named_contexts_replace_images_and_stages(
+    host: Cluster, client: BuildKitClient, tmp_path: Path
+) -> None:
+    for name in ("named:1", "named:2", "named:3"):  # named contexts replace these images
         host.docker("m1", "tag", "busybox", name)
     other, main = tmp_path / "other", tmp_path / "main"
     other.mkdir()
@@ -74,7 +76,9 @@ def test_named_contexts(host: Cluster, client: BuildKitClient, tmp_path: Path) -
     ]
 
 
-def test_hosts_and_networks(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None:
+def test_add_host_and_network_none_apply_to_run(
+    host: Cluster, client: BuildKitClient, tmp_path: Path
+) -> None:
     (tmp_path / "Dockerfile").write_text(
         "FROM busybox\nRUN ip route | sed -n 's/default via \\([0-9.]*\\).*/\\1/p' > /gateway\n"
         "RUN cat /etc/hosts > /hosts\nCMD cat gateway hosts\n"
@@ -89,7 +93,7 @@ def test_hosts_and_networks(host: Cluster, client: BuildKitClient, tmp_path: Pat
     assert client.build(tmp_path, "files:6", "--network=none").returncode == 0
 
 
-def test_only_changed_files_travel_again(
+def test_only_changed_files_are_transferred_again(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nCOPY . /all\n")
@@ -106,7 +110,7 @@ def test_only_changed_files_travel_again(
 
 
 @pytest.mark.parametrize("who_dies", ["client", "agent"])
-def test_half_a_transfer_leaves_nothing(
+def test_interrupted_transfer_leaves_no_files(
     host: Cluster, client: BuildKitClient, tmp_path: Path, who_dies: str
 ) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nCOPY . /all\n")
@@ -137,8 +141,10 @@ def test_half_a_transfer_leaves_nothing(
     assert host.docker("m1", "run", "--rm", "files:9", "cat", "/all/held") == who_dies
 
 
-def test_contexts_from_a_server(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None:
-    """An archive with a Dockerfile is the main context; another one and a file have names."""
+def test_contexts_are_fetched_from_http_urls(
+    host: Cluster, client: BuildKitClient, tmp_path: Path
+) -> None:
+    """The main context is an archive; the named ones are an archive and a file."""
     remote, served = tmp_path / "remote", tmp_path / "served"
     remote.mkdir()
     served.mkdir()
@@ -174,7 +180,9 @@ def test_contexts_from_a_server(host: Cluster, client: BuildKitClient, tmp_path:
     assert host.docker("m1", "run", "--rm", "files:8").split() == ["remote", "remote", "single"]
 
 
-def test_stages_without_the_cache(client: BuildKitClient, tmp_path: Path) -> None:
+def test_no_cache_filter_rebuilds_only_named_stage(
+    client: BuildKitClient, tmp_path: Path
+) -> None:
     (tmp_path / "Dockerfile").write_text(
         "FROM busybox AS one\nRUN echo 1 > /1\nFROM busybox\nRUN echo 2\nCOPY --from=one /1 /\n"
     )

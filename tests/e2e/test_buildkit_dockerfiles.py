@@ -1,4 +1,4 @@
-"""What Dockerfiles can say by BuildKit's protocol: all cases of `dockerfile_cases`."""
+"""Runs all cases of `dockerfile_cases` through the BuildKit protocol."""
 
 import hashlib
 import json
@@ -53,7 +53,7 @@ git add .; git commit -qm d; git push -q ../x.git HEAD:app; git -C ../x.git upda
 
 @pytest.fixture
 def context(tmp_path: Path) -> Path:
-    """The files that the cases name, without a Dockerfile."""
+    """The files that the cases refer to, without a Dockerfile."""
     root = tmp_path / "context"
     for name, content in _FILES.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -67,10 +67,10 @@ def context(tmp_path: Path) -> Path:
 
 
 def look(host: Cluster, image: str, cases: Sequence[Case]) -> None:
-    """Compare what a container finds with what the cases say."""
+    """Run each case's check in the image, and compare with the expected output."""
     script = "\n".join(f"({case.look}); echo ---" for case in cases)
     seen = host.docker("m1", "run", "--rm", "--entrypoint", "", image, "sh", "-c", script)
-    found = [each.strip() for each in seen.split("---")][: len(cases)]
+    found = [output.strip() for output in seen.split("---")][: len(cases)]
     assert dict(zip([case.dockerfile for case in cases], found, strict=True)) == {
         case.dockerfile: case.found for case in cases
     }
@@ -88,7 +88,9 @@ def build(client: BuildKitClient, context: Path, name: str, text: str, *flags: s
     return done.stderr
 
 
-def test_files(host: Cluster, client: BuildKitClient, context: Path) -> None:
+def test_copy_add_and_heredocs_create_expected_files(
+    host: Cluster, client: BuildKitClient, context: Path
+) -> None:
     def build_part(part: int) -> None:
         cases = [*COPIES, *DOCUMENTS][part::3]
         steps = "\n".join(case.dockerfile for case in cases)
@@ -100,7 +102,9 @@ def test_files(host: Cluster, client: BuildKitClient, context: Path) -> None:
         list(pool.map(build_part, range(3)))
 
 
-def test_commands_and_settings(host: Cluster, client: BuildKitClient, context: Path) -> None:
+def test_run_and_config_instructions_take_effect(
+    host: Cluster, client: BuildKitClient, context: Path
+) -> None:
     steps = [case.dockerfile for case in COMMANDS]
     lines = ["# syntax=docker/dockerfile:1.7-labs", "FROM busybox AS scripted"]
     lines += ["RUN <<EOF\n#!/bin/sh\ntouch /dev/pipes.made\nEOF", "FROM busybox", *steps]
@@ -114,7 +118,9 @@ def test_commands_and_settings(host: Cluster, client: BuildKitClient, context: P
     }
 
 
-def test_variables(host: Cluster, client: BuildKitClient, context: Path) -> None:
+def test_build_args_and_variables_are_expanded(
+    host: Cluster, client: BuildKitClient, context: Path
+) -> None:
     lines = ["ARG one=1", "ARG outside=$one-2", "FROM --platform=$BUILDPLATFORM busybox"]
     lines += [case.dockerfile for case in VARIABLES]
     flags = ("--build-arg=given=from the client", "--platform=linux/arm64")
@@ -125,7 +131,7 @@ def test_variables(host: Cluster, client: BuildKitClient, context: Path) -> None
 def refusals(
     client: BuildKitClient, context: Path, cases: Sequence[tuple[str, str]]
 ) -> dict[str, str]:
-    """Build Dockerfiles that must fail; return what is said of those that say it wrongly."""
+    """Build Dockerfiles that must fail; return those with an unexpected error."""
 
     def refusal(number: int) -> str:
         file = context.parent / f"{number}.Dockerfile"
@@ -138,13 +144,15 @@ def refusals(
     return {text: s for (text, part), s in zip(cases, said, strict=True) if part not in s}
 
 
-def test_refusals(client: BuildKitClient, context: Path) -> None:
+def test_invalid_dockerfiles_fail_with_expected_errors(
+    client: BuildKitClient, context: Path
+) -> None:
     assert refusals(client, context, REFUSALS) == {}
 
 
 @pytest.fixture
 def server(host: Cluster, context: Path) -> Iterator[dict[str, str]]:
-    """A web server on the host's own loopback, with files and a git repository."""
+    """A web server on the host's loopback, with files and a Git repository."""
     make = ["sh", "-ec", _REPOSITORY]
     made = subprocess.run(make, cwd=context, check=True, capture_output=True, text=True)
     commit = made.stdout.split()[-1]
@@ -160,7 +168,7 @@ def server(host: Cluster, context: Path) -> Iterator[dict[str, str]]:
         process.kill()
 
 
-def test_remote_sources(
+def test_add_fetches_urls_and_git_repositories(
     host: Cluster, client: BuildKitClient, context: Path, server: dict[str, str]
 ) -> None:
     steps = "\n".join(case.dockerfile for case in REMOTE).format_map(server)
@@ -173,7 +181,7 @@ def test_remote_sources(
     assert refusals(client, context, cases) == {}
 
 
-def test_a_repository_as_the_context(
+def test_git_repository_is_context_for_build_and_bake(
     host: Cluster, client: BuildKitClient, server: dict[str, str]
 ) -> None:
     url = f"{server['url']}/x.git"

@@ -1,4 +1,4 @@
-"""Results of builds by BuildKit's protocol: images, archives, files, registries."""
+"""BuildKit outputs: images, archives, files and registry pushes."""
 
 import base64
 import json
@@ -33,7 +33,9 @@ def context(tmp_path: Path) -> Path:
     return found
 
 
-def test_files_of_the_result(client: BuildKitClient, context: Path, tmp_path: Path) -> None:
+def test_local_and_tar_outputs_contain_result_files(
+    client: BuildKitClient, context: Path, tmp_path: Path
+) -> None:
     directory, archive = tmp_path / "out", tmp_path / "out.tar"
     directory.mkdir()
     client.metadata(context, "", f"--output={directory}", f"--output=type=tar,dest={archive}")
@@ -44,8 +46,10 @@ def test_files_of_the_result(client: BuildKitClient, context: Path, tmp_path: Pa
         assert sorted(opened.getnames()) == ["a", "again", "given", "link"]
 
 
-def test_only_results_are_listed(host: Cluster, client: BuildKitClient, context: Path) -> None:
-    """Not the images of stages, nor what the client has taken as files."""
+def test_only_final_images_are_listed(
+    host: Cluster, client: BuildKitClient, context: Path
+) -> None:
+    """Images of stages and of cache-only builds are not listed."""
     before = set(host.docker("m1", "images", "-q").splitlines())
     client.metadata(context, "", "--output=type=cacheonly")
     assert set(host.docker("m1", "images", "-q").splitlines()) == before
@@ -56,7 +60,7 @@ def test_only_results_are_listed(host: Cluster, client: BuildKitClient, context:
     host.docker("m1", "rmi", built["containerimage.digest"])
 
 
-def test_archives_of_the_image(
+def test_docker_and_oci_archives_can_be_loaded(
     host: Cluster, client: BuildKitClient, context: Path, tmp_path: Path
 ) -> None:
     archives = [tmp_path / "docker.tar", tmp_path / "oci.tar"]
@@ -75,7 +79,7 @@ def test_archives_of_the_image(
         assert digest == built["containerimage.digest"]
         blob = opened.extractfile(f"blobs/sha256/{digest[7:]}")
         manifest = json.load(blob)  # type: ignore[arg-type]
-    assert {each["mediaType"] for each in manifest["layers"]} == {
+    assert {layer["mediaType"] for layer in manifest["layers"]} == {
         "application/vnd.oci.image.layer.v1.tar+gzip"
     }
 
@@ -86,7 +90,7 @@ def registry(host: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         yield address
 
 
-def test_an_oci_layout_as_result_and_as_context(
+def test_oci_layout_works_as_output_and_as_context(
     host: Cluster, client: BuildKitClient, context: Path, tmp_path: Path
 ) -> None:
     layout, blobs = tmp_path / "layout", tmp_path / "layout/blobs/sha256"
@@ -94,7 +98,7 @@ def test_an_oci_layout_as_result_and_as_context(
         context, "", f"-otype=oci,tar=false,dest={layout}", "--label=a=layout"
     )
     manifest = json.loads((blobs / built["containerimage.digest"][7:]).read_text())
-    named = [each["digest"] for each in (manifest["config"], *manifest["layers"])]
+    named = [descriptor["digest"] for descriptor in (manifest["config"], *manifest["layers"])]
     assert {f"sha256:{path.name}" for path in blobs.iterdir()} == {
         built["containerimage.digest"],
         *named,
@@ -106,7 +110,7 @@ def test_an_oci_layout_as_result_and_as_context(
     assert (tmp_path / "out/link").read_text() == "1\n"
 
 
-def test_push_and_annotations(
+def test_pushed_manifest_has_annotations(
     host: Cluster, client: BuildKitClient, context: Path, registry: str
 ) -> None:
     name = f"{registry}/team/made:1"
@@ -121,7 +125,7 @@ def test_push_and_annotations(
     assert name in tags
 
 
-def test_several_platforms(
+def test_multi_platform_build_pushes_each_platform(
     host: Cluster, client: BuildKitClient, context: Path, registry: str
 ) -> None:
     (context / "Dockerfile").write_text(
@@ -136,11 +140,11 @@ def test_several_platforms(
     host.docker("m1", "pull", "--platform=linux/s390x", name)
     assert host.docker(*look) == "s390x s390x"
     (context / "Dockerfile").write_text(f"FROM {name}\nENV b=c\n")
-    client.metadata(context, name)  # not on the foreign image that has the name now
+    client.metadata(context, name)  # the name now points to the other platform's image
     assert host.docker(*look) == f"{own} {own}"
 
 
-def test_push_with_the_clients_login(
+def test_push_uses_client_credentials(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     context = tmp_path / "context"
@@ -162,9 +166,7 @@ def test_push_with_the_clients_login(
         assert client.run("docker", "pull", name).returncode == 0
 
 
-def test_what_is_not_supported_is_refused_by_name(
-    client: BuildKitClient, context: Path
-) -> None:
+def test_unsupported_output_is_named_in_error(client: BuildKitClient, context: Path) -> None:
     for output, said in (
         ("wasm", "the output type wasm is not supported"),
         ("image,compression=estargz", "compression=estargz is not supported"),
@@ -173,8 +175,10 @@ def test_what_is_not_supported_is_refused_by_name(
         assert said in client.build(context, "", f"--output=type={output}").stderr
 
 
-def test_a_client_that_cannot_write(client: BuildKitClient, context: Path) -> None:
-    """The build fails with the client's reason, however much was on its way."""
+def test_build_fails_when_client_cannot_write_output(
+    client: BuildKitClient, context: Path
+) -> None:
+    """The error is the client's, however much data was in transit."""
     for kind in ("tar", "docker"):
         done = client.build(context, "", f"--output=type={kind},dest=/dev/full")
         assert "no space left on device" in done.stderr, kind

@@ -49,7 +49,7 @@ def times(archive: Path) -> dict[str, int]:
         for layer in manifest[0]["Layers"][1:]:
             content = opened.extractfile(layer).read()  # type: ignore[union-attr]
             with tarfile.open(fileobj=io.BytesIO(content)) as files:
-                found |= {each.name: int(each.mtime) for each in files}
+                found |= {member.name: int(member.mtime) for member in files}
     return found
 
 
@@ -76,7 +76,7 @@ def test_file_touched_in_a_later_step_is_newer(
     assert seen == sorted(set(seen))
 
 
-def test_stages_with_a_common_step_give_the_same_image_again(
+def test_cached_rebuild_with_shared_step_gives_same_image(
     client: BuildKitClient, context: Path
 ) -> None:
     stage = "FROM busybox AS {0}\nWORKDIR /common\nRUN touch same\nRUN touch {0}\n"
@@ -90,7 +90,7 @@ def test_stages_with_a_common_step_give_the_same_image_again(
 def test_source_date_epoch_gives_the_same_image_without_cache(
     host: Cluster, client: BuildKitClient, context: Path, tmp_path: Path
 ) -> None:
-    """With SOURCE_DATE_EPOCH, not even the times of the client's files count."""
+    """With SOURCE_DATE_EPOCH, the times of the client's files are ignored too."""
     ids = []
     flags = ("--build-arg=SOURCE_DATE_EPOCH=1600000000", "--no-cache")
     for edited in (EDITED, EDITED + 5):

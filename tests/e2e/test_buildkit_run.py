@@ -27,7 +27,7 @@ def build(client: BuildKitClient, directory: Path, dockerfile: str, *flags: str)
     return done.stderr
 
 
-def test_files_of_stages_and_the_context(
+def test_run_mounts_files_from_stages_and_context(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "data").mkdir()
@@ -59,7 +59,9 @@ def test_files_of_stages_and_the_context(
     assert host.docker("m1", "run", "--rm", "run:1", "cat", "/result").startswith("secondmade")
 
 
-def test_secrets_leave_no_trace(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None:
+def test_build_secret_is_not_stored_in_image(
+    host: Cluster, client: BuildKitClient, tmp_path: Path
+) -> None:
     (tmp_path / "token").write_text(SECRET)
     (tmp_path / ".dockerignore").write_text("token")
     dockerfile = f"""
@@ -110,7 +112,7 @@ def ssh_agent(tmp_path: Path) -> Iterator[Path]:
     thread.join()
 
 
-def test_an_ssh_agent(
+def test_ssh_agent_is_forwarded_to_run(
     host: Cluster, client: BuildKitClient, tmp_path: Path, ssh_agent: Path
 ) -> None:
     context = tmp_path / "context"
@@ -137,7 +139,9 @@ def test_an_ssh_agent(
     assert "exit code: 4" in client.build(context, "", f"--ssh=default={ssh_agent}").stderr
 
 
-def test_networks(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None:
+def test_run_network_none_works_and_host_needs_entitlement(
+    host: Cluster, client: BuildKitClient, tmp_path: Path
+) -> None:
     build(
         client,
         tmp_path,
@@ -154,7 +158,7 @@ def test_networks(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None
     assert "line 3: RUN --security=insecure is not supported" in done.stderr
 
 
-def test_caches_outlive_builds_and_are_counted_and_removed(
+def test_cache_mounts_persist_and_can_be_listed_and_pruned(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     def write(number: int, options: str = "") -> str:
@@ -170,7 +174,7 @@ def test_caches_outlive_builds_and_are_counted_and_removed(
     def result() -> list[str]:
         return host.docker("m1", "run", "--rm", "run:1", "cat", "/result").split()
 
-    host.docker("m1", "builder", "prune", "-af")  # what other tests have left
+    host.docker("m1", "builder", "prune", "-af")  # leftovers of other tests
     build(client, tmp_path, write(1))
     build(client, tmp_path, write(2))
     assert result() == ["1", "2", "755"]
@@ -196,7 +200,7 @@ def test_caches_outlive_builds_and_are_counted_and_removed(
 
 
 @pytest.mark.parametrize("who_dies", ["client", "agent"])
-def test_a_running_command_has_no_secret_on_disk_and_leaves_no_mount(
+def test_run_step_writes_no_secret_to_disk_and_leaks_no_mount(
     host: Cluster, client: BuildKitClient, tmp_path: Path, who_dies: str
 ) -> None:
     (tmp_path / "token").write_text(SECRET)

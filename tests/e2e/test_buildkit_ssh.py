@@ -1,4 +1,4 @@
-"""A git repository behind a real sshd, with a key that only the client has."""
+"""Builds from a Git repository behind sshd, with a key that only the client has."""
 
 import subprocess
 from collections.abc import Iterator
@@ -32,7 +32,7 @@ def repository(host: Cluster, tmp_path: Path) -> Iterator[str]:
         f"KexAlgorithms curve25519-sha256\nSetEnv HOME={tmp_path}\n"
         f"ForceCommand git-upload-pack {tmp_path}/x.git\n"
     )
-    # `ip netns exec` gives it mounts of its own.
+    # `ip netns exec` gives it its own mount namespace.
     script = "mount -t tmpfs run /run; mkdir -m 755 /run/sshd; "
     script += f"exec {SSHD} -D -f {tmp_path}/config"
     command = [
@@ -52,7 +52,7 @@ def repository(host: Cluster, tmp_path: Path) -> Iterator[str]:
             server.kill()
 
 
-def test_a_context_and_a_source_over_ssh(
+def test_git_over_ssh_uses_client_key(
     host: Cluster, client: BuildKitClient, repository: str, tmp_path: Path
 ) -> None:
     client.metadata(repository, "ssh:1", f"--ssh=default={tmp_path}/key")

@@ -1,4 +1,4 @@
-"""The stages of a Dockerfile and the progress of its steps, for BuildKit's clients."""
+"""Multi-stage builds and their progress output, with BuildKit clients."""
 
 import re
 from pathlib import Path
@@ -29,7 +29,7 @@ COPY said /
 """
 
 
-def test_only_needed_stages_run_and_side_by_side(
+def test_only_needed_stages_run_and_in_parallel(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text(STAGES)
@@ -53,7 +53,7 @@ def test_only_needed_stages_run_and_side_by_side(
     }
 
 
-def test_a_failure_ends_the_other_stages(
+def test_failed_stage_cancels_other_stages(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text(
@@ -66,7 +66,7 @@ def test_a_failure_ends_the_other_stages(
     assert host.docker("m1", "ps", "-aq") == ""
 
 
-def test_stages_that_need_each_other(client: BuildKitClient, tmp_path: Path) -> None:
+def test_circular_stage_dependency_is_rejected(client: BuildKitClient, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text(
         "FROM busybox AS one\nCOPY --from=two /a /\nFROM busybox AS two\nCOPY --from=one /a /\n"
     )
@@ -74,7 +74,7 @@ def test_stages_that_need_each_other(client: BuildKitClient, tmp_path: Path) -> 
     assert "need each other" in done.stderr
 
 
-def test_images_of_stages_belong_to_the_result(
+def test_stage_images_are_removed_with_final_image(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     before = host.docker("m1", "images", "-aq").split()
@@ -91,7 +91,7 @@ def test_images_of_stages_belong_to_the_result(
     assert set(host.docker("m1", "images", "-aq").split()) <= set(before)
 
 
-def test_steps_that_no_image_needs_are_build_cache(
+def test_steps_of_failed_build_are_prunable_cache(
     client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text(

@@ -1,6 +1,6 @@
 """Certificates from all three sources, served by the real Traefik on two hosts.
 
-The cluster is this file's own, because it keeps an ACME account and is locked.
+This file has its own cluster, because it creates an ACME account and turns on autolock.
 """
 
 import os
@@ -37,7 +37,7 @@ def pair(images: None) -> Iterator[Cluster]:
 
 @pytest.fixture
 def pebble(pair: Cluster, tmp_path: Path) -> Iterator[Pebble]:
-    """An authority on the machine's side of the sandbox, for which names lead to the worker."""
+    """An ACME server on the machine, which resolves all domains to the worker."""
     worker = pair.hosts["w1"]["address"]
     with closing(Pebble(tmp_path, f"{worker.rpartition('.')[0]}.1", worker, 80)) as found:
         found.start()
@@ -59,7 +59,7 @@ def await_served(cluster: Cluster, name: str, root: str) -> None:
 
 
 def close_own_port_80(cluster: Cluster, host: str) -> None:
-    """Refuse the host's connections to its own port 80; the rule ends with its namespace."""
+    """Reject the host's connections to its own port 80, inside its namespace."""
     rule = f"ip daddr {cluster.hosts[host]['address']} tcp dport 80 reject with tcp reset"
     chain = f"chain output {{ type filter hook output priority raw; {rule}; }}"
     command = ["ip", "netns", "exec", cluster.hosts[host]["netns"], "nft", "-f", "-"]
@@ -73,7 +73,7 @@ def test_each_source_is_served_and_survives_a_locked_manager(
         *("m1", "service", "create", "-d", "--no-resolve-image", "--name", "shop"),
         *("--label", f"shoal.ingress.host={NAME},{LOCAL}", "demo/web:1"),
     )
-    close_own_port_80(pair, "m1")  # the name points to w1 alone
+    close_own_port_80(pair, "m1")  # the domain points only to w1
     authority = ("--acme-directory", pebble.directory, "--acme-ca", str(pebble.ca_file))
     ingress(pair, "on", "--traefik", str(tool("traefik")), *authority)
     await_served(pair, LOCAL, ingress(pair, "ca"))

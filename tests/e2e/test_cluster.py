@@ -1,4 +1,4 @@
-"""Five hosts through the stock CLI: a service runs, heals, moves, and outlives our daemons."""
+"""A five-node cluster through the docker CLI: updates, failures and membership."""
 
 import pytest
 
@@ -9,7 +9,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 HOSTS = ("m1", "m2", "m3", "w1", "w2")
 
 
-def test_service_runs_answers_everywhere_and_scales(cluster: Cluster) -> None:
+def test_service_answers_on_every_node_and_scales(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "create", "-d", "--name", "web", "--replicas", "5",
                    "-p", "8080:80", "demo/web:1")  # fmt: skip
     cluster.await_running("m2", "web", 5)
@@ -23,12 +23,12 @@ def test_service_runs_answers_everywhere_and_scales(cluster: Cluster) -> None:
     cluster.await_running("m1", "web", 20)
 
 
-def test_logs_reach_every_host_from_any_manager(cluster: Cluster) -> None:
+def test_service_logs_include_tasks_of_all_nodes(cluster: Cluster) -> None:
     said = cluster.docker("m2", "service", "logs", "web")
     assert {line.split("@")[1].split()[0] for line in said.splitlines()} == set(HOSTS)
 
 
-def test_bad_input_is_refused_with_a_sentence(cluster: Cluster) -> None:
+def test_invalid_requests_get_clear_errors(cluster: Cluster) -> None:
     again = cluster.docker("m1", "service", "create", "-d", "--name", "web", "demo/web:1",
                            check=False)  # fmt: skip
     assert "service web already exists" in again
@@ -41,7 +41,7 @@ def test_bad_input_is_refused_with_a_sentence(cluster: Cluster) -> None:
     )
 
 
-def test_waiting_task_says_why(cluster: Cluster) -> None:
+def test_pending_task_shows_reason_and_starts_when_node_fits(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "create", "-d", "--name", "picky",
                    "--constraint", "node.labels.disk==ssd", "demo/web:1")  # fmt: skip
     form = "{{.CurrentState}} {{.Error}}"
@@ -94,7 +94,7 @@ def test_failing_update_rolls_itself_back(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "rm", "roll")
 
 
-def test_global_service_runs_once_on_each_host(cluster: Cluster) -> None:
+def test_global_service_runs_once_on_each_node(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "create", "-d", "--name", "each", "--mode", "global",
                    "demo/web:1")  # fmt: skip
     eventually(
@@ -104,7 +104,7 @@ def test_global_service_runs_once_on_each_host(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "rm", "each")
 
 
-def test_drained_host_gives_its_tasks_up(cluster: Cluster) -> None:
+def test_drain_moves_tasks_to_other_nodes(cluster: Cluster) -> None:
     cluster.docker("m1", "node", "update", "--availability", "drain", "w1")
     eventually(
         lambda: cluster.tasks("m1", "web"),
@@ -114,7 +114,7 @@ def test_drained_host_gives_its_tasks_up(cluster: Cluster) -> None:
 
 
 def test_every_daemon_killed_in_turn_disturbs_no_container(cluster: Cluster) -> None:
-    # Those of the drained host may still be stopping.
+    # Containers on the drained node may still be stopping.
     before = eventually(lambda: cluster.containers_of("web"), lambda found: len(found) == 20)
     for host in HOSTS:
         daemons = ("agent", "manager", "etcd") if host.startswith("m") else ("agent",)
@@ -137,7 +137,7 @@ def test_every_daemon_killed_in_turn_disturbs_no_container(cluster: Cluster) -> 
     assert cluster.running("m1", "web") == 20
 
 
-def test_lost_worker_is_replaced(cluster: Cluster) -> None:
+def test_tasks_of_lost_worker_are_replaced(cluster: Cluster) -> None:
     cluster.sandbox("kill", "w2")
     eventually(
         lambda: cluster.tasks("m1", "web"),
@@ -168,7 +168,7 @@ def test_removed_services_leave_no_container(cluster: Cluster) -> None:
 def test_worker_leaves_is_removed_and_joins_again(cluster: Cluster) -> None:
     cluster.docker("w2", "swarm", "leave")
     assert "not part of a swarm" in cluster.docker("w2", "swarm", "leave", check=False)
-    # said by itself: its host refuses the agent's port as in a restart, which is waited for
+    # The node reports this itself. A closed agent port alone would look like a restart.
     assert cluster.node_state("m1", "w2") == "Down"
     cluster.docker("m1", "node", "rm", "w2")
     hostnames = cluster.docker("m2", "node", "ls", "--format", "{{.Hostname}}")

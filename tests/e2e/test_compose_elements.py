@@ -1,4 +1,4 @@
-"""Elements of compose files that Swarm lacks take effect in real containers."""
+"""Compose keys that Swarm lacks take effect in real containers."""
 
 import json
 import subprocess
@@ -71,7 +71,7 @@ def removed_afterwards(cluster: Cluster) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("removed_afterwards")
-def test_a_project_runs_as_under_compose(cluster: Cluster, tmp_path: Path) -> None:
+def test_project_behaves_as_under_compose(cluster: Cluster, tmp_path: Path) -> None:
     deploy = ("deploy", "--name", APP, "-f", str(tmp_path / "compose.yaml"))
     write_files(tmp_path, PROJECT)
     shoal(cluster, *deploy)
@@ -96,7 +96,7 @@ def test_a_project_runs_as_under_compose(cluster: Cluster, tmp_path: Path) -> No
 
 
 @pytest.mark.usefixtures("removed_afterwards")
-def test_a_failed_hook_fails_its_task(cluster: Cluster) -> None:
+def test_failed_post_start_hook_fails_its_task(cluster: Cluster) -> None:
     hooks = json.dumps([{"command": ["sh", "-c", "echo no luck; exit 3"]}])
     cluster.docker(
         *("m1", "service", "create", "-d", "--name", f"{APP}_web", "--no-resolve-image"),

@@ -1,4 +1,4 @@
-"""One host's container from the managers of others: the stock CLI does not notice."""
+"""The docker CLI on any manager reaches the containers of other nodes."""
 
 import subprocess
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ def far(cluster: Cluster) -> Iterator[str]:
     cluster.docker("m2", "rm", "-f", "far")
 
 
-def test_logs_exec_and_inspect(cluster: Cluster, far: str) -> None:
+def test_logs_exec_and_inspect_reach_remote_container(cluster: Cluster, far: str) -> None:
     for manager in ("m1", "m2"):
         eventually(
             lambda manager=manager: cluster.docker(manager, "logs", far),  # type: ignore[misc]
@@ -37,12 +37,12 @@ def test_logs_exec_and_inspect(cluster: Cluster, far: str) -> None:
         assert far in cluster.docker(manager, "stats", "--no-stream", far)
 
 
-def test_what_a_worker_has_not_it_does_not_find(cluster: Cluster, far: str) -> None:
+def test_worker_does_not_find_containers_of_other_nodes(cluster: Cluster, far: str) -> None:
     assert "No such container" in cluster.docker("w2", "logs", far, check=False)
     assert "No such container" in cluster.docker("m1", "exec", "none", "ls", check=False)
 
 
-def test_a_follower_of_logs_is_let_go(cluster: Cluster, far: str) -> None:
+def test_remote_logs_can_be_followed_until_client_exits(cluster: Cluster, far: str) -> None:
     command = ["docker", "-H", cluster.hosts["m3"]["docker_host"], "logs", "-f", far]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as following:
         assert following.stdout is not None
@@ -51,7 +51,9 @@ def test_a_follower_of_logs_is_let_go(cluster: Cluster, far: str) -> None:
         following.terminate()
 
 
-def test_files_go_in_and_out(cluster: Cluster, far: str, tmp_path: Path) -> None:
+def test_cp_and_diff_work_on_remote_container(
+    cluster: Cluster, far: str, tmp_path: Path
+) -> None:
     sent = tmp_path / "sent"
     sent.write_bytes(bytes(range(256)) * 40_000)
     cluster.docker("m1", "cp", str(sent), f"{far}:/tmp/")
@@ -62,7 +64,7 @@ def test_files_go_in_and_out(cluster: Cluster, far: str, tmp_path: Path) -> None
     assert "Could not find the file /nosuch in container far" in refused
 
 
-def test_events_of_host_and_cluster_are_one_stream(cluster: Cluster) -> None:
+def test_host_and_cluster_events_are_one_stream(cluster: Cluster) -> None:
     since = cluster.docker("m1", "info", "-f", "{{.SystemTime}}")
     cluster.docker("m1", "service", "create", "-d", "--name", "told", "demo/web:1")
     cluster.docker("m1", "run", "--rm", "--name", "brief", "busybox", "true")

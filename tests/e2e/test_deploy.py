@@ -1,4 +1,4 @@
-"""From a folder to HTTPS in one command, on a cluster that has nothing but a base image."""
+"""`shoal deploy` from a folder to HTTPS, on a cluster with only a base image."""
 
 import json
 import os
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 
 class Folder:
-    """A user's shell in the folder of a project, on a laptop without Linux's system calls."""
+    """A user's shell in a project's folder, on a simulated macOS laptop."""
 
     def __init__(self, cluster: Cluster, path: Path, host: str = "m2") -> None:
         self.cluster = cluster
@@ -58,7 +58,7 @@ class Folder:
         (self.path / "compose.override.yaml").write_text(json.dumps({"services": services}))
 
     def visit(self, greeting: str) -> list[int]:
-        """Open the page on every host, trusting the cluster's CA alone; return its counts."""
+        """Fetch the page from every node over HTTPS; return the visit counts."""
         counts = []
         for host in self.cluster.hosts.values():
             curl = ["curl", "-fsS", "--noproxy", "*", "--cacert", str(self.path / "ca.pem")]
@@ -71,7 +71,7 @@ class Folder:
 
 @pytest.fixture(scope="module")
 def fresh_cluster(images: None) -> Iterator[Cluster]:
-    """Not the shared one: its ingress must never have been configured."""
+    """A new cluster, because its ingress must never have been configured."""
     tool("traefik")
     cluster = Cluster(f"d{os.getpid() % 100000}")
     try:

@@ -29,7 +29,7 @@ def server(start: str = "true", listen: str = "80", **more: Any) -> dict[str, An
 
 
 def services(version: str) -> dict[str, Any]:
-    """`proxy` stays as it is, and forwards to the virtual IP of `web`."""
+    """Return the services. `proxy` never changes, and forwards to `web`'s virtual IP."""
     environment = {"VERSION": version}
     return {
         "web": server(
@@ -64,7 +64,7 @@ def ask(cluster: Cluster, name: str) -> str:
 def answers_during(
     folder: Folder, project: dict[str, Any], names: tuple[str, ...], status: int = 0
 ) -> tuple[Counter[str], str]:
-    """Deploy under load; return the answers and the command's output."""
+    """Deploy under load; return the responses and the command's output."""
     with ThreadPoolExecutor(200) as pool:
         deploying, requests = pool.submit(deploy, folder, project, status), []
         while not deploying.done():

@@ -1,4 +1,4 @@
-"""Logs and the images of deploys do not fill a new host's disk."""
+"""Logs and built images do not fill a new host's disk."""
 
 import json
 from pathlib import Path
@@ -33,9 +33,7 @@ def test_new_host_limits_container_logs(cluster: Cluster) -> None:
     assert log_options("--log-opt", "max-size=1g") == {"max-size": "1g"}
 
 
-def test_image_of_a_deploy_is_deleted_when_nothing_names_it(
-    cluster: Cluster, tmp_path: Path
-) -> None:
+def test_unreferenced_built_image_is_deleted(cluster: Cluster, tmp_path: Path) -> None:
     folder = Folder(cluster, tmp_path, "m1")
 
     def deploy(number: int) -> str:
@@ -43,7 +41,7 @@ def test_image_of_a_deploy_is_deleted_when_nothing_names_it(
         folder.shoal("deploy")
         return image_id(cluster, "m1", "pruned-web")
 
-    # An image that no version names, with a copy on a second host.
+    # An image that no version refers to, with a copy on a second node.
     project = project_of(tmp_path, {"compose.yaml": _COMPOSE, "Dockerfile": "FROM busybox\n"})
     unused = Builds(cluster).run(project)["web"].id
     cluster.docker(

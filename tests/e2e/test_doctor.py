@@ -1,4 +1,4 @@
-"""`shoal doctor` on a live host: who drops what, and a tunnel that does not answer."""
+"""`shoal doctor` on a running host: firewalls and blocked VXLAN traffic."""
 
 import json
 import subprocess
@@ -30,15 +30,15 @@ def in_host(cluster: Cluster, *command: str, stdin: str = "") -> str:
 
 
 def prefix(cluster: Cluster) -> str:
-    """What begins the names of the host's links; so does that of its mesh."""
+    """Return the prefix of the names of the host's network devices."""
     links: list[dict[str, str]] = json.loads(in_host(cluster, "ip", "-j", "link"))
-    names = (each["ifname"] for each in links)
+    names = (link["ifname"] for link in links)
     return next(name for name in names if name.endswith("-x")).removesuffix("-x")
 
 
 @contextmanager
 def rules(cluster: Cluster, chain: str) -> Iterator[None]:
-    """A table of somebody else on the host."""
+    """Add a third-party nftables table on the host."""
     in_host(
         cluster, "nft", "-f", "-", stdin=f"table inet guard {{\n chain c {{\n{chain}\n}}\n}}\n"
     )
@@ -50,7 +50,7 @@ def rules(cluster: Cluster, chain: str) -> Iterator[None]:
 
 @pytest.fixture
 def doctor(cluster: Cluster, tmp_path: Path) -> Doctor:
-    """What it says of the network there: each sentence, and how bad it is."""
+    """A function that returns the doctor's network findings and their levels."""
     config = tmp_path / "host.toml"
     run = cluster.run_directory(HOST)
     config.write_text(f'instance = "{prefix(cluster)}"\n')
@@ -71,9 +71,9 @@ def doctor(cluster: Cluster, tmp_path: Path) -> Doctor:
         )
         findings: list[dict[str, Any]] = told["findings"]
         return {
-            each["says"]: each["level"]
-            for each in findings
-            if each["subject"] in ("firewalls", "network")
+            finding["says"]: finding["level"]
+            for finding in findings
+            if finding["subject"] in ("firewalls", "network")
         }
 
     return ask
@@ -83,7 +83,7 @@ def problems(said: dict[str, str]) -> list[str]:
     return [sentence for sentence, level in said.items() if level == "problem"]
 
 
-def test_a_host_that_is_well(cluster: Cluster, doctor: Doctor) -> None:
+def test_healthy_host_has_no_problems(cluster: Cluster, doctor: Doctor) -> None:
     said = doctor()
     assert problems(said) == []
     for name, host in cluster.hosts.items():
@@ -91,7 +91,7 @@ def test_a_host_that_is_well(cluster: Cluster, doctor: Doctor) -> None:
             assert said[f"{host['address']} answers through VXLAN (UDP port 4789)"] == "ok"
 
 
-def test_a_table_that_drops_is_named_until_it_lets_pass(
+def test_dropping_firewall_chain_is_reported_until_fixed(
     cluster: Cluster, doctor: Doctor
 ) -> None:
     with rules(cluster, "type filter hook forward priority 0; policy drop;"):
@@ -104,7 +104,9 @@ def test_a_table_that_drops_is_named_until_it_lets_pass(
     assert problems(doctor()) == []
 
 
-def test_dockers_chain_for_users_is_enough(cluster: Cluster, doctor: Doctor) -> None:
+def test_forward_drop_with_docker_user_chain_is_no_problem(
+    cluster: Cluster, doctor: Doctor
+) -> None:
     in_host(cluster, "sh", "-ec", "iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER;"
             " iptables -P FORWARD DROP")  # fmt: skip
     try:
@@ -114,10 +116,10 @@ def test_dockers_chain_for_users_is_enough(cluster: Cluster, doctor: Doctor) -> 
                 " iptables -F DOCKER-USER; iptables -X DOCKER-USER")  # fmt: skip
 
 
-def test_a_tunnel_that_does_not_answer_is_told(cluster: Cluster, doctor: Doctor) -> None:
+def test_blocked_vxlan_traffic_is_reported(cluster: Cluster, doctor: Doctor) -> None:
     with rules(cluster, "type filter hook input priority -20; udp dport 4789 drop;"):
         found = problems(doctor())
         for name, host in cluster.hosts.items():
             wanted = f"{host['address']} answers, but not through VXLAN (UDP port 4789)"
-            assert any(each.startswith(wanted) for each in found) == (name != HOST)
+            assert any(problem.startswith(wanted) for problem in found) == (name != HOST)
     assert problems(doctor()) == []

@@ -1,4 +1,4 @@
-"""A dry run names what would keep tasks from starting on their nodes."""
+"""A dry run reports why tasks could not start on their nodes."""
 
 import json
 import subprocess
@@ -30,7 +30,10 @@ def ports_in_use(cluster: Cluster) -> Iterator[None]:
 def dry_run(
     cluster: Cluster, folder: Path, services: dict[str, Any], **top: object
 ) -> tuple[int, str]:
-    project = {"services": {key: ON_WORKER | each for key, each in services.items()}, **top}
+    project = {
+        "services": {key: ON_WORKER | service for key, service in services.items()},
+        **top,
+    }
     (folder / "compose.yaml").write_text(json.dumps(project))
     host = cluster.hosts["m1"]["docker_host"]
     done = subprocess.run(
@@ -44,7 +47,9 @@ def dry_run(
 
 
 @pytest.mark.usefixtures("ports_in_use")
-def test_obstacles_on_the_node_fail_the_dry_run(cluster: Cluster, tmp_path: Path) -> None:
+def test_dry_run_fails_if_task_cannot_start_on_its_node(
+    cluster: Cluster, tmp_path: Path
+) -> None:
     cases: dict[str, tuple[dict[str, Any], str]] = {
         "loopback": ({"ports": ["127.0.0.1:3182:80"]}, "3182/tcp is in use by a container"),
         "hostmode": (
@@ -76,7 +81,7 @@ def test_obstacles_on_the_node_fail_the_dry_run(cluster: Cluster, tmp_path: Path
 
 
 @pytest.mark.usefixtures("ports_in_use")
-def test_a_taken_port_of_the_mesh_is_a_warning(cluster: Cluster, tmp_path: Path) -> None:
+def test_routing_mesh_port_in_use_is_only_a_warning(cluster: Cluster, tmp_path: Path) -> None:
     web = {"ports": ["3181:80", "3185:80", "127.0.0.1:3186:80"], "cpus": 0.5}
     status, output = dry_run(cluster, tmp_path, {"web": web})
     assert status == 0, output
