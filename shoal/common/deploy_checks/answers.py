@@ -42,7 +42,7 @@ async def await_answer(
     if hosts := {
         probe.host for probe in probes if probe.outcome is not ProbeOutcome.UNREACHABLE
     }:
-        detail = f"on {counted(len(hosts), 'host')}"
+        detail = f"on {counted(len(hosts), 'node')}"
         display.update(
             Progress(
                 kind="address", name=service.name, state="Answers", detail=detail, done=True
