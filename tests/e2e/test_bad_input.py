@@ -175,7 +175,8 @@ def test_bad_input_leaves_cluster_unchanged(cluster: Cluster) -> None:
     # Accepted input here would affect other tests; the manager's unit tests cover these.
     lasting = ("/swarm/", "/networks/", "/internal", "/shoal/v1/ingress", "/shoal/v1/dashboard")
     for entry in CLUSTER:
-        if entry.model is not None and not entry.path.startswith(lasting):
+        is_lasting = entry.path.startswith(lasting) or entry.path == "/shoal/v1/backup"
+        if entry.model is not None and not is_lasting:
             post_sample(path, entry)
     big = {**SERVICE, "Labels": {"big": "x" * (MEGABYTE + 1)}}
     answer = ask(path, "POST", "/services/create", json.dumps(big).encode())
