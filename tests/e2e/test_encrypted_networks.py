@@ -1,4 +1,4 @@
-"""Encrypted networks through the stock CLI: reach, what the link shows, waiting."""
+"""Encrypted networks through the Docker CLI: connectivity, ciphertext, pending tasks."""
 
 import socket
 import subprocess
@@ -30,7 +30,7 @@ def create(cluster: Cluster, name: str, image: str, *words: str) -> None:
 
 
 def place(cluster: Cluster, host: str, service: str) -> tuple[str, str]:
-    """Namespace and address of the service's container on a host."""
+    """Return the network namespace and IP address of the service's container."""
     identity = cluster.docker(host, "ps", "-q", "-f", f"name={service}")
     form = '{{.State.Pid}} {{(index .NetworkSettings.Networks "' + NETWORK + '").IPAddress}}'
     pid, address = cluster.docker(host, "inspect", "-f", form, identity).split()
@@ -46,7 +46,7 @@ def ping(namespace: str, address: str, count: int = 2) -> str:
 
 
 def tunnels(cluster: Cluster, host: str) -> list[str]:
-    """WireGuard's devices there, the kernel's or the program's."""
+    """List the host's WireGuard devices, kernel or userspace."""
     netns = f"/run/netns/{cluster.hosts[host]['netns']}"
     shown = subprocess.run(
         ["nsenter", f"--net={netns}", "wg", "show", "interfaces"],
@@ -54,10 +54,10 @@ def tunnels(cluster: Cluster, host: str) -> list[str]:
         text=True,
         check=True,
     )
-    return [each for each in shown.stdout.split() if each.endswith(("-w0", "-w1"))]
+    return [device for device in shown.stdout.split() if device.endswith(("-w0", "-w1"))]
 
 
-def test_tasks_of_all_hosts_talk_and_the_link_shows_nothing(sealed: Cluster) -> None:
+def test_traffic_between_nodes_is_encrypted_and_survives_agent_restart(sealed: Cluster) -> None:
     create(sealed, "everywhere", "demo/web:1", "--mode", "global")
     sealed.await_running("m1", "everywhere", len(sealed.hosts))
     near, _ = place(sealed, "m1", "everywhere")
@@ -73,7 +73,7 @@ def test_tasks_of_all_hosts_talk_and_the_link_shows_nothing(sealed: Cluster) -> 
         assert all(" 0% packet" in ping(near, address) for address in others)
     assert seen.udp(51820)
     assert not seen.holds(marker)
-    assert not any(marker in each for each in seen.udp(4789))
+    assert not any(marker in packet for packet in seen.udp(4789))
     pinging = subprocess.Popen(
         [
             "nsenter",
@@ -98,12 +98,12 @@ def test_tasks_of_all_hosts_talk_and_the_link_shows_nothing(sealed: Cluster) -> 
     assert " 0% packet" in ping(near, others[1])
     sealed.docker("m1", "service", "rm", "everywhere")
     eventually(
-        lambda: [each for host in sealed.hosts for each in tunnels(sealed, host)],
+        lambda: [device for host in sealed.hosts for device in tunnels(sealed, host)],
         lambda left: not left,
     )
 
 
-def test_a_task_waits_and_says_why(sealed: Cluster) -> None:
+def test_task_waits_with_an_error_while_wireguard_port_is_in_use(sealed: Cluster) -> None:
     netns = f"/run/netns/{sealed.hosts['w1']['netns']}"
     words = ("--constraint", "node.hostname==w1")
     with inside(netns, _port_51820):

@@ -1,4 +1,4 @@
-"""The programs with an S3 store, a registry, a chat service and an OIDC provider."""
+"""Shoal against an S3 store, a registry, a chat service and an OIDC provider."""
 
 import json
 import ssl

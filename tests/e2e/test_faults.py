@@ -1,6 +1,6 @@
-"""Faults under load: daemons killed in the middle of an update, cut links, lost quorums.
+"""Faults under load: daemons killed during an update, cut links, lost quorum.
 
-Each test brings the five hosts back whole: the next one begins where `cluster` began.
+Each test restores all five hosts, so the next one starts with a healthy cluster.
 """
 
 import json
@@ -21,14 +21,14 @@ HOSTS = (*MANAGERS, "w1", "w2")
 
 @pytest.fixture(autouse=True)
 def whole(cluster: Cluster, request: pytest.FixtureRequest) -> Iterator[None]:
-    """Every host ready before and after, and no service left."""
+    """Wait for all nodes before and after the test, and remove its services."""
     await_ready(cluster)
     failures = request.session.testsfailed
     yield
     for host in HOSTS:
         if not cluster.daemons(host):
             cluster.sandbox("start", host)
-        if request.session.testsfailed > failures:  # one that passes mends its links itself
+        if request.session.testsfailed > failures:  # a passing test restores its own links
             cluster.sandbox("link", host, "up")
     await_ready(cluster)
     left = cluster.docker("m1", "service", "ls", "-q").split()
@@ -46,7 +46,7 @@ def await_ready(cluster: Cluster) -> None:
 
 
 def everything(cluster: Cluster) -> list[str]:
-    """Ids of all containers of all hosts, also of those that have ended."""
+    """List the container IDs of all hosts, including exited containers."""
     return [c for host in HOSTS for c in cluster.docker(host, "ps", "-aq").split()]
 
 
@@ -61,7 +61,7 @@ def other_manager(host: str) -> str:
 
 
 def kill_and_await(cluster: Cluster, host: str, daemon: str) -> None:
-    """SIGKILL one daemon; return when exactly one successor of all that died runs."""
+    """SIGKILL a daemon and wait until each killed process has one replacement."""
     before = cluster.pids(host)
     cluster.sandbox("kill", host, daemon)
     if daemon == "host":
@@ -73,20 +73,20 @@ def kill_and_await(cluster: Cluster, host: str, daemon: str) -> None:
     )
     family = {name: pid for name, pid in after.items() if pid}
     assert family.keys() == {name for name, pid in before.items() if pid}
-    # A daemon that starts a program is there twice, between fork and exec.
+    # A daemon that spawns a program appears twice between fork and exec.
     eventually(lambda: cluster.daemons(host), lambda pids: pids == sorted(family.values()))
 
 
 def moved_unreported(cluster: Cluster) -> set[str]:
-    """Tasks whose node lost its session before it reported them, though it may have begun."""
+    """Return tasks, possibly started, whose node lost its session before reporting."""
     store = cluster.etcd_directory("m1")
     lines = cluster.etcdctl(store, "get", "--prefix", "shoal/task/", "--print-value-only")
     tasks = map(json.loads, lines.splitlines())
     return {task["id"] for task in tasks if "before it took" in task.get("reason", "")}
 
 
-def test_every_daemon_dies_during_an_update_and_it_completes(cluster: Cluster) -> None:
-    """No container restarts or stops because of it; exactly one successor of each runs."""
+def test_update_completes_while_each_daemon_is_killed(cluster: Cluster) -> None:
+    """No other container restarts or stops, and each daemon is restarted once."""
     create(cluster, "still", 10)
     create(cluster, "roll", 12, "--update-delay", "1s", "--update-monitor", "500ms")
     still = cluster.containers_of("still")
@@ -123,8 +123,8 @@ def test_every_daemon_dies_during_an_update_and_it_completes(cluster: Cluster) -
     eventually(lambda: len(cluster.containers_of("roll")), lambda count: count == 12)
 
 
-def test_daemons_that_are_away_for_a_while_move_nothing(cluster: Cluster) -> None:
-    """Longer than the grace: the host lives, its kernel says so, and its containers run on."""
+def test_tasks_stay_on_a_live_host_whose_daemons_are_down(cluster: Cluster) -> None:
+    """The outage exceeds the grace period, but the host's kernel still responds."""
     create(cluster, "still", 10)
     before, tasks = cluster.containers_of("still"), cluster.tasks("m1", "still")
     assert ("w1", "Running") in tasks
@@ -140,7 +140,7 @@ def test_daemons_that_are_away_for_a_while_move_nothing(cluster: Cluster) -> Non
 
 
 def test_no_acknowledged_service_is_lost_while_leaders_die(cluster: Cluster) -> None:
-    """Services are created at another manager all the time; two leaders die on the way."""
+    """Services are created through another manager while two leaders are killed."""
     made: list[str] = []
 
     def create_all(at: str, prefix: str) -> None:
@@ -206,7 +206,7 @@ def test_pinned_task_survives_an_outage_and_power_cuts_use_no_attempts(
     eventually(lambda: cluster.containers_of("db"), lambda found: found not in ({}, before))
 
 
-def test_worker_after_a_power_cut_has_nothing_old(cluster: Cluster) -> None:
+def test_worker_has_no_old_containers_after_a_power_cut(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     old = set(cluster.containers_on("w2", "web"))
     assert old
@@ -219,7 +219,7 @@ def test_worker_after_a_power_cut_has_nothing_old(cluster: Cluster) -> None:
     assert not old & set(cluster.docker("w2", "ps", "-q", "--no-trunc").split())
 
 
-def test_two_managers_that_cannot_see_each_other_disturb_nobody(cluster: Cluster) -> None:
+def test_partition_between_two_managers_does_not_affect_tasks(cluster: Cluster) -> None:
     create(cluster, "web", 5)
     before = cluster.containers_of("web")
     leader = cluster.leader("m1")
@@ -232,7 +232,7 @@ def test_two_managers_that_cannot_see_each_other_disturb_nobody(cluster: Cluster
     assert cluster.containers_of("web") == before
 
 
-def test_without_a_quorum_it_says_so_and_containers_run_on(cluster: Cluster) -> None:
+def test_lost_quorum_is_reported_and_containers_keep_running(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     before = cluster.containers_of("web")
     kept = {
@@ -264,8 +264,7 @@ def test_without_a_quorum_it_says_so_and_containers_run_on(cluster: Cluster) -> 
     assert kept.items() <= now.items()
 
 
-def test_every_host_after_a_power_cut_of_all(cluster: Cluster) -> None:
-    """The whole room goes dark, and comes back: the cluster is what it was."""
+def test_cluster_recovers_from_a_power_cut_of_all_hosts(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     for host in HOSTS:
         cluster.sandbox("kill", host)
@@ -276,8 +275,8 @@ def test_every_host_after_a_power_cut_of_all(cluster: Cluster) -> None:
     eventually(lambda: len(cluster.containers_of("web")), lambda count: count == 10)
 
 
-def test_a_cluster_whose_quorum_is_lost_is_forced_anew(cluster: Cluster) -> None:
-    """One manager goes on alone; the others come back as workers and are promoted again."""
+def test_force_new_cluster_recovers_from_lost_quorum(cluster: Cluster) -> None:
+    """One manager continues alone; the others rejoin as workers and are promoted."""
     create(cluster, "web", 10)
     hosts = ("m1", "w1", "w2")
     kept = cluster.containers_of("web", hosts)

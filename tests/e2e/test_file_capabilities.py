@@ -15,7 +15,9 @@ from tests.e2e.cluster import Cluster
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(120)]
 
 
-def test_capabilities_are_kept(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None:
+def test_file_capabilities_survive_build_cp_and_export(
+    host: Cluster, client: BuildKitClient, tmp_path: Path
+) -> None:
     (tmp_path / "server").write_text("program")
     os.setxattr(tmp_path / "server", "security.capability", CAPABILITY)
     pack = ("tar", "--xattrs", "--xattrs-include=*", "-cf", "root.tar", "server")

@@ -1,4 +1,4 @@
-"""`docker cp`, `diff` and `export` on one host: running and stopped, volumes and links."""
+"""`docker cp`, `diff` and `export`: running and stopped containers, volumes, symlinks."""
 
 import io
 import subprocess
@@ -25,7 +25,9 @@ def box(host: Cluster) -> Iterator[str]:
     host.docker("m1", "rm", "-fv", "box")
 
 
-def test_copy_out(host: Cluster, box: str, tmp_path: Path) -> None:
+def test_cp_copies_files_symlinks_and_volumes_out_of_a_container(
+    host: Cluster, box: str, tmp_path: Path
+) -> None:
     host.docker("m1", "cp", f"{box}:/d", str(tmp_path))
     assert (tmp_path / "d/e/f").read_text() == "hi\n"
     host.docker("m1", "cp", f"{box}:/link", str(tmp_path / "link"))
@@ -36,7 +38,9 @@ def test_copy_out(host: Cluster, box: str, tmp_path: Path) -> None:
     assert (tmp_path / "all/vol/f").read_text() == "v\n"
 
 
-def test_copy_in_also_while_it_is_stopped(host: Cluster, box: str, tmp_path: Path) -> None:
+def test_cp_copies_into_running_and_stopped_containers(
+    host: Cluster, box: str, tmp_path: Path
+) -> None:
     (tmp_path / "one").write_text("one")
     host.docker("m1", "cp", str(tmp_path / "one"), f"{box}:/link/one")
     assert host.docker("m1", "exec", box, "cat", "/d/e/one") == "one"
@@ -59,7 +63,7 @@ def test_copy_into_a_volume_before_the_first_start(host: Cluster, tmp_path: Path
         host.docker("m1", "rm", "-fv", "fresh")
 
 
-def test_an_archive_cannot_leave_the_container(host: Cluster, box: str) -> None:
+def test_cp_rejects_an_archive_that_escapes_the_destination(host: Cluster, box: str) -> None:
     hostile = io.BytesIO()
     with tarfile.open(fileobj=hostile, mode="w") as archive:
         archive.addfile(tarfile.TarInfo("../../escaped"))
@@ -72,7 +76,7 @@ def test_an_archive_cannot_leave_the_container(host: Cluster, box: str) -> None:
     assert b"leads out of it" in done.stderr
 
 
-def test_difference_and_export(host: Cluster, box: str) -> None:
+def test_diff_and_export_show_changed_files(host: Cluster, box: str) -> None:
     changes = host.docker("m1", "diff", box).splitlines()
     assert {"C /bin", "D /bin/vi", "A /d", "A /d/e/f", "A /link"} <= set(changes)
     done = subprocess.run(

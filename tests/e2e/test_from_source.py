@@ -42,8 +42,8 @@ secrets:
 """
 
 
-def test_what_was_built_runs_on_every_host(cluster: Cluster, tmp_path: Path) -> None:
-    """Changed and built again, the new one runs everywhere."""
+def test_built_image_runs_on_every_node(cluster: Cluster, tmp_path: Path) -> None:
+    """After a change and a rebuild, every node runs the new image."""
     source = tmp_path / "source"
     source.mkdir()
     (source / "Dockerfile").write_text(DOCKERFILE)

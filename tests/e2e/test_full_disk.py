@@ -1,4 +1,4 @@
-"""A host whose disk is full: what has happened counts, and what makes room always works."""
+"""A full disk: state changes are not lost, and commands that free space still work."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,12 +16,14 @@ WAITS = "trap 'exit 3' TERM; while :; do sleep 1 & wait; done"
 
 @pytest.fixture
 def disk(images: None) -> Iterator[SmallDisk]:
-    """The host, with a service that runs and containers of all kinds."""
+    """A single host with a small disk."""
     with small_disk(workers=0) as host:
         yield host
 
 
-def test_a_full_disk(disk: SmallDisk, tmp_path: Path) -> None:
+def test_stop_and_remove_work_on_a_full_disk_and_survive_restart(
+    disk: SmallDisk, tmp_path: Path
+) -> None:
     def docker(*words: str) -> str:
         return disk.docker("m1", *words)
 

@@ -1,4 +1,4 @@
-"""What monitors of a host (cAdvisor, netdata) look for where they expect a Docker Engine."""
+"""The Docker Engine paths and events that host monitors (cAdvisor, netdata) rely on."""
 
 import os
 import re
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e]
 PROBE = ("--health-cmd", "true", "--health-interval", "1s")
 
 
-def test_monitors_find_a_container(host: Cluster) -> None:
+def test_cgroup_layer_paths_and_exec_events_match_docker(host: Cluster) -> None:
     write = "echo x > /written; sleep 600"
     one = host.docker("m1", "run", "-d", *PROBE, "busybox", "sh", "-c", write)
     pid = host.docker("m1", "inspect", "-f", "{{.State.Pid}}", one)
@@ -37,7 +37,7 @@ def test_monitors_find_a_container(host: Cluster) -> None:
     assert not mount.exists()
 
 
-def test_a_container_that_has_the_socket_keeps_it_when_the_agent_restarts(
+def test_mounted_docker_socket_survives_agent_restart(
     host: Cluster,
 ) -> None:
     socket = host.hosts["m1"]["docker_host"].removeprefix("unix://")
@@ -45,7 +45,7 @@ def test_a_container_that_has_the_socket_keeps_it_when_the_agent_restarts(
     one = host.docker("m1", "run", "-d", *mount, "busybox", "sleep", "600")
     pid = host.docker("m1", "inspect", "-f", "{{.State.Pid}}", one)
     within = f"/proc/{pid}/root/run/docker.sock"
-    if not Path(within).exists():  # /var/run is a directory of its own in this image
+    if not Path(within).exists():  # /var/run is not a symlink in this image
         within = f"/proc/{pid}/root/var/run/docker.sock"
     agent = host.pids("m1")["agent"]
     assert agent is not None

@@ -1,4 +1,4 @@
-"""Images made and moved with the stock CLI on one host."""
+"""Commit, import, list and prune images with the Docker CLI on one host."""
 
 import json
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ ls: /bin/vi: No such file or directory
 
 @pytest.fixture
 def made(host: Cluster) -> Iterator[str]:
-    """An image of a container that has changed its files in all the ways that layers know."""
+    """An image committed from a container with every kind of file change."""
     host.docker("m1", "run", "--name", "changed", "busybox", "sh", "-c", CHANGE)
     options = ("-a", "me", "-m", "why", "-c", "ENV A=1", "-c", 'CMD ["sh"]')
     host.docker("m1", "commit", *options, "changed", "made:1")
@@ -37,7 +37,7 @@ def made(host: Cluster) -> Iterator[str]:
     host.docker("m1", "rmi", "made:1")
 
 
-def test_commit_keeps_what_a_container_has_done(host: Cluster, made: str) -> None:
+def test_commit_preserves_file_changes_and_metadata(host: Cluster, made: str) -> None:
     seen = host.docker("m1", "run", "--rm", made, "sh", "-c", f"({LOOK}) 2>&1")
     assert seen == SEEN
     [about] = json.loads(host.docker("m1", "inspect", made))
@@ -52,7 +52,7 @@ def test_an_image_of_another_platform_is_not_removed(host: Cluster, made: str) -
     assert made in host.docker("m1", "images", "--format", "{{.Repository}}:{{.Tag}}")
 
 
-def test_commit_of_a_directory_in_place_of_another(host: Cluster, made: str) -> None:
+def test_commit_preserves_a_replaced_directory(host: Cluster, made: str) -> None:
     change = "rm -r /d; mkdir /d; echo x > /d/only"
     host.docker("m1", "run", "--name", "replaced", made, "sh", "-c", change)
     image = host.docker("m1", "commit", "replaced")
@@ -61,7 +61,7 @@ def test_commit_of_a_directory_in_place_of_another(host: Cluster, made: str) -> 
     host.docker("m1", "rmi", image)
 
 
-def test_commit_of_what_runs_pauses_it(host: Cluster) -> None:
+def test_commit_leaves_container_running_and_rejects_invalid_change(host: Cluster) -> None:
     host.docker("m1", "run", "-d", "--name", "busy", "busybox", "sleep", "60")
     image = host.docker("m1", "commit", "busy")
     assert host.docker("m1", "inspect", "-f", "{{.State.Status}}", "busy") == "running"
@@ -87,7 +87,7 @@ def test_an_exported_container_is_imported(host: Cluster, made: str, tmp_path: P
     host.docker("m1", "rmi", image)
 
 
-def test_images_are_listed_pruned_and_told_of(host: Cluster, made: str) -> None:
+def test_images_are_listed_and_pruned_and_emit_events(host: Cluster, made: str) -> None:
     host.docker("m1", "tag", made, "other/name:2")
     form = "{{.Repository}}:{{.Tag}}"
     assert host.docker("m1", "images", "--format", form, "other/*") == "other/name:2"

@@ -54,10 +54,12 @@ class Site:
 
     def both_tasks_answer(self) -> bool:
         answers = {self.curl() for _ in range(4)}
-        return len(answers) == 2 and all(each.startswith("demo/web") for each in answers)
+        return len(answers) == 2 and all(
+            response.startswith("demo/web") for response in answers
+        )
 
     def file(self, host: str) -> list[Path]:
-        """Traefik's files, as the host's agent sees them."""
+        """List Traefik's files as the node's agent sees them."""
         run = f"/proc/{self.cluster.pids(host)['agent']}/root{self.cluster.run_directory(host)}"
         return list(Path(run).glob("payloads/*/traefik/*"))
 
@@ -95,17 +97,17 @@ def site(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         cluster.docker(EDGE, "rmi", "-f", "localhost/shoal-ingress:empty", check=False)
 
 
-def test_every_host_answers_and_only_the_ingress_host_has_the_key(site: Site) -> None:
+def test_every_node_serves_https_and_only_ingress_node_has_the_key(site: Site) -> None:
     for host in site.cluster.hosts:
         answer = eventually(partial(site.curl, "-i", host=host), lambda a: "demo/web" in a)
         assert answer.startswith("HTTP/2 200")
         assert 'alt-svc: h3=":443"' in answer
-        assert ["PRIVATE KEY" in each.read_text() for each in site.file(host)] == [True] * (
+        assert ["PRIVATE KEY" in file.read_text() for file in site.file(host)] == [True] * (
             host == EDGE
         )
     assert "Location: https://site.test/" in site.curl("-i", url="http://site.test")
     status = json.loads(site.ingress("status", "--json"))
-    assert [each["Name"] for each in status["Hosts"] if each["State"] == "running"] == [EDGE]
+    assert [node["Name"] for node in status["Hosts"] if node["State"] == "running"] == [EDGE]
     assert ["https://site.test", "site", "2"] in map(
         str.split, site.ingress("status").splitlines()
     )
@@ -118,12 +120,12 @@ def test_an_update_loses_no_request(site: Site) -> None:
         updating = pool.submit(site.cluster.docker, "m1", *update, *flags)
         while not updating.done():
             answers = site.curl("--rate", "50/s", url="https://site.test/?[1-25]").splitlines()
-            assert [each[:8] for each in answers] == ["demo/web"] * 25, answers
+            assert [response[:8] for response in answers] == ["demo/web"] * 25, answers
         updating.result()
     eventually(site.curl, lambda answer: answer.startswith("demo/web:2"))
 
 
-def test_a_restarted_agent_keeps_the_routes_and_goes_on(site: Site) -> None:
+def test_routes_keep_working_and_updating_across_agent_restart(site: Site) -> None:
     cluster = site.cluster
     traefik, agent = pid_of(cluster, EDGE, "shoal-ingress"), cluster.pids(EDGE)["agent"]
     assert agent is not None
@@ -146,7 +148,7 @@ def test_a_restarted_agent_keeps_the_routes_and_goes_on(site: Site) -> None:
     assert pid_of(cluster, EDGE, "shoal-ingress") == traefik
 
 
-def test_a_task_stays_until_a_traefik_that_keeps_its_route_is_gone(site: Site) -> None:
+def test_task_keeps_running_until_traefik_with_stale_route_is_replaced(site: Site) -> None:
     cluster = site.cluster
     task = container_of(cluster, "m1", "site")
     traefik = container_of(cluster, EDGE, "shoal-ingress")
@@ -166,7 +168,7 @@ def test_a_task_stays_until_a_traefik_that_keeps_its_route_is_gone(site: Site) -
     eventually(site.both_tasks_answer, bool)
 
 
-def test_a_replaced_traefik_sends_its_clients_to_the_new_one(site: Site) -> None:
+def test_replaced_traefik_closes_keep_alive_connections(site: Site) -> None:
     cluster = site.cluster
     old = container_of(cluster, EDGE, "shoal-ingress")
     with closing(HTTPConnection(cluster.hosts[EDGE]["address"])) as client:

@@ -1,4 +1,4 @@
-"""Clients and agents that are killed in the middle of a layer, where a firewall holds it up."""
+"""Clients and agents are killed while a firewall stalls a layer download."""
 
 import os
 import signal
@@ -18,7 +18,7 @@ STALL = "quota over 4 mbytes drop"
 
 
 def import_large(cluster: Cluster, host: str, directory: Path, name: str) -> str:
-    """Have an image with one layer that does not compress; return its id."""
+    """Import an image with one incompressible layer and return its ID."""
     archive, noise = directory / "layer.tar", directory / "noise"
     container = cluster.docker(host, "create", "busybox")
     cluster.docker(host, "export", "-o", str(archive), container)
@@ -30,7 +30,7 @@ def import_large(cluster: Cluster, host: str, directory: Path, name: str) -> str
 
 
 def unfinished(cluster: Cluster, host: str, pattern: str) -> set[Path]:
-    """What the image store's scratch directory has, apart from the directory of downloads."""
+    """List the image store's temporary files, except the downloads directory."""
     scratch = cluster.run_directory(host).with_name("state") / "images" / "tmp"
     return set(scratch.glob(pattern)) - {scratch / "downloads"}
 
@@ -46,7 +46,7 @@ def await_clean(cluster: Cluster, host: str, pattern: str) -> None:
 
 
 def kill_agent(cluster: Cluster, host: str) -> None:
-    """Kill it, and wait for the next one."""
+    """Kill the agent and wait for it to restart."""
     pid = cluster.pids(host)["agent"]
     assert pid is not None
     os.kill(pid, signal.SIGKILL)
@@ -54,7 +54,9 @@ def kill_agent(cluster: Cluster, host: str) -> None:
     eventually(lambda: cluster.call(host, "/version"), bool)
 
 
-def test_a_pull_whose_client_or_agent_is_killed(host: Cluster, tmp_path: Path) -> None:
+def test_pull_leaves_no_files_when_client_or_agent_is_killed(
+    host: Cluster, tmp_path: Path
+) -> None:
     with registry_on(host, "m1", tmp_path, port=5079) as address:
         name = f"{address}/large:1"
         image = import_large(host, "m1", tmp_path, name)
@@ -81,7 +83,7 @@ def test_a_pull_whose_client_or_agent_is_killed(host: Cluster, tmp_path: Path) -
 
 
 @pytest.mark.parametrize("victim", ["w2", "m2"], ids=["receiver", "sender"])
-def test_a_copy_whose_receiver_or_sender_is_killed(
+def test_image_copy_recovers_when_receiver_or_sender_is_killed(
     cluster: Cluster, tmp_path: Path, victim: str
 ) -> None:
     image = import_large(cluster, "m2", tmp_path, "large:1")

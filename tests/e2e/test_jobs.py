@@ -1,4 +1,4 @@
-"""Jobs through the stock CLI: its progress display ends when they do."""
+"""Jobs through the Docker CLI, whose progress display exits when the job completes."""
 
 import pytest
 
@@ -22,7 +22,8 @@ def test_replicated_job_completes_and_runs_again(cluster: Cluster) -> None:
     logs = cluster.docker("m1", "service", "logs", "--raw", "sums")
     assert logs.splitlines() == ["done"] * 3
     form = "{{.JobStatus.JobIteration.Index}}"
-    for run, changes in (("1", ("--force",)), ("2", ())):  # nothing need have changed
+    # an update without changes also reruns it
+    for run, changes in (("1", ("--force",)), ("2", ())):
         cluster.docker("m1", "service", "update", *changes, "sums")
         assert cluster.docker("m1", "service", "inspect", "-f", form, "sums") == run
     assert listed(cluster, "sums") == "replicated job 0/2 (3/3 completed)"
@@ -37,7 +38,7 @@ def test_global_job_runs_once_on_each_host(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "rm", "once")
 
 
-def test_failing_job_is_tried_as_often_as_it_may(cluster: Cluster) -> None:
+def test_failing_job_is_retried_up_to_max_attempts(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "create", "-d", "--name", "fails", "--mode",
                    "replicated-job", "--restart-max-attempts", "2", "--restart-delay", "1ms",
                    "busybox", "false")  # fmt: skip
@@ -50,8 +51,8 @@ def test_failing_job_is_tried_as_often_as_it_may(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "rm", "fails")
 
 
-def test_a_job_runs_by_the_clock(cluster: Cluster) -> None:
-    """Creating it does not wait for the first run, and it says when the next one is due."""
+def test_cron_job_runs_on_schedule(cluster: Cluster) -> None:
+    """Create does not wait for the first run, and the status shows the next one."""
     cluster.docker("m1", "service", "create", "--name", "tick", "--mode", "replicated-job",
                    "--label", "shoal.job.schedule=@yearly", "busybox", "date")  # fmt: skip
     form = "{{.UpdateStatus.Message}}"

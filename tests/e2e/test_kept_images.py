@@ -1,4 +1,4 @@
-"""Images that services need and no registry has: two hosts keep them, none removes the last."""
+"""Service images that no registry has: two nodes keep a copy, and the last is protected."""
 
 import json
 from pathlib import Path
@@ -17,7 +17,7 @@ def _classic(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def hosts_with(cluster: Cluster, image: str) -> set[str]:
-    """The hosts that have an image, given by its id."""
+    """Return the hosts that have the image with this ID."""
     return {
         host
         for host in cluster.hosts
@@ -29,7 +29,7 @@ def image_id(cluster: Cluster, host: str, name: str) -> str:
     return cluster.docker(host, "image", "inspect", "-f", "{{.Id}}", name)
 
 
-def test_two_managers_keep_an_image_and_nobody_removes_the_last_copy(
+def test_image_is_kept_on_two_managers_and_last_copy_is_protected(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     build(cluster, "m2", tmp_path, "kept:1", "old\n")
@@ -40,13 +40,13 @@ def test_two_managers_keep_an_image_and_nobody_removes_the_last_copy(
     both = eventually(lambda: hosts_with(cluster, old), lambda hosts: len(hosts) == 2)
     assert both < {"m1", "m2", "m3"}
 
-    # the name goes to a newer build, which the service takes; it may go back to the older one
+    # move the tag to a newer build; the service may still roll back to the old one
     build(cluster, "m2", tmp_path, "kept:1", "new\n")
     cluster.docker("m2", "service", "update", "-d", "--image", "kept:1", "kept")
     (other,) = both - {"m2"}
     cluster.docker(
         "m2", "image", "prune", "-f", "--filter", "label=made=here"
-    )  # the other still has it
+    )  # the other node still has it
     assert hosts_with(cluster, old) == {other}
     for command in (("image", "prune", "-af"), ("system", "prune", "-af")):
         cluster.docker(other, *command, "--filter", "label=made=here")
@@ -59,7 +59,7 @@ def test_two_managers_keep_an_image_and_nobody_removes_the_last_copy(
     cluster.docker("m2", "service", "rm", "kept")
 
 
-def test_force_removes_the_last_copy_and_says_what_it_means(
+def test_rmi_force_removes_the_last_copy_with_a_warning(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     build(cluster, "w1", tmp_path, "forced:1", "forced\n")

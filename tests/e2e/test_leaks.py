@@ -1,7 +1,7 @@
-"""Containers and networks come and go by the hundred, and nothing of them is left.
+"""Creating and removing hundreds of containers and networks leaks nothing.
 
-The ordinary run takes a part of the numbers; `pytest --full --junitxml=FILE` takes 1,000
-containers and 50 networks, and has the figures in that file.
+The default run is scaled down. `pytest --full --junitxml=FILE` uses 1,000 containers and 50
+networks, and writes the measurements to that file.
 """
 
 import contextlib
@@ -21,19 +21,19 @@ from tests.e2e.leftovers import Things, descriptors, difference, memory, store, 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 NETWORKS = 5
-"""Of a round; each has a service."""
+"""Networks per round, each with one service."""
 HOSTS = ("m1", "w1")
 KEPT = "kept"
-"""A network of few addresses that stays: what is not given back is missed in the end."""
+"""A small network shared by all rounds, so that leaked IP addresses exhaust it."""
 PATIENCE = 120.0
 SPARE_DESCRIPTORS = 6
-"""What connections at rest and pools of threads may have grown by."""
+"""Allowed growth from idle connections and thread pools."""
 GROWTH_MB = 12.0
 
 
 @pytest.fixture
 def two(images: None) -> Iterator[Cluster]:
-    """A manager and a worker that nobody else uses."""
+    """A dedicated cluster of one manager and one worker."""
     found = Cluster(f"l{os.getpid() % 100000}")
     try:
         found.up(1, 1)
@@ -44,14 +44,14 @@ def two(images: None) -> Iterator[Cluster]:
         found.sandbox("down")
 
 
-def test_nothing_is_left_of_containers_and_networks(
+def test_containers_and_networks_leak_no_resources(
     two: Cluster,
     request: pytest.FixtureRequest,
     record_testsuite_property: Callable[[str, object], None],
 ) -> None:
     full = request.config.getoption("--full")
     rounds, replicas, runs = (10, 18, 10) if full else (2, 6, 5)
-    for host in HOSTS:  # what the first of them makes for all
+    for host in HOSTS:  # the first container creates shared resources
         _runs(two, host, "bridge", 2)
     before = {host: _settled(two, host) for host in HOSTS}
     keys = store(two, "m1")
@@ -70,16 +70,16 @@ def test_nothing_is_left_of_containers_and_networks(
     for host in HOSTS:
         now = descriptors(two, host)
         more = {name: now[name] - count for name, count in held[host].items()}
-        assert all(each <= SPARE_DESCRIPTORS for each in more.values()), (host, more)
+        assert all(count <= SPARE_DESCRIPTORS for count in more.values()), (host, more)
         grown = {
             name: round(mb - weight[host][name], 1) for name, mb in memory(two, host).items()
         }
         record_testsuite_property(host, {"descriptors": more, "memory in MB": grown})
-        assert all(each <= GROWTH_MB for each in grown.values()), (host, grown)
+        assert all(megabytes <= GROWTH_MB for megabytes in grown.values()), (host, grown)
 
 
 def _settled(cluster: Cluster, host: str) -> Things:
-    """Once the kernel is sure of the host's own addresses, which takes it a second or two."""
+    """List the host's resources once no IP address is tentative (1 to 2 seconds)."""
     return eventually(
         lambda: things(cluster, host),
         lambda found: not any(" tentative " in line for line in found["addresses"]),
@@ -91,18 +91,18 @@ def _await_none_left(cluster: Cluster, host: str, before: Things) -> None:
 
 
 def _round(cluster: Cluster, number: int, replicas: int, runs: int, *, kill: bool) -> None:
-    """Networks with a service each, up and down again, and a person's containers beside them.
+    """Create and remove networks, their services and standalone containers.
 
-    With `kill`, an agent dies while containers start, and the other one while they stop.
+    With `kill`, one agent is killed while containers start, the other while they stop.
     """
-    names = [f"n{number}-{each}" for each in range(NETWORKS)]
+    names = [f"n{number}-{index}" for index in range(NETWORKS)]
     for each, name in enumerate(names):
         flags = ["--subnet", f"10.66.{each}.0/27", "--attachable"]
         flags += ["--opt", "encrypted"] if each == 1 else []
         flags += ["--ipv6"] if each == 2 else []
         cluster.docker("m1", "network", "create", "-d", "overlay", *flags, name)
-    for each, name in enumerate(names):
-        flags = ["--network", KEPT, "-p", "8500:80", "-p", "8600:81/udp"] if each == 0 else []
+    for index, name in enumerate(names):
+        flags = ["--network", KEPT, "-p", "8500:80", "-p", "8600:81/udp"] if index == 0 else []
         cluster.docker("m1", "service", "create", "-d", "--name", name, "--network", name,
                        "--replicas", str(replicas), "--stop-grace-period", "1s", *flags,
                        "demo/sleep:1")  # fmt: skip
@@ -127,14 +127,14 @@ def _round(cluster: Cluster, number: int, replicas: int, runs: int, *, kill: boo
 
 
 def _runs(cluster: Cluster, host: str, network: str, count: int) -> None:
-    """A person's containers on a network of the host, on `bridge` and on a cluster network."""
+    """Run standalone containers on a local, the default and an overlay network."""
     local = f"local-{network}"
     _insist(cluster, host, "network", "create", local)
-    for each in range(count):
-        on = (network, local, "bridge")[each % 3]
+    for index in range(count):
+        on = (network, local, "bridge")[index % 3]
         _insist(cluster, host, "run", "--rm", "--label", "person", "--network", on,
                 "-p", "80", "busybox", "true")  # fmt: skip
-    # Its client may have been cut off between creating and starting: nobody else removes it.
+    # If the client was cut off between create and start, the container remains.
     cut = _insist(cluster, host, "ps", "-aq", "--filter", "label=person").split()
     if cut:
         _insist(cluster, host, "rm", "-f", *cut)
@@ -142,7 +142,7 @@ def _runs(cluster: Cluster, host: str, network: str, count: int) -> None:
 
 
 def _insist(cluster: Cluster, host: str, *words: str) -> str:
-    """Until it is done: the agent may be killed at any moment."""
+    """Retry a command until it succeeds: the agent may be killed at any time."""
     done = eventually(
         lambda: cluster.run(host, *words),
         lambda done: done.returncode == 0 or "already exists" in done.stderr,
@@ -152,7 +152,7 @@ def _insist(cluster: Cluster, host: str, *words: str) -> str:
 
 
 def _disturb(cluster: Cluster, number: int) -> None:
-    """What goes wrong while all of it comes up: images, commands, mounts, clients."""
+    """Inject failures: crashing images, bad commands and mounts, aborted requests."""
     for name, words in {
         "fails": ("demo/fail:1",),
         "absent": ("busybox:latest", "nosuch"),
@@ -177,7 +177,7 @@ def _disturb(cluster: Cluster, number: int) -> None:
 
 
 def _cancelled_creations(cluster: Cluster, host: str) -> None:
-    """Somebody hangs up in the middle of a creation, sooner or later."""
+    """Disconnect during container creation, after various delays."""
     path = cluster.hosts[host]["docker_host"].removeprefix("unix://")
     asked: dict[str, Any] = {"Image": "busybox", "Labels": {"cancelled": ""}}
     body = json.dumps(asked).encode()
@@ -199,7 +199,7 @@ def _states(cluster: Cluster, service: str) -> list[str]:
 
 
 def _containers(cluster: Cluster) -> list[str]:
-    """Ids of all containers of both hosts; a sentence of a host that does not answer."""
+    """List both hosts' container IDs, or a message for an unreachable host."""
     found: list[str] = []
     for host in HOSTS:
         done = cluster.run(host, "ps", "-aq")

@@ -1,7 +1,7 @@
-"""Load on a virtual IP and on a published port, whatever happens to hosts and daemons.
+"""Load on a virtual IP and a published port while hosts and daemons fail.
 
-Zero failed requests for what is done on purpose and for daemons that die. Of a host that is
-lost only what was on its way there fails: a connection that it does not answer goes elsewhere.
+No request fails during planned changes or daemon crashes. When a host is lost, only requests in
+flight to it fail; unanswered connections go to another task.
 """
 
 import json
@@ -25,18 +25,18 @@ HOSTS = (*MANAGERS, "w1", "w2")
 PORT = 8091
 TIMED_OUT = "TimeoutError: timed out"
 LAST_TRY = 3.0
-"""When a client that gives up after five tries for the last time, at the earliest."""
+"""The earliest time of the last connection attempt of a client with a 5 s timeout."""
 DROPPED_SECONDS = 1.0
-"""From when the list shows a host as down to the last host's rules: 0.1 s if there is time."""
+"""Delay from a node showing as down until all nodes' rules change: 0.1 s when idle."""
 
 
 @pytest.fixture
 def front(cluster: Cluster) -> Iterator[Cluster]:
-    """A service under load, and beside it one whose containers ask."""
+    """A service to put under load, and a client service."""
     cluster.docker("m1", "network", "create", "-d", "overlay", "busy")
     cluster.docker("m1", "service", "create", "-d", "--name", "asking", "--network", "busy",
                    "--constraint", "node.hostname==m2", "demo/web:1")  # fmt: skip
-    # its health check says when a new task listens
+    # the health check passes once a new task listens
     cluster.docker("m1", "service", "create", "-d", "--name", "front", "--replicas", "6",
                    "--network", "busy", "-p", f"{PORT}:80", "--update-order", "start-first",
                    "--update-parallelism", "2", "--update-monitor", "100ms",
@@ -59,12 +59,12 @@ def front(cluster: Cluster) -> Iterator[Cluster]:
 
 
 def answers(cluster: Cluster, host: str) -> None:
-    """The port leads somewhere there."""
+    """Wait until the published port responds on this host."""
     eventually(lambda: cluster.get(host, PORT), lambda said: "demo/web" in said)
 
 
 def loads(cluster: Cluster) -> list[Load]:
-    """From a container by the virtual IP, and by the port of a host, which is w1."""
+    """Return two loads: on the virtual IP from a container, and on w1's port."""
     router = cluster.pids("w1")["agent"]
     assert router is not None
     return [
@@ -74,7 +74,7 @@ def loads(cluster: Cluster) -> list[Load]:
 
 
 def kill_each(cluster: Cluster, daemon: str, hosts: tuple[str, ...]) -> dict[str, datetime]:
-    """One after another, the next when the successor of the one before runs; when each died."""
+    """Kill the daemon on each host in turn, await its restart, return kill times."""
     times = {}
     for host in hosts:
         before = cluster.pids(host)[daemon]
@@ -89,7 +89,7 @@ def kill_each(cluster: Cluster, daemon: str, hosts: tuple[str, ...]) -> dict[str
 
 
 def await_sessions(cluster: Cluster, killed: Mapping[str, datetime]) -> None:
-    """Every node has a session with a manager that was not killed since it was opened."""
+    """Wait until each node has a session opened after its manager was killed."""
     form = "{{.ID}} {{.Hostname}}"
     rows = cluster.docker("m1", "node", "ls", "--format", form).splitlines()
     names = dict(row.split() for row in rows)
@@ -109,7 +109,7 @@ def await_sessions(cluster: Cluster, killed: Mapping[str, datetime]) -> None:
 
 
 def addresses_on(cluster: Cluster, host: str) -> set[str]:
-    """Of the service's containers there, on all their networks."""
+    """Return all IP addresses of the service's containers on this host."""
     label = "label=com.docker.swarm.service.name=front"
     form = "{{range .NetworkSettings.Networks}}{{.IPAddress}} {{end}}"
     ids = cluster.docker(host, "ps", "-q", "--filter", label).split()
@@ -148,15 +148,15 @@ def test_only_requests_to_a_lost_host_fail(front: Cluster) -> None:
         eventually(lambda: front.node_state("m1", "w2"), lambda state: state == "Down")
         down = time.monotonic()
         front.await_running("m1", "front", 6)
-        for load in hit:  # also from ports that were used before
+        for load in hit:  # including from reused source ports
             load.await_answers(500)
-    # what was on its way; and who had the bad luck to be led there with each try
+    # requests in flight, and those routed to the lost host on every retry
     last = max(dead, down + DROPPED_SECONDS - LAST_TRY)
     for load in hit:
         assert load.failures.get(TIMED_OUT, 0) <= SHORT + LONG
         for failure in load.lost:
             assert began < failure.begun < last, failure
-            # what the dying host's own kernel refuses leaves no flow to tell of it
+            # a connection refused by the dying host's kernel leaves no conntrack entry
             assert failure.backend in lost or (
                 failure.backend == UNKNOWN and failure.begun < dead
             ), failure

@@ -1,4 +1,4 @@
-"""A host's own networks and a person's containers on any network, through the stock CLI."""
+"""Local networks, and standalone containers on any network, through the Docker CLI."""
 
 import json
 import os
@@ -27,7 +27,7 @@ def pings(host: Cluster, name: str, target: str, on: str = "m1") -> bool:
     return host.run(on, *words).returncode == 0
 
 
-def test_containers_of_a_users_network_know_each_other_by_name(host: Cluster) -> None:
+def test_containers_on_user_defined_network_resolve_each_other(host: Cluster) -> None:
     host.docker("m1", "network", "create", "--subnet", "10.66.0.0/24", "--label", "a=b", "red")
     host.docker("m1", "network", "create", "blue")
     run(host, "one", "--network", "red", "--network-alias", "uno", "--ip", "10.66.0.77")
@@ -47,7 +47,7 @@ def test_containers_of_a_users_network_know_each_other_by_name(host: Cluster) ->
     listed = host.docker("m1", "ps", "--filter", "network=blue", "--format", "{{.Names}}")
     assert sorted(listed.split()) == ["far", "two"]
     members = inspect(host, "network", "red")["Containers"].values()
-    assert sorted(each["Name"] for each in members) == ["one", "two"]
+    assert sorted(member["Name"] for member in members) == ["one", "two"]
     host.docker("m1", "network", "disconnect", "blue", "two")
     assert not pings(host, "far", "dos")
     said = host.docker("m1", "network", "rm", "red", check=False)
@@ -62,7 +62,7 @@ def test_containers_of_a_users_network_know_each_other_by_name(host: Cluster) ->
     assert host.docker("m1", "network", "prune", "-f").split()[-2:] == ["red", "blue"]
 
 
-def test_a_running_container_of_bridge_learns_names_when_it_joins_a_network(
+def test_network_connect_enables_dns_in_running_bridge_container(
     host: Cluster,
 ) -> None:
     def resolver(name: str) -> str:
@@ -83,9 +83,13 @@ def test_a_running_container_of_bridge_learns_names_when_it_joins_a_network(
     assert pings(host, "peer", "old")
     assert resolver("own") == "nameserver 192.0.2.7"
     for file in ("/etc/resolv.conf", "/etc/hosts", "/etc/hostname"):
-        shown = [host.docker("m1", "exec", each, "cat", file) for each in ("old", "beside")]
+        shown = [
+            host.docker("m1", "exec", container, "cat", file) for container in ("old", "beside")
+        ]
         assert shown[0] == shown[1], file
-    names = [host.docker("m1", "exec", each, "hostname") for each in ("old", "beside")]
+    names = [
+        host.docker("m1", "exec", container, "hostname") for container in ("old", "beside")
+    ]
     assert names[0] == names[1]
     host.docker("m1", "network", "disconnect", "green", "old")
     assert resolver("old") == before
@@ -112,7 +116,7 @@ def test_stopped_containers_change_networks_and_start_on_them(host: Cluster) -> 
     host.docker("m1", "network", "rm", "inner")
 
 
-def test_networks_on_a_link_on_none_and_of_a_configuration(host: Cluster) -> None:
+def test_macvlan_works_without_parent_and_with_config_from(host: Cluster) -> None:
     host.docker("m1", "network", "create", "-d", "macvlan", "alone")
     run(host, "one", "--network", "alone")
     run(host, "two", "--network", "alone")
@@ -149,7 +153,9 @@ def test_networks_on_a_link_on_none_and_of_a_configuration(host: Cluster) -> Non
         (("create", "--network", "bridge", "--ip", "10.1.1.1", "busybox"), "user defined"),
     ],
 )
-def test_what_cannot_be_is_said(host: Cluster, words: tuple[str, ...], sentence: str) -> None:
+def test_invalid_network_commands_report_an_error(
+    host: Cluster, words: tuple[str, ...], sentence: str
+) -> None:
     if "busy" in words:
         run(host, "busy")
     try:
@@ -161,7 +167,7 @@ def test_what_cannot_be_is_said(host: Cluster, words: tuple[str, ...], sentence:
     assert sorted(listed.split()) == ["bridge", "host", "none"]
 
 
-def test_a_name_is_taken_once_and_subnets_do_not_overlap(host: Cluster) -> None:
+def test_duplicate_name_and_overlapping_subnet_are_rejected(host: Cluster) -> None:
     host.docker("m1", "network", "create", "--subnet", "10.66.0.0/24", "red")
     said = host.docker("m1", "network", "create", "red", check=False)
     assert "network with name red already exists" in said
@@ -171,7 +177,7 @@ def test_a_name_is_taken_once_and_subnets_do_not_overlap(host: Cluster) -> None:
     host.docker("m1", "network", "rm", "red")
 
 
-def test_a_place_has_what_was_asked_for_it(host: Cluster) -> None:
+def test_network_connect_applies_ip_addresses_and_alias(host: Cluster) -> None:
     host.docker("m1", "network", "create", "--ipv6", "--subnet", "10.67.0.0/24", "--subnet",
                 "fd67::/64", "pink")  # fmt: skip
     run(host, "one")
@@ -194,13 +200,14 @@ def test_a_place_has_what_was_asked_for_it(host: Cluster) -> None:
                        check=False)  # fmt: skip
     assert "link-local" in said or "already exists" in said
     host.docker("m1", "network", "disconnect", "-f", "pink", "one")
-    host.docker("m1", "network", "disconnect", "-f", "pink", "gone")  # no more there: no error
+    # a missing container is not an error
+    host.docker("m1", "network", "disconnect", "-f", "pink", "gone")
     assert not pings(host, "two", "10.67.0.9")
     host.docker("m1", "rm", "-f", "one", "two")
     host.docker("m1", "network", "rm", "pink")
 
 
-def test_a_network_may_be_made_after_the_container(host: Cluster) -> None:
+def test_network_can_be_created_after_its_container(host: Cluster) -> None:
     host.docker("m1", "create", "--name", "early", "--network", "later", "busybox", "sleep",
                 "600")  # fmt: skip
     shown = inspect(host, "container", "early")["NetworkSettings"]["Networks"]
@@ -215,7 +222,7 @@ def test_a_network_may_be_made_after_the_container(host: Cluster) -> None:
     host.docker("m1", "network", "rm", "later")
 
 
-def test_a_restart_asks_for_its_place_until_a_manager_answers(cluster: Cluster) -> None:
+def test_restart_retries_overlay_attachment_until_manager_responds(cluster: Cluster) -> None:
     cluster.docker("m1", "network", "create", "-d", "overlay", "--attachable", "wide")
     run(cluster, "lasting", "--network", "wide", "--restart", "always", on="w1")
 
@@ -238,7 +245,7 @@ def test_a_restart_asks_for_its_place_until_a_manager_answers(cluster: Cluster) 
     cluster.docker("m1", "network", "rm", "wide")
 
 
-def test_persons_containers_join_attachable_networks(cluster: Cluster) -> None:
+def test_standalone_containers_join_attachable_networks(cluster: Cluster) -> None:
     assert "docker_gwbridge" in cluster.docker("w1", "network", "ls", "--format", "{{.Name}}")
     cluster.docker("m1", "network", "create", "-d", "overlay", "--attachable", "wide")
     cluster.docker("m1", "network", "create", "-d", "overlay", "shut")
@@ -262,7 +269,7 @@ def test_persons_containers_join_attachable_networks(cluster: Cluster) -> None:
     cluster.docker("m1", "network", "rm", "wide", "shut")
 
 
-def test_links_lead_to_other_containers(host: Cluster) -> None:
+def test_links_provide_names_and_environment_variables(host: Cluster) -> None:
     run(host, "db", "--expose", "5432", "-e", "MODE=fast")
     run(host, "web", "--link", "db:store")
     assert pings(host, "web", "store")
@@ -272,7 +279,7 @@ def test_links_lead_to_other_containers(host: Cluster) -> None:
     assert inspect(host, "container", "web")["HostConfig"]["Links"] == ["/db:/web/store"]
     assert "db,web/store" in host.docker("m1", "ps", "--format", "{{.Names}}", "--no-trunc")
     host.docker("m1", "stop", "-t0", "db")
-    run(host, "filler")  # has the address now
+    run(host, "filler")  # takes the old IP address of db
     host.docker("m1", "start", "db")
     assert pings(host, "web", "store")
     host.docker("m1", "rm", "--link", "web/store")

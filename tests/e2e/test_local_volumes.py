@@ -1,4 +1,4 @@
-"""A service stays on the host that has its volume."""
+"""A service stays on the node that has its volume."""
 
 import shlex
 
@@ -9,7 +9,7 @@ from tests.e2e.cluster import Cluster, container_of, eventually
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 
-def test_a_service_goes_to_its_volume_and_leaves_it_only_when_told(cluster: Cluster) -> None:
+def test_service_is_pinned_to_its_volume_until_explicitly_moved(cluster: Cluster) -> None:
     cluster.docker(
         "w2", "run", "--rm", "-v", "ledger:/v", "busybox", "sh", "-c", "echo 7 >/v/n"
     )

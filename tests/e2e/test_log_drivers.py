@@ -1,4 +1,4 @@
-"""Lines of containers go to log servers, and can be read here as well."""
+"""Container logs are sent to log servers and stay readable with `docker logs`."""
 
 from collections.abc import Iterator
 
@@ -18,7 +18,7 @@ def _nothing_left(host: Cluster) -> Iterator[None]:
     host.docker("m1", "rm", "-f", "server", "told", check=False)
 
 
-def test_lines_go_to_a_syslog_server_and_wait_for_it(host: Cluster) -> None:
+def test_syslog_driver_buffers_lines_until_the_server_listens(host: Cluster) -> None:
     host.docker("m1", "run", "-d", "--name", "server", "busybox", "sleep", "1000")
     address = host.docker("m1", "inspect", "-f", ADDRESS, "server")
     host.docker("m1", "run", "-d", "--name", "told", "--log-driver", "syslog",
@@ -40,6 +40,6 @@ def test_lines_go_to_a_syslog_server_and_wait_for_it(host: Cluster) -> None:
     assert lines["two"].startswith("<27>")
 
 
-def test_an_option_that_is_wrong_is_named(host: Cluster) -> None:
+def test_missing_log_option_is_named_in_the_error(host: Cluster) -> None:
     said = host.docker("m1", "run", "--log-driver", "gelf", "busybox", "true", check=False)
     assert "'gelf-address': is needed, such as udp://192.0.2.1:12201" in said
