@@ -1,4 +1,4 @@
-"""A stack moves from a real Docker Swarm to a Shoal on the same hosts, and back."""
+"""A stack migrates from a real Docker Swarm to Shoal on the same hosts, and back."""
 
 import os
 from collections.abc import Iterator
@@ -74,7 +74,7 @@ def runs(cluster: Cluster) -> list[str]:
 
 
 def deploy(swarm: Cluster, file: Path) -> None:
-    """Swarm refuses an update if it has just written to the service itself."""
+    """Deploy the stack, retrying on Swarm's "update out of sequence"."""
     words = ("stack", "deploy", "--resolve-image=never", "-c", str(file), "shop")
     done = eventually(
         lambda: swarm.run("m1", *words), lambda done: "out of sequence" not in done.stderr
@@ -88,7 +88,7 @@ def inside(cluster: Cluster, host: str, service: str, script: str) -> str:
     )
 
 
-def test_a_stack_moves_in_with_its_data_and_back(
+def test_stack_migrates_from_swarm_with_its_data_and_back(
     hosts: Cluster, swarm: Cluster, tmp_path: Path
 ) -> None:
     manager = f"{hosts.hosts['m1']['address']}:3377"

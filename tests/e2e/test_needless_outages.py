@@ -31,7 +31,7 @@ def create(cluster: Cluster) -> Iterator[Create]:
     eventually(lambda: cluster.run("m1", "network", "rm", "outage").returncode, (0).__eq__)
 
 
-def test_an_idle_connection_does_not_delay_the_only_task(
+def test_idle_connection_does_not_delay_update_of_the_only_task(
     cluster: Cluster, create: Create
 ) -> None:
     create("--stop-grace-period=1h", script="nc -ll -p 5432 -e cat")
@@ -45,7 +45,7 @@ def test_an_idle_connection_does_not_delay_the_only_task(
     eventually(lambda: cluster.containers_on("w1", "outage-db"), lambda now: first not in now)
 
 
-def test_a_start_that_outlasts_the_health_check_comes_up(
+def test_task_slower_than_its_health_check_eventually_starts(
     cluster: Cluster, create: Create
 ) -> None:
     check = ("--health-cmd=test -e /ready", "--health-interval=500ms", "--health-retries=2")

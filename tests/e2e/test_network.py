@@ -1,4 +1,4 @@
-"""Cluster networks through the stock CLI: who reaches whom, by which names, at all times."""
+"""Overlay networks through the Docker CLI: connectivity, DNS names, isolation, faults."""
 
 import json
 import subprocess
@@ -22,19 +22,19 @@ held.settimeout(5)
 while data := held.recv(9999):
     sys.stdout.write(data.decode())
 """
-"""Half a request, and the rest when standard input ends."""
+"""Sends half a request, and the rest when stdin closes."""
 
 HOSTS = ("m1", "m2", "m3", "w1", "w2")
 
 
 def inside(cluster: Cluster, host: str, service: str, *words: str) -> str:
-    """What a command in a service's container says; all output."""
+    """Run a command in a service's container and return stdout and stderr."""
     container = container_of(cluster, host, service)
     return cluster.docker(host, "exec", container, *words, check=False)
 
 
 def ask(cluster: Cluster, host: str, service: str, target: str, seconds: int = 3) -> str:
-    """What a web server answers to a service's container."""
+    """Fetch a web page from inside a service's container."""
     words = ("timeout", str(seconds), "wget", "-q", "-O", "-", f"http://{target}/")
     return inside(cluster, host, service, *words)
 
@@ -48,7 +48,7 @@ def everywhere(cluster: Cluster, service: str) -> None:
 
 @pytest.fixture(scope="module")
 def net(cluster: Cluster) -> Iterator[Cluster]:
-    """A dual-stack network with a service on every host, and one beside it with another."""
+    """Two networks, one of them dual-stack, each with a global service."""
     for name, flags in (("back", ["--ipv6"]), ("other", [])):
         cluster.docker("m1", "network", "create", "-d", "overlay", "--attachable", *flags, name)
     for name, network in (("peer", "back"), ("stranger", "other")):
@@ -74,7 +74,7 @@ def test_every_host_reaches_the_service_by_its_names(net: Cluster, name: str) ->
         assert "demo/web:1 on" in said, f"{name} from {host}: {said}"
 
 
-def test_the_virtual_ip_leads_to_every_task(net: Cluster) -> None:
+def test_virtual_ip_balances_across_all_tasks(net: Cluster) -> None:
     vip = vip_of(net, "peer", "back")
     container = container_of(net, "w1", "peer")
     script = f"for i in $(seq 60); do wget -q -O - http://{vip}/; done"
@@ -83,7 +83,7 @@ def test_the_virtual_ip_leads_to_every_task(net: Cluster) -> None:
     assert len({line.split()[2] for line in said.splitlines()}) == 5
 
 
-def test_tasks_reach_each_other_on_both_families(net: Cluster) -> None:
+def test_tasks_reach_each_other_over_ipv4_and_ipv6(net: Cluster) -> None:
     form = (
         '{{with index .NetworkSettings.Networks "back"}}'
         "{{.IPAddress}} {{.GlobalIPv6Address}}{{end}}"
@@ -97,7 +97,7 @@ def test_tasks_reach_each_other_on_both_families(net: Cluster) -> None:
                 assert container[:12] in said, f"{client} to {target} on {host}: {said}"
 
 
-def test_another_network_reaches_nobody(net: Cluster) -> None:
+def test_overlay_networks_are_isolated_from_each_other(net: Cluster) -> None:
     form = '{{with index .NetworkSettings.Networks "back"}}{{.IPAddress}}{{end}}'
     vip = vip_of(net, "peer", "back")
     for host in ("m1", "w2"):
@@ -108,7 +108,7 @@ def test_another_network_reaches_nobody(net: Cluster) -> None:
 
 
 def known_words(cluster: Cluster, host: str, *words: str) -> set[str]:
-    """Which of the words a host has in its files, its devices or its rules."""
+    """Return the words that occur in a host's files, devices or nftables rules."""
     netns = f"/run/netns/{cluster.hosts[host]['netns']}"
     run = cluster.run_directory(host)
     texts = [
@@ -130,8 +130,8 @@ def known_words(cluster: Cluster, host: str, *words: str) -> set[str]:
     return {word for word in words if any(word.encode() in text for text in texts)}
 
 
-def test_a_worker_without_a_task_learns_nothing(net: Cluster) -> None:
-    """Neither the network nor who is on it: in no answer, file, device or rule."""
+def test_worker_without_a_task_receives_no_network_state(net: Cluster) -> None:
+    """No response, file, device or rule mentions the network or its endpoints."""
     identity = net.docker("m1", "network", "create", "-d", "overlay", "apart")
     net.docker("m1", "service", "create", "-d", "--name", "solitary", "--network", "apart",
                "--constraint", "node.hostname==w1", "demo/web:1")  # fmt: skip
@@ -153,7 +153,7 @@ def test_a_worker_without_a_task_learns_nothing(net: Cluster) -> None:
     net.docker("m1", "network", "rm", "apart")
 
 
-def test_a_task_has_no_name_before_it_is_healthy(net: Cluster) -> None:
+def test_task_is_not_in_dns_until_healthy(net: Cluster) -> None:
     net.docker("m1", "service", "create", "-d", "--name", "late", "--network", "back",
                "--constraint", "node.hostname==w1", "--health-cmd", "test -e /tmp/ready",
                "--health-interval", "200ms", "--health-retries", "1000",
@@ -170,7 +170,7 @@ def test_a_task_has_no_name_before_it_is_healthy(net: Cluster) -> None:
 
 
 @pytest.mark.parametrize("kind", ["bridge", "vxlan"])
-def test_a_device_deleted_by_hand_comes_back(net: Cluster, kind: str) -> None:
+def test_manually_deleted_network_device_is_recreated(net: Cluster, kind: str) -> None:
     netns = net.hosts["w2"]["netns"]
 
     def devices() -> set[str]:
@@ -195,8 +195,8 @@ def test_a_device_deleted_by_hand_comes_back(net: Cluster, kind: str) -> None:
         )  # fmt: skip
 
 
-def test_nothing_breaks_when_agents_are_killed(net: Cluster) -> None:
-    """A connection through the virtual IP lives on, and a name waits for the next agent."""
+def test_connections_and_dns_survive_killed_agents(net: Cluster) -> None:
+    """A virtual IP connection stays open; a DNS query waits for the new agent."""
     vip = vip_of(net, "peer", "back")
     pid = pid_of(net, "w1", "peer")
     inside_w1 = ["nsenter", f"--net=/proc/{pid}/ns/net"]
@@ -221,11 +221,11 @@ def test_nothing_breaks_when_agents_are_killed(net: Cluster) -> None:
     everywhere(net, "peer")
 
 
-def test_a_host_that_lost_power_comes_back_clean(net: Cluster) -> None:
+def test_node_rejoins_its_networks_after_a_power_cut(net: Cluster) -> None:
     before = set(net.tasks("m1", "peer"))
     net.sandbox("kill", "w2")
     eventually(lambda: net.node_state("m1", "w2"), lambda state: state == "Down")
-    # its task stands in the store as it was, but nobody sends anything there from now on
+    # the node's task is unchanged in the store, but no longer receives traffic
     script = "for i in $(seq 20); do timeout 1 wget -q -O - http://peer/; done"
     eventually(
         lambda: inside(net, "w1", "peer", "sh", "-c", script),
@@ -272,7 +272,7 @@ networks:
     )
 
 
-def test_a_service_on_its_hosts_own_network(cluster: Cluster) -> None:
+def test_service_runs_on_the_host_network(cluster: Cluster) -> None:
     at = "published=7777,target=7777,mode=host"
     serve = "httpd -f -p 7777 -h /etc"
     create = ("service", "create", "-q", "-d", "--name", "bare", "--mode", "global")

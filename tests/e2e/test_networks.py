@@ -1,4 +1,4 @@
-"""Cluster networks through the stock CLI: on managers, on workers, by stacks."""
+"""Overlay network commands through the Docker CLI: on managers, on workers, in stacks."""
 
 import json
 from pathlib import Path
@@ -28,7 +28,7 @@ networks:
 
 
 def names(cluster: Cluster, host: str, *filters: str) -> list[str]:
-    words = [word for one in filters for word in ("--filter", one)]
+    words = [word for condition in filters for word in ("--filter", condition)]
     listed = cluster.docker(host, "network", "ls", "--format", "{{.Name}}", *words)
     return sorted(listed.split())
 
@@ -39,7 +39,7 @@ def inspect(cluster: Cluster, host: str, name: str, *words: str) -> dict[str, An
     return found
 
 
-def test_a_network_has_its_subnet_as_soon_as_it_is_made(cluster: Cluster) -> None:
+def test_network_has_a_subnet_immediately_after_create(cluster: Cluster) -> None:
     identity = cluster.docker("m2", "network", "create", "-d", "overlay", "one")
     shown = inspect(cluster, "m2", "one")
     assert shown["Id"] == identity
@@ -54,9 +54,7 @@ def test_a_network_has_its_subnet_as_soon_as_it_is_made(cluster: Cluster) -> Non
     assert "unused" in cluster.docker("m1", "network", "prune", "-f")
 
 
-def test_a_stack_brings_its_networks_and_takes_them_along(
-    cluster: Cluster, tmp_path: Path
-) -> None:
+def test_stack_creates_and_removes_its_networks(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "stack.yml"
     file.write_text(STACK)
     cluster.docker("m1", "stack", "deploy", "-c", str(file), "st")
@@ -79,7 +77,7 @@ def test_a_stack_brings_its_networks_and_takes_them_along(
     )
 
 
-def test_networks_are_shown_in_full(cluster: Cluster) -> None:
+def test_network_inspect_shows_peers_services_and_containers(cluster: Cluster) -> None:
     cluster.docker("m1", "network", "create", "-d", "overlay", "shown")
     cluster.docker("m1", "service", "create", "-d", "--name", "shop", "--network", "shown",
                    "-p", "8123:80", "--constraint", "node.hostname==w1",
@@ -91,14 +89,17 @@ def test_networks_are_shown_in_full(cluster: Cluster) -> None:
     assert len(ingress["Services"]["shop"]["Tasks"]) == 1
     (service,) = json.loads(cluster.docker("m1", "service", "inspect", "shop"))
     own = inspect(cluster, "m1", "shown", "--verbose")
-    ips = {one["NetworkID"]: one["Addr"] for one in service["Endpoint"]["VirtualIPs"]}
+    ips = {vip["NetworkID"]: vip["Addr"] for vip in service["Endpoint"]["VirtualIPs"]}
     assert ips.keys() == {ingress["Id"], own["Id"]}
     assert own["Services"]["shop"]["VIP"] == ips[own["Id"]].partition("/")[0]
-    assert [each["IP"] for each in own["Peers"]] == [cluster.hosts["w1"]["address"]]
+    assert [peer["IP"] for peer in own["Peers"]] == [cluster.hosts["w1"]["address"]]
     (task,) = json.loads(
         cluster.docker("m1", "inspect", cluster.docker("m1", "service", "ps", "-q", "shop"))
     )
-    places = {one["Network"]["ID"]: one["Addresses"] for one in task["NetworksAttachments"]}
+    places = {
+        attachment["Network"]["ID"]: attachment["Addresses"]
+        for attachment in task["NetworksAttachments"]
+    }
     assert places.keys() == {ingress["Id"], own["Id"]}
     (container,) = cluster.containers_on("w1", "shop")
     here = inspect(cluster, "w1", "ingress")
@@ -116,7 +117,7 @@ def test_networks_are_shown_in_full(cluster: Cluster) -> None:
     )
 
 
-def test_tasks_on_a_link_of_their_hosts_know_each_other(cluster: Cluster) -> None:
+def test_tasks_on_swarm_scoped_macvlan_resolve_each_other(cluster: Cluster) -> None:
     config = ("--config-only", "--subnet", "10.68.0.0/24", "-o", "parent=eth0")
     cluster.docker("m1", "network", "create", *config, "conf")
     made = ("-d", "macvlan", "--scope", "swarm", "--attachable", "--config-from", "conf")
@@ -142,15 +143,15 @@ def test_tasks_on_a_link_of_their_hosts_know_each_other(cluster: Cluster) -> Non
     cluster.docker("m1", "network", "rm", "conf")
 
 
-def test_a_worker_refuses_in_swarms_words(cluster: Cluster) -> None:
+def test_worker_rejects_overlay_create_with_swarms_message(cluster: Cluster) -> None:
     said = cluster.docker("w1", "network", "create", "-d", "overlay", "x", check=False)
     assert "Worker nodes can't be used to view or modify cluster state" in said
     its_own = ["bridge", "docker_gwbridge", "host", "ingress", "none"]
-    # a network of others may have been told of until a moment ago
+    # another test's network may not have been removed yet
     eventually(lambda: names(cluster, "w1"), lambda found: found == its_own)
 
 
-def test_outside_of_a_cluster_the_way_in_is_said(host: Cluster) -> None:
+def test_overlay_create_needs_a_cluster_and_init_validates_pools(host: Cluster) -> None:
     said = host.docker("m1", "network", "create", "-d", "overlay", "x", check=False)
     assert 'Use "docker swarm init" or "docker swarm join"' in said
     pools = ("--default-addr-pool", "10.0.0.0/8", "--default-addr-pool", "10.130.0.0/16")

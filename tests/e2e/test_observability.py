@@ -46,7 +46,7 @@ def visit_site(cluster: Cluster) -> str:
 
 @contextmanager
 def running(*command: str) -> Iterator[Iterator[str]]:
-    """The lines that a program writes."""
+    """Run a program and yield its output lines."""
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield iter(process.stdout or ())
@@ -56,7 +56,7 @@ def running(*command: str) -> Iterator[Iterator[str]]:
 
 @pytest.fixture(scope="module")
 def two(images: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """With the service `site` on w1, behind the ingress."""
+    """Two nodes, with the service `site` on w1 behind the ingress."""
     shoal, program = (
         Path(sys.executable).with_name("shoal"),
         tmp_path_factory.mktemp("m") / "shoal",
@@ -81,7 +81,7 @@ def two(images: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clus
             *("--health-cmd=true", "--health-interval=2s"),
             *("--label=shoal.ingress.host=site.test", "demo/web:1"),
         )
-        found.await_running("m1", "site", 1)  # only then does an update get a state
+        found.await_running("m1", "site", 1)  # only an update of a running service gets a state
         found.docker("m1", "service", "update", "-d", "--force", "site")
         switch = ["ingress", "-H", found.hosts["m1"]["docker_host"], "on"]
         subprocess.run([shoal, *switch, "--traefik", tool("traefik")], check=True)
@@ -91,7 +91,9 @@ def two(images: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clus
         found.sandbox("down")
 
 
-def test_prometheus_finds_the_hosts_and_answers_the_board(two: Cluster, tmp_path: Path) -> None:
+def test_prometheus_discovers_nodes_and_answers_grafana_queries(
+    two: Cluster, tmp_path: Path
+) -> None:
     guide = (ROOT / "docs/guides/metrics.md").read_text()
     example = guide.partition("```yaml")[2].partition("```")[0]
     settings, address = tmp_path / "prometheus.yml", f"127.0.0.1:{free_port()}"
@@ -104,30 +106,34 @@ def test_prometheus_finds_the_hosts_and_answers_the_board(two: Cluster, tmp_path
     def series(query: str) -> list[dict[str, str]]:
         answer = curl("-f", f"http://{address}/api/v1/query?{urlencode({'query': query})}")
         return (
-            [each["metric"] for each in json.loads(answer)["data"]["result"]] if answer else []
+            [result["metric"] for result in json.loads(answer)["data"]["result"]]
+            if answer
+            else []
         )
 
     def scraped() -> set[str]:
-        names = (each["__name__"] for each in series(f'{{__name__=~"{PREFIX}.*"}}'))
+        names = (labels["__name__"] for labels in series(f'{{__name__=~"{PREFIX}.*"}}'))
         return {re.sub(f"^{PREFIX}|_(bucket|sum|count)$", "", name) for name in names}
 
     flags = (f"--config.file={settings}", f"--storage.tsdb.path={tmp_path}/data")
     with running("prometheus", *flags, f"--web.listen-address={address}"):
         eventually(lambda: scraped() ^ METRICS.keys(), lambda odd: not odd, pause=0.5)
         eventually(
-            lambda: {each["instance"] for each in series("up == 1")}, {"m1", "w1"}.__eq__
+            lambda: {labels["instance"] for labels in series("up == 1")}, {"m1", "w1"}.__eq__
         )
-        for target in (each for panel in panels for each in panel.get("targets", ())):
+        for target in (query for panel in panels for query in panel.get("targets", ())):
             eventually(partial(series, target["expr"]), bool, pause=0.5)
         variables = re.findall(r"label_values\((\w+), (\w+)\)", board)
         eventually(
-            lambda: {each[label] for metric, label in variables for each in series(metric)},
+            lambda: {labels[label] for metric, label in variables for labels in series(metric)},
             {"m1", "w1", "site"}.issubset,
         )
 
 
 @pytest.mark.parametrize(("host", "socket"), [("m1", "docker-readonly"), ("w1", "docker")])
-def test_sockets_serve_both_formats(two: Cluster, host: str, socket: str) -> None:
+def test_sockets_serve_prometheus_and_openmetrics_formats(
+    two: Cluster, host: str, socket: str
+) -> None:
     where = (
         "--unix-socket",
         f"{two.run_directory(host)}/{socket}.sock",
@@ -171,7 +177,7 @@ def test_logs_outlive_the_agent_the_task_and_the_service(two: Cluster) -> None:
         command = ("busybox", "sh", "-c", "echo hello; exec sleep 999")
         two.docker(*CREATE, "talk", "--mode=global", "--init", *command)
         assert {next(lines), next(lines)} == {("m1", "hello"), ("w1", "hello")}
-        two.await_running("m1", "talk", 2)  # a program writes before its start is noted
+        two.await_running("m1", "talk", 2)  # output can arrive before the task is running
         speaker = container_of(two, "w1", "talk")
         say("before")
         assert next(lines) == ("w1", "before")
@@ -193,7 +199,7 @@ def test_logs_outlive_the_agent_the_task_and_the_service(two: Cluster) -> None:
     assert [line for line in printed if "w1" in line] == ["talk.w1 | after"]
 
 
-def test_wrong_and_endless_patterns_are_refused(two: Cluster) -> None:
+def test_invalid_and_catastrophic_search_patterns_are_rejected(two: Cluster) -> None:
     two.docker(*CREATE, "letters", "--mode=replicated-job", "busybox", "echo", "a" * 60 + "!")
     eventually(lambda: ask(two, "logs", service="letters")["Lines"], bool, pause=0.5)
     assert "missing )" in ask(two, "logs", service="letters", search="(a")["message"]

@@ -1,4 +1,4 @@
-"""The main path through Debian 12's own CLI, 20.10, which speaks API 1.41."""
+"""The main commands through Debian 12's Docker CLI, 20.10, which uses API 1.41."""
 
 import subprocess
 from collections.abc import Callable
@@ -33,7 +33,7 @@ def client() -> Path:
 
 @pytest.fixture
 def docker(client: Path, cluster: Cluster) -> Docker:
-    """Runs it against the first manager; its output."""
+    """Run the old CLI against the first manager and return its output."""
 
     def run(*words: str, stdin: str = "") -> str:
         command = [str(client), "-H", cluster.hosts["m1"]["docker_host"], *words]
@@ -46,7 +46,7 @@ def docker(client: Path, cluster: Cluster) -> Docker:
     return run
 
 
-def test_containers(docker: Docker) -> None:
+def test_old_cli_runs_and_lists_containers(docker: Docker) -> None:
     assert (
         docker("version", "-f", "{{.Client.APIVersion}} {{.Server.APIVersion}}") == "1.41 1.50"
     )
@@ -58,15 +58,15 @@ def test_containers(docker: Docker) -> None:
     docker("rm", "-f", "old")
 
 
-def test_compose_1_finds_what_it_needs_to_recreate_a_container(cluster: Cluster) -> None:
-    """Debian 12's docker-compose asks for the newest API version, and reads an older one."""
+def test_compose_v1_gets_container_config_in_image_inspect(cluster: Cluster) -> None:
+    """Debian 12's docker-compose requests the newest API but expects old fields."""
     socket = cluster.hosts["m1"]["docker_host"].removeprefix("unix://")
     ask = ["curl", "-sf", "--unix-socket", socket, "http://d/v1.50/images/busybox/json", "-A"]
     assert b'"ContainerConfig"' in subprocess.check_output([*ask, "docker-compose/1.29.2"])
     assert b'"ContainerConfig"' not in subprocess.check_output([*ask, "compose/v2.40.3"])
 
 
-def test_services(docker: Docker) -> None:
+def test_old_cli_creates_updates_and_rolls_back_a_service(docker: Docker) -> None:
     quick = (
         "--update-monitor",
         "1ms",
@@ -96,7 +96,7 @@ def test_services(docker: Docker) -> None:
     docker("service", "rm", "oldest")
 
 
-def test_stacks(docker: Docker, tmp_path: Path) -> None:
+def test_old_cli_deploys_and_removes_a_stack(docker: Docker, tmp_path: Path) -> None:
     file = tmp_path / "stack.yml"
     file.write_text(STACK)
     docker("stack", "deploy", "--resolve-image", "never", "-c", str(file), "aged")

@@ -1,4 +1,4 @@
-"""A bare host through the stock CLI: a person's containers, our daemons dying under them."""
+"""Standalone containers on one host through the Docker CLI, also across daemon crashes."""
 
 import json
 import os
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 COUNT = "i=0; while true; do echo line $i; i=$((i+1)); sleep 0.1; done"
 
 
-def test_run_and_remove(host: Cluster) -> None:
+def test_run_rm_streams_io_and_removes_the_container(host: Cluster) -> None:
     assert host.docker("m1", "run", "--rm", "busybox", "echo", "hello") == "hello"
     assert host.docker("m1", "run", "-i", "--rm", "busybox", "cat", stdin="piped") == "piped"
     assert "exit status" in host.docker(
@@ -36,7 +36,7 @@ def test_exec_logs_and_stop(host: Cluster) -> None:
     host.docker("m1", "rm", "talks")
 
 
-def test_what_is_kept_of_output(host: Cluster) -> None:
+def test_log_driver_and_options_control_docker_logs(host: Cluster) -> None:
     host.docker("m1", "run", "-d", "--name", "quiet", "--log-driver", "none", "busybox", "id")
     assert "does not support reading" in host.docker("m1", "logs", "quiet", check=False)
     details = ("--label", "team=a", "--log-opt", "labels=team", "--log-opt", "tag={{.Name}}")
@@ -47,7 +47,7 @@ def test_what_is_kept_of_output(host: Cluster) -> None:
     host.docker("m1", "rm", "-f", "quiet", "told")
 
 
-def test_logs_stay_below_their_size_in_however_many_containers(host: Cluster) -> None:
+def test_logs_rotate_and_share_one_inotify_instance(host: Cluster) -> None:
     asked = ("max-size=20k", "max-file=2", "compress=true", "mode=non-blocking")
     limits = [word for option in asked for word in ("--log-opt", option)]
     count = "for i in $(seq 20); do seq ${i}000 ${i}999; sleep 0.1; done; sleep 600"
@@ -62,19 +62,19 @@ def test_logs_stay_below_their_size_in_however_many_containers(host: Cluster) ->
         kept = host.docker("m1", "logs", name).splitlines()
         assert kept[-1] == last
         assert kept == [str(number) for number in range(21000 - len(kept), 21000)]
-        assert len(kept) < 15000  # the oldest are gone
+        assert len(kept) < 15000  # the oldest lines were rotated out
     held = Path(f"/proc/{host.pids('m1')['agent']}/fd").iterdir()
     instances = 0
-    for each in held:
+    for descriptor in held:
         try:
-            instances += os.readlink(each) == "anon_inode:inotify"
+            instances += os.readlink(descriptor) == "anon_inode:inotify"
         except FileNotFoundError:
-            continue  # a client's connection that has just ended
-    assert instances == 1  # a user may have 128 of them
+            continue  # a client connection that has just closed
+    assert instances == 1  # the limit is 128 per user
     host.docker("m1", "rm", "-f", *names)
 
 
-def test_a_privileged_container_has_what_the_host_can_give(host: Cluster) -> None:
+def test_privileged_container_gets_host_capabilities_and_devices(host: Cluster) -> None:
     look = "grep CapEff /proc/self/status; ls /dev/loop-control"
     said = host.docker("m1", "run", "--rm", "--privileged", "busybox", "sh", "-c", look)
     own = Path("/proc/self/status").read_text()
@@ -124,7 +124,7 @@ def test_containers_outlive_agent_and_host_process(host: Cluster) -> None:
     host.docker("m1", "rm", "-f", "lives", "ends")
 
 
-def test_an_exec_is_known_again_by_the_next_agent(host: Cluster) -> None:
+def test_exec_survives_agent_restart(host: Cluster) -> None:
     host.docker("m1", "run", "-d", "--name", "holds", "busybox", "sleep", "600")
     host.docker("m1", "exec", "-d", "holds", "sh", "-c", "sleep 4; exit 3")
     (one,) = json.loads(host.docker("m1", "inspect", "-f", "{{json .ExecIDs}}", "holds"))
@@ -149,7 +149,7 @@ def test_an_exec_is_known_again_by_the_next_agent(host: Cluster) -> None:
         (["/etc/passwd"], 126, 'exec: "/etc/passwd": permission denied'),
     ],
 )
-def test_what_cannot_start_says_so_at_once(
+def test_missing_or_non_executable_command_fails_immediately(
     host: Cluster, command: list[str], code: int, sentence: str
 ) -> None:
     for flags in ([], ["-i"], ["-t"], ["-d"]):
@@ -158,12 +158,12 @@ def test_what_cannot_start_says_so_at_once(
     assert host.docker("m1", "ps", "-aq") == ""
 
 
-def test_cluster_commands_say_what_to_do(host: Cluster) -> None:
+def test_service_ls_outside_a_cluster_reports_not_a_manager(host: Cluster) -> None:
     said = host.docker("m1", "service", "ls", check=False)
     assert "This node is not a swarm manager" in said
 
 
-def test_a_new_cluster_is_ready_at_once_on_the_port_asked_for(host: Cluster) -> None:
+def test_swarm_init_is_ready_immediately_on_the_requested_port(host: Cluster) -> None:
     address = f"{host.hosts['m1']['address']}:14002"
     said = host.docker("m1", "swarm", "init", "--listen-addr", "0.0.0.0:14002")
     try:
@@ -188,7 +188,7 @@ def test_a_new_cluster_is_ready_at_once_on_the_port_asked_for(host: Cluster) -> 
     host.docker("m1", "rm", "-f", "on")
 
 
-def test_a_forced_removal_kills_once_and_an_ended_container_uses_nothing(host: Cluster) -> None:
+def test_rm_force_kills_once_and_stopped_container_has_empty_stats(host: Cluster) -> None:
     began = _now()
     name = host.docker("m1", "run", "-d", "--name", "brief", "busybox", "sleep", "60")
     host.docker("m1", "rm", "-f", "brief")

@@ -1,4 +1,4 @@
-"""The builds of `shoal deploy`: Shoal's own client against a real host."""
+"""The builds of `shoal deploy`: Shoal's build client against a real host."""
 
 import asyncio
 import base64
@@ -48,7 +48,7 @@ class Builds:
 
     @property
     def output(self) -> list[str]:
-        return [each.text for each in self.events if isinstance(each, Output)]
+        return [event.text for event in self.events if isinstance(event, Output)]
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ _ALL_KEYS = {
 }
 
 
-def test_the_keys_of_build_take_effect(host: Cluster, builds: Builds, tmp_path: Path) -> None:
+def test_compose_build_keys_take_effect(host: Cluster, builds: Builds, tmp_path: Path) -> None:
     project = project_of(tmp_path, _ALL_KEYS)
     subprocess.run(
         ["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", tmp_path / "key"], check=True
@@ -130,7 +130,7 @@ def test_the_keys_of_build_take_effect(host: Cluster, builds: Builds, tmp_path: 
         "extra large link logs logs/keep 751 0 2097152 ../secret",
     ]
     warnings = [
-        each.text.split(":")[0] for each in builds.events if isinstance(each, BuildWarning)
+        event.text.split(":")[0] for event in builds.events if isinstance(event, BuildWarning)
     ]
     assert warnings == ["build.cache_from", "build.platforms"]
     (image,) = json.loads(host.docker("m1", "inspect", "keys-other:1"))
@@ -140,7 +140,7 @@ def test_the_keys_of_build_take_effect(host: Cluster, builds: Builds, tmp_path: 
     assert not builds.output
 
 
-def test_a_long_tmpdir_does_no_harm(
+def test_build_works_with_tmpdir_too_long_for_sockets(
     builds: Builds, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     too_long_for_sockets = tmp_path / ("t" * 100)
@@ -149,14 +149,14 @@ def test_a_long_tmpdir_does_no_harm(
     assert "web" in builds.run(project_of(tmp_path, {"Dockerfile": "FROM busybox\nENV A=b"}))
 
 
-def test_a_failed_step_comes_with_its_last_lines(builds: Builds, tmp_path: Path) -> None:
+def test_failed_step_reports_its_last_output_lines(builds: Builds, tmp_path: Path) -> None:
     dockerfile = "# comment\n" * 5000 + "FROM busybox\nRUN seq 30; printf end; exit 3"
     with pytest.raises(BuildFailed, match=r"cannot build web: .*code: 3") as failed:
         builds.run(project_of(tmp_path, {"Dockerfile": dockerfile}))
     assert failed.value.last_lines == (*map(str, range(12, 31)), "end")
 
 
-def test_a_cancelled_build_ends_on_the_host(
+def test_cancelled_build_stops_on_the_host(
     host: Cluster, builds: Builds, tmp_path: Path
 ) -> None:
     builds.cancel_at = "started"
@@ -168,7 +168,9 @@ def test_a_cancelled_build_ends_on_the_host(
     )
 
 
-def test_logins_and_a_local_cache(host: Cluster, builds: Builds, tmp_path: Path) -> None:
+def test_cache_exports_to_private_registry_and_local_directory(
+    host: Cluster, builds: Builds, tmp_path: Path
+) -> None:
     compose = """
         services:
           web:
@@ -191,7 +193,9 @@ def test_logins_and_a_local_cache(host: Cluster, builds: Builds, tmp_path: Path)
         assert list(tmp_path.glob("data/**/repositories/cache/_manifests/tags/latest"))
         host.docker("m1", "rmi", "cached")
         builds.run(project)
-    steps = [each for each in builds.events if isinstance(each, Step) and "RUN" in each.name]
+    steps = [
+        event for event in builds.events if isinstance(event, Step) and "RUN" in event.name
+    ]
     assert steps[-1].state == "cached"
 
 
@@ -215,7 +219,7 @@ def test_a_static_site_has_no_private_files(
     assert image.exposed_ports == ("8080/tcp",)
 
 
-def test_a_static_site_does_without_caddy(
+def test_static_site_falls_back_when_caddy_cannot_be_pulled(
     host: Cluster, builds: Builds, tmp_path: Path
 ) -> None:
     project = project_of(tmp_path, {"index.html": "hi", ".secret": "", "cgi-bin/run": ""})
@@ -248,7 +252,7 @@ def test_each_service_gets_its_own_build_on_the_new_base(
     built: dict[str, BuiltImage] = {}
     for version in ("one", "two"):
         project = project_of(tmp_path, {**files, "base/lib": version})
-        os.utime(tmp_path / "base/lib", ns=(1, 1))  # the same size and time
+        os.utime(tmp_path / "base/lib", ns=(1, 1))  # same size and mtime
         built = builds.run(project)
     seen = [
         host.docker(
@@ -259,9 +263,7 @@ def test_each_service_gets_its_own_build_on_the_new_base(
     assert seen == ["web two", "job two"]
 
 
-def test_deploy_after_one_without_cache_keeps_the_images(
-    builds: Builds, tmp_path: Path
-) -> None:
+def test_build_after_no_cache_build_reuses_its_images(builds: Builds, tmp_path: Path) -> None:
     files = {
         "compose.yaml": "services: {a: {build: {target: a}}, b: {build: {target: b}}}",
         "Dockerfile": "FROM busybox AS a\nRUN echo common\nFROM a AS b\nENV B=1",

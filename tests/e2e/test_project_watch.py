@@ -1,4 +1,4 @@
-"""`develop.watch` changes the replicas of a service on other hosts."""
+"""`develop.watch` updates a service's replicas on other nodes."""
 
 import contextlib
 import shutil
@@ -57,7 +57,9 @@ def containers(cluster: Cluster) -> Iterator[list[str]]:
         cluster.docker("m1", "service", "rm", "watched")
 
 
-async def test_each_action(cluster: Cluster, containers: list[str], tmp_path: Path) -> None:
+async def test_sync_restart_and_exec_actions_reach_every_replica(
+    cluster: Cluster, containers: list[str], tmp_path: Path
+) -> None:
     first, late = containers
     replicas, said = {first: "web.1"}, list[str]()
 

@@ -1,4 +1,4 @@
-"""Published ports in the corners: taken by something else."""
+"""Published ports: conflicts with other programs, and port ranges."""
 
 import subprocess
 import sys
@@ -23,7 +23,7 @@ sys.stdin.read()
 
 @contextmanager
 def another_program(cluster: Cluster, host: str, port: int) -> Iterator[int]:
-    """Something that is not ours listens on a host; its pid."""
+    """Listen on a host's port from an unrelated process and yield its PID."""
     netns = f"/run/netns/{cluster.hosts[host]['netns']}"
     with subprocess.Popen(
         ["nsenter", f"--net={netns}", sys.executable, "-c", LISTEN, str(port)],
@@ -36,7 +36,7 @@ def another_program(cluster: Cluster, host: str, port: int) -> Iterator[int]:
         program.stdin.close()
 
 
-def test_a_port_that_a_host_has_taken_is_told_where_users_look(cluster: Cluster) -> None:
+def test_port_conflict_is_shown_in_service_ps_and_node_inspect(cluster: Cluster) -> None:
     with another_program(cluster, "w2", 8099) as pid:
         cluster.docker("m1", "service", "create", "-d", "--name", "shop", "-p", "8099:80",
                        "--constraint", "node.hostname==w1", "demo/web:1")  # fmt: skip
@@ -61,8 +61,7 @@ def test_a_port_that_a_host_has_taken_is_told_where_users_look(cluster: Cluster)
     cluster.docker("m1", "service", "rm", "shop")
 
 
-def test_ranges(cluster: Cluster) -> None:
-    """A container takes one free port of a range, a service all of them."""
+def test_container_takes_one_port_of_a_range_and_service_takes_all(cluster: Cluster) -> None:
     with another_program(cluster, "w2", 8310):
         for name in ("one", "two"):
             cluster.docker("w2", "run", "-d", "--name", name, "-p", "8310-8312:80",

@@ -1,4 +1,4 @@
-"""`docker-readonly.sock`: what dashboards and proxies live on, without anybody's secrets."""
+"""`docker-readonly.sock` serves dashboards and proxies, with secrets redacted."""
 
 import subprocess
 
@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 SECRET = "hush"
 
 
-def test_no_answer_holds_a_secret(cluster: Cluster) -> None:
+def test_secrets_are_redacted_in_every_response(cluster: Cluster) -> None:
     cluster.docker(
         "m1",
         *("service", "create", "-d", "--name", "veiled", "--replicas", "5"),
@@ -49,7 +49,7 @@ def test_no_answer_holds_a_secret(cluster: Cluster) -> None:
     assert f'"PASSWORD={"x" * 5}"' in read("inspect", remote)
     assert '"traefik.enable": "true"' in read("service", "inspect", "veiled")
     assert "sh xxxxx" in read("ps", "--no-trunc")
-    # The CLI asks in whole seconds: what has just happened comes with the next.
+    # The CLI sends whole seconds, so the newest event appears a second later.
     told = eventually(
         lambda: read("events", "--since", "1m", "--until", "0s"),
         lambda t: "exec_start: true" in t,
