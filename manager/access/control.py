@@ -32,8 +32,8 @@ _LISTEN_SECONDS = 10.0
 def describe_taken(port: int) -> str:
     """Name the process that uses the port. Slow: it scans all processes."""
     return (
-        f"port {port}/tcp is taken by {port_owner(port)}: end that, or choose another with"
-        " `shoal dashboard --port`"
+        f"port {port}/tcp is taken by {port_owner(port)}: stop that process, or choose"
+        " another port with `shoal dashboard --port`"
     )
 
 
@@ -140,7 +140,9 @@ class AccessControl:
         if user:
             return Principal.of(self.users.named(user))
         if caller.via == "dashboard":
-            raise InvalidArgument("you have a session: name the user to log in", field="user")
+            raise InvalidArgument(
+                "you are already signed in: specify the user to sign in as", field="user"
+            )
         if caller.role:
             return Principal.of(self.users.named(caller.name))
         return Principal(str(caller), Role.ADMIN)

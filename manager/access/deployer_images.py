@@ -54,8 +54,8 @@ def refusal(image: Reference, use: str) -> PermissionDenied:
     """Return the error for such an image; `use` is like `service web has the host mount /`."""
     name = replace(image, digest=None).familiar
     return PermissionDenied(
-        f"a deployer has given an image the name {name}, and {use}: pull or build it yourself;"
-        " or, if you trust it, give it a new name with `docker tag`, or use"
+        f"a deployer tagged an image as {name}, and {use}: pull or build it yourself; or, if"
+        " you trust it, give it a new name with `docker tag`, or use"
         f" {image.familiar_name}@{image.digest or 'DIGEST'}"
     )
 

@@ -83,7 +83,7 @@ class Oidc:
         if not spec.client_id:
             raise InvalidArgument("the client id is missing", field="clientId")
         if not (spec.admins or spec.deployers or spec.viewers):
-            raise InvalidArgument("nobody could log in: name admins, deployers or viewers")
+            raise InvalidArgument("no user could sign in: specify admins, deployers or viewers")
         if spec.ca:
             load_chain(spec.ca.encode(), what="provider's CA")
         await _discover(spec)
@@ -140,7 +140,9 @@ class Oidc:
         provider = self._provider()
         ticket = self._access.sessions.unseal(sealed_ticket, _Ticket)
         if state != ticket.state or ticket.expires <= self._access.clock.now():
-            raise Unauthenticated("this login took too long or began elsewhere: try again")
+            raise Unauthenticated(
+                "this sign-in has expired or was started elsewhere: try again"
+            )
         secret = self._operations.sealer.open(provider.sealed_client_secret, provider.id)
         spec = replace(self._access.oidc_settings(provider), client_secret=secret.decode())
         found = await _discover(spec)
@@ -212,7 +214,7 @@ def _verify(token: str, keys: Claims, issuer: str, client_id: str, nonce: str) -
 
 
 def _secure_url(text: str) -> URL:
-    refusal = InvalidArgument(f"the provider's address {text!r} must be https://HOST/...")
+    refusal = InvalidArgument(f"the provider's URL {text!r} must be https://HOST/...")
     try:
         url = URL(text)
     except ValueError as error:
@@ -241,7 +243,7 @@ async def _ask(
             content = await read_small_body(answer, _MAX_BYTES)
         if answer.status != 200:
             said = content[:200].decode(errors="replace")
-            raise FailedPrecondition(f"OIDC provider: {url} answers {answer.status}: {said}")
+            raise FailedPrecondition(f"OIDC provider: {url} returned {answer.status}: {said}")
         return msgspec.json.decode(content, type=kind)
     except (aiohttp.ClientError, OSError, msgspec.MsgspecError) as error:
         raise FailedPrecondition(f"OIDC provider: {url}: {failure_reason(error)}") from error

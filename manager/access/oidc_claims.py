@@ -54,7 +54,7 @@ def role_of(settings: OidcSettings, claims: Claims) -> Role:
     for role, entries in granted.items():
         if any(e.lower() == email if "@" in e else e == "*" or e in groups for e in entries):
             return role
-    advice = ["an admin gives one with `shoal access oidc`"]
+    advice = ["an admin can assign one with `shoal access oidc`"]
     if not email and any("@" in entry for entries in granted.values() for entry in entries):
         advice.append(_why_no_email(claims))
     if _has_too_many_groups(settings, claims):

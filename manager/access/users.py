@@ -70,7 +70,7 @@ class Users:
         if user is not None and user.sealed_password_hash:
             hashed = self._operations.sealer.open(user.sealed_password_hash, user.id)
         if not await self._passwords.matches(password, hashed) or user is None:
-            raise Unauthenticated("the name or the password is wrong")
+            raise Unauthenticated("wrong user name or password")
         return user
 
     async def add(self, request: UserRequest) -> AddedUser:
@@ -86,7 +86,9 @@ class Users:
 
         def new() -> User:
             if self._memory.keyed(User, name) is not None:
-                raise AlreadyExists(f"user {name} exists: `shoal access update` changes it")
+                raise AlreadyExists(
+                    f"user {name} already exists: use `shoal access update` to change it"
+                )
             now = self._clock.now()
             return User(id=User.id_for(name), name=name, role=Role.VIEWER, created_at=now)
 

@@ -52,7 +52,7 @@ async def connect_to_agent(
             enable_keep_alive(connection)
     except (OSError, TimeoutError) as error:
         why = str(error) or "timed out"
-        raise Unavailable(f"the agent of node {name} does not answer: {why}") from error
+        raise Unavailable(f"the agent of node {name} does not respond: {why}") from error
     return AgentConnection(reader, writer)
 
 

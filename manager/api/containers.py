@@ -117,7 +117,9 @@ class ContainerHandlers:
         except TimeoutError:
             _log.info("node search timed out", target=target)
         if not found:
-            doubt = f" (no answer from {', '.join(sorted(silent.values()))})" if silent else ""
+            doubt = (
+                f" (no response from {', '.join(sorted(silent.values()))})" if silent else ""
+            )
             raise NotFound(f"No such {what}: {name_or_id}{doubt}")
         return min(found)
 

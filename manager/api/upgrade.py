@@ -47,7 +47,9 @@ class UpgradeHandlers:
         asked = _manager_sessions(memory)
         status = await self._status(memory)
         if status.obstacles:
-            raise FailedPrecondition(f"the format cannot rise: {'; '.join(status.obstacles)}")
+            raise FailedPrecondition(
+                f"cannot raise the store format: {'; '.join(status.obstacles)}"
+            )
         if (target := status.rises_to) is not None:
             await operations.writer.write(lambda: (rise(memory, target, asked), None))
         return call.json(releases.upgrade_status(status.nodes, memory.format))
@@ -87,6 +89,6 @@ def rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]
     record = msgspec.structs.replace(
         before or ClusterFormat(id=ClusterFormat.id_for(CLUSTER_FORMAT)),
         format=target,
-        rotation=f"the format has risen: this manager needs Shoal {__version__}",
+        rotation=f"the store format was raised: this manager needs Shoal {__version__}",
     )
     return Group((Update(record) if before else Create(record),), "format raised")

@@ -40,7 +40,7 @@ class AppWriter:
             raise Conflict(f"app {self._version.app} was removed")
         for other in stored_versions(self._memory, self._version.app):
             if other.number > self._version.number and other.source != ENGINE_API:
-                raise Conflict(f"version {other.number} ({other.source}) has taken over")
+                raise Conflict(f"superseded by version {other.number} ({other.source})")
 
     async def apply(self, step: ServiceStep) -> None:
         """Write a service's spec and registry credentials."""

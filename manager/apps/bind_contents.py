@@ -117,9 +117,10 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
     def _volume_refusals(self, volume: BindVolume) -> Iterator[str]:
         if self.state.silent and not self.state.is_written and self.current is None:
             yield (
-                f"{self.path}: its volume {volume.name} is on {', '.join(self.state.silent)},"
-                " which does not answer, so it is not known whether it holds data: try again"
-                " when the node is up, or remove the node if it is lost"
+                f"{self.path}: its volume {volume.name} is on"
+                f" {', '.join(self.state.silent)}, which does not respond, so Shoal cannot"
+                " check it for data: try again when the node is up, or remove the node if"
+                " it is lost"
             )
         if self.is_known and self.keeps_data and self.wanted_volume != volume:
             old, new = ("file", "directory") if volume.is_file else ("directory", "file")

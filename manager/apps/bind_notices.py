@@ -76,7 +76,7 @@ def _filling(root: Root) -> str:
         and root.local.kind == PathKind.MISSING
         and root.images != Images()
     ):
-        return "it keeps the file of an earlier deploy, which the project lacks now"
+        return "it keeps the file from an earlier deploy, which is no longer in the project"
     return "it starts empty"
 
 
@@ -163,8 +163,9 @@ def _untracked_risk(root: Root, volume: str) -> str:
             " deploy from the folder that has them"
         )
     return (
-        f"{start} are copied to volume {volume}. That brings along the data of Docker Compose,"
-        " but also a development database: to start without them, move them out of the folder"
+        f"{start} are copied to volume {volume}. This migrates data from Docker Compose, but"
+        " would also copy a development database: to start without them, move them out of"
+        " the folder"
     )
 
 

@@ -170,8 +170,8 @@ class Deployer:
             )
         if target.binds.not_uploaded:
             raise InvalidArgument(
-                f"the cluster lacks the files of {', '.join(target.binds.not_uploaded)}: deploy"
-                " again to upload them",
+                "the cluster does not have the files of"
+                f" {', '.join(target.binds.not_uploaded)}: deploy again to upload them",
                 field="Binds",
             )
         copy, first = await self._plan(target)

@@ -32,11 +32,13 @@ def missing_volumes(view: View, app: AppSpec) -> tuple[list[str], list[str]]:
             if all(_surely_lacks(view, host, volume) for host in hosts):
                 refusals.append(
                     f"{what} is not on {', '.join(sorted(map(name_of, hosts)))}; run `docker"
-                    f" volume create {shlex.quote(volume)}` where the service is to run, or"
-                    " choose the hosts that have it with deploy.placement.constraints"
+                    f" volume create {shlex.quote(volume)}` on the service's node, or choose"
+                    " the nodes that have it with deploy.placement.constraints"
                 )
             else:
-                notices.append(f"{what} is created empty if the task's host lacks it")
+                notices.append(
+                    f"{what} is created empty if it does not exist on the task's node"
+                )
     return refusals, notices
 
 

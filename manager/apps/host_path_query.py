@@ -58,11 +58,11 @@ async def _states(
     try:
         status, body = await queries.get(node.id, f"{HOST_PATHS.path()}?{query}")
     except ClusterError:
-        return unknown("it does not answer")
+        return unknown("it does not respond")
     if status != 200:  # a 0.2 worker rejects this as a manager route
         return unknown(OLD_VERSION if status in (404, 501, 503) else f"status {status}")
     try:
         states = msgspec.json.decode(body, type=dict[str, PathState])
     except msgspec.MsgspecError:
         states = {}
-    return unknown("its answer is invalid") | states
+    return unknown("its response is invalid") | states

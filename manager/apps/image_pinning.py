@@ -142,8 +142,8 @@ class ImagePinner:
             if found is None or policy == "always":
                 raise
             self._notices.append(
-                f"service {name} gets the image {reference.familiar} that the cluster has,"
-                f" because its registry gives none: {error}"
+                f"service {name} uses the cluster's copy of {reference.familiar}, because"
+                f" the registry lookup failed: {error}"
             )
             return found
 
@@ -154,7 +154,7 @@ class ImagePinner:
         """
         if hosts := sorted(node.hostname for node in nodes_without_image_sharing(self._view)):
             raise InvalidArgument(
-                "not all hosts can get an image that is built here: upgrade Shoal on"
+                "not all nodes can get an image that is built here: upgrade Shoal on"
                 f" {', '.join(hosts)}, or push the image to a registry and remove `build`"
             )
 

@@ -47,17 +47,14 @@ def check_ingress_ports(view: View, target: Target, *, is_admin: bool) -> tuple[
         _refuse([] if was_on else list(_blocked_ingress(view, target, specs, holders)))
         _refuse([text for spec in specs.values() for text in _clashes_with_apps(spec, holders)])
     handed_over = [
-        f"service {short_name(spec)}: it stops publishing {ports_text(ports)}, and its domain"
-        " does not answer until the ingress is on"
+        f"service {short_name(spec)}: it stops publishing {ports_text(ports)}, and its"
+        " domain is unreachable until the ingress is on"
         for spec in specs.values()
         if (ports := _handed_over(view, spec))
     ]
     if not is_admin:
         _refuse(
-            [
-                f"{text}. Only an admin can switch it on: ask one to deploy"
-                for text in handed_over
-            ]
+            [f"{text}. Only an admin can turn it on: ask one to deploy" for text in handed_over]
         )
     return tuple(f"{text}: then run `shoal ingress on`" for text in handed_over if was_on)
 

@@ -48,7 +48,7 @@ def _notices(
             effect = "a lookup there may return any of them"
         elif name in foreign or name in hidden:
             own, others = shared.get(name) or private[name], foreign.get(name) or hidden[name]
-            effect = "each app's own networks answer first"
+            effect = "each app's own networks take precedence"
         else:
             continue
         yield (

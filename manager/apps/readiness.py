@@ -134,6 +134,6 @@ def trouble_of(task: Task) -> str:
     if task.status.err.endswith("unhealthy container"):
         return "its health check fails"
     if unknown := re.match(r"there is no (shoal\.run\.[\w-]+):", task.status.err):
-        return f"the Shoal of its host is too old for {unknown[1]}: upgrade it"
+        return f"Shoal on its node is too old for {unknown[1]}: upgrade it"
     error = re.sub(r"^task: non-zero exit \((\d+)\)", r"exited with status \1", task.status.err)
     return error or f"its task is still {task.status.state.api_name}"

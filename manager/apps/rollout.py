@@ -85,7 +85,7 @@ class Rollout:
         except Conflict as error:
             stopped = str(error)
         except Unavailable as error:
-            stopped = f"{error}; the same command continues it"
+            stopped = f"{error}; run the command again to continue"
         verdict = self._verdict(stopped)
         _log.info("deploy ended", app=self._app, summary=verdict.summary)
         for notice in await image_volume_notices(self._memory, self._services, self._ask_agent):
@@ -202,10 +202,10 @@ class Rollout:
             summary += self._current_state(status.version)
         elif changed:
             restores = self._plan.version.restores
-            summary = f"{self._app} runs as version {number}"
-            summary += f", which is version {restores} again" if restores else ""
+            summary = f"Deployed {self._app} version {number}"
+            summary += f" (rollback to version {restores})" if restores else ""
         else:
-            summary = f"nothing changed: {self._app} runs as version {number}"
+            summary = f"No changes: {self._app} is at version {number}"
         return Verdict(
             succeeded=not stopped and not failures,
             changed=changed,

@@ -208,7 +208,8 @@ class ServiceRollout:
         if is_one_shot(self.step.spec) and self.step.action is Action.UPDATE:
             self.notices.append(
                 f"service {self.name} is a job since it exited with status 0, so the deploy"
-                " waits for its end. If it should keep running, add restart: unless-stopped"
+                " waits for it to complete. If it should keep running, add restart:"
+                " unless-stopped"
             )
         self.phase, self.refusal = Phase.WATCHING, ""
 
@@ -296,13 +297,13 @@ class ServiceRollout:
         if service is None:
             return f"{self.name} does not exist now"
         counts = count_tasks(self._view, service)
-        stands = f"{counts.running} of {counts.desired} tasks run"
+        stands = f"{counts.running} of {counts.desired} tasks running"
         if is_job(service.spec):
             stands = "the job has not completed"
         if self._rolls_back_for is not None:
             again = self._watch.trouble if self._watch is not None else None
             but = (
-                f", but fails as it was before, too ({again.message})"
+                f", but the previous version fails too ({again.message})"
                 if again is not None
                 else ""
             )

@@ -109,8 +109,8 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
     )
     if orphans and not request.remove_orphans:
         notice = (
-            f"the app has services that the project lacks: {', '.join(orphans)}; they keep"
-            " running, and --remove-orphans removes them"
+            f"the app has services that are not in the project: {', '.join(orphans)}; they"
+            " keep running, and --remove-orphans removes them"
         )
         notices += (notice,)
     forced = (request.services or names) if request.force_recreate else ()

@@ -194,7 +194,9 @@ def rollback_version(view: View, app: str, number: int) -> AppVersion:
             return version
     missing = f"version {number}" if number else "earlier version that worked"
     if not number and any(earlier.state is VersionState.DEPLOYED for earlier in versions[:-1]):
-        missing = "earlier version that differs from what runs (a restart cannot be undone)"
+        missing = (
+            "earlier version that differs from the current one (a restart cannot be undone)"
+        )
     kept = ", ".join(str(version.number) for version in versions)
     raise NotFound(f"app {app} has no {missing}; its versions are: {kept}")
 

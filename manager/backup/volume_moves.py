@@ -113,7 +113,7 @@ def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> Volu
         find_node(view, node) if node else None for node in (request.source, request.target)
     )
     if source is target:
-        raise InvalidArgument("source and target must be different hosts", field="Target")
+        raise InvalidArgument("source and target must be different nodes", field="Target")
     hold = VolumeHold(
         id=VolumeHold.id_for(name),
         created_at=now,
@@ -149,8 +149,8 @@ def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: No
         left = [name for name in pinned if not _is_only_on(view, name, target.id, source.id)]
         if rest := set(left).difference(volumes):
             raise FailedPrecondition(
-                f"service {service} needs all its volumes on one host:"
-                f" also move {' '.join(sorted(rest))}"
+                f"service {service} needs all its volumes on one node: also move"
+                f" {' '.join(sorted(rest))}"
             )
 
 
@@ -196,7 +196,7 @@ def _check_target(view: View, volumes: tuple[str, ...], source: Node, target: No
             continue
         if target.spec.availability != Availability.ACTIVE:
             raise FailedPrecondition(
-                f"{host} takes no tasks: it is set to {target.spec.availability}"
+                f"{host} accepts no tasks: its availability is {target.spec.availability}"
             )
         for spec in (other.spec for other in (service, *linked_services(view, service.spec))):
             if not meets_constraints(spec, target):

@@ -69,7 +69,8 @@ class Certificates:
             )
         if new.not_before > now + _CLOCK_SKEW:
             raise InvalidArgument(
-                f"the certificate for {new.names[0]} begins on {new.not_before:{_TIME}}"
+                f"the certificate for {new.names[0]} is not valid before"
+                f" {new.not_before:{_TIME}}"
             )
 
         def decide() -> tuple[Group, None]:
@@ -115,7 +116,7 @@ class Certificates:
             order = replace(order, retry_at=EPOCH, error="")
             if (at := next_try(order, inventory.spec)) > self._clock.now():
                 raise Conflict(
-                    f"the authority's limits allow no try for {name} before {at:{_TIME}}"
+                    f"the CA's rate limits allow no retry for {name} before {at:{_TIME}}"
                 )
             return Group((Update(order),), "certificate retried"), None
 
@@ -134,7 +135,7 @@ def _chain_warnings(bundle: Bundle, issuer: str, now: datetime) -> Iterator[str]
     leaf, *signers = bundle.chain
     if not signers and leaf.issuer != leaf.subject:
         yield (
-            f"the certificate of its issuer, {issuer}, is not there: unless that is a root"
+            f"the certificate of its issuer, {issuer}, is missing: unless that is a root"
             " which clients trust, add it again with its chain (fullchain.pem)"
         )
     for signer in signers:

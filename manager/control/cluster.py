@@ -116,8 +116,8 @@ class ClusterSettings:
         if cluster.next_root:
             left = len(outdated_nodes(cluster, self._memory.nodes()))
             raise failed_precondition(
-                f"the cluster's CA is being changed already, and {left} nodes do not have"
-                " the new one yet: wait for them, or remove those that are lost"
+                f"a CA rotation is already in progress, and {left} nodes do not have the new"
+                " CA yet: wait for them, or remove those that are lost"
             )
         return start_rotation(cluster, secrets, new_ca)
 

@@ -67,7 +67,7 @@ def _check_ca(pem: str) -> None:
         if pem:
             x509.load_pem_x509_certificates(pem.encode())
     except ValueError as error:
-        raise InvalidArgument("--acme-ca: give a file with certificates in PEM") from error
+        raise InvalidArgument("--acme-ca: expected a file with PEM certificates") from error
 
 
 def _check_cluster(view: View) -> None:

@@ -38,8 +38,8 @@ def resolve_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
         if network.spec.internal and spec is not named:
             raise unimplemented(
                 f"TaskTemplate.Networks[{position}].Target",
-                f"{network.name} is internal: the network bridge beside it, as a way out, is"
-                " not supported",
+                f"{network.name} is internal: adding the network bridge for a default route"
+                " is not supported",
             )
         if network.id in found:
             raise invalid(
@@ -76,12 +76,12 @@ def _on_host_network(spec: ServiceSpec) -> ServiceSpec:
     template = spec.task_template
     if len(template.networks) > 1:
         raise invalid(
-            "TaskTemplate.Networks", "the network host goes with no other network of a service"
+            "TaskTemplate.Networks", "the network host cannot be combined with other networks"
         )
     (one,) = template.networks
     if one.aliases:
         raise invalid(
-            "TaskTemplate.Networks[0].Aliases", "there are no names on the network host"
+            "TaskTemplate.Networks[0].Aliases", "aliases are not supported on the network host"
         )
     for position, port in enumerate(endpoint_of(spec).ports):
         if not is_host_port(port) or port.published_port != port.target_port:

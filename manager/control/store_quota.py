@@ -47,8 +47,8 @@ FREED_SECONDS = 1.5
 
 POLL_SECONDS = 0.25
 MAKING_ROOM = (
-    "the managers' store is being made smaller, and has no room for new objects until that is"
-    " done; try again in some seconds"
+    "the managers' store is being compacted, and has no room for new objects until that is"
+    " done; try again in a few seconds"
 )
 _KINDS: dict[type[StoredObject], str] = {
     Service: "service",

@@ -48,8 +48,8 @@ NO_ROOM = (
     f"the managers' store is full, and room is being made: try again, or {STORE_FULL_ADVICE}"
 )
 NOT_KNOWN = (
-    "the store did not confirm this change in time and it may still happen;"
-    " look at the object before asking again"
+    "the store did not confirm this change in time and it may still happen; inspect the"
+    " object before you retry"
 )
 
 

@@ -35,10 +35,10 @@ def check_same_origin(call: Call) -> None:
     else:
         is_own = headers.get("Origin") in (None, own_origin(call))
     if not is_own:
-        raise PermissionDenied("requests from other pages are refused")
+        raise PermissionDenied("cross-origin requests are refused")
 
 
 def check_no_browser(call: Call) -> None:
     """Reject browsers, which present their client certificate for any page."""
     if "Sec-Fetch-Site" in call.request.headers or "Origin" in call.request.headers:
-        raise PermissionDenied("this address is for docker clients; the dashboard is at /")
+        raise PermissionDenied("this URL is for docker clients; the dashboard is at /")

@@ -105,8 +105,9 @@ class HostResources:
             claimed = (c.volume for c in view.all_keyed(VolumeClaim) if c.node_id == node.id)
             if unknown := _matching((*report_of(view, node.id).local, *claimed), wanted):
                 raise Unavailable(
-                    f"host {node.hostname} is not ready, so it is not known whether its volume"
-                    f" {unknown[0]} is a host mount, which deployers may not use: ask an admin"
+                    f"node {node.hostname} is not ready, so it is not known whether its"
+                    f" volume {unknown[0]} is a host mount, which deployers may not use: ask"
+                    " an admin"
                 )
 
     async def _ask_hosts(self, objects: str, kind: type[Answer], concern: str) -> list[Answer]:
@@ -130,8 +131,8 @@ class HostResources:
             return msgspec.json.decode(body, type=kind)
         except (ClusterError, TimeoutError, msgspec.DecodeError) as error:
             raise Unavailable(
-                f"host {node.hostname} does not say which of its {objects} {concern}, which"
-                " deployers may not use: try again"
+                f"node {node.hostname} did not report which of its {objects} {concern},"
+                " which deployers may not use: try again"
             ) from error
 
 

@@ -82,7 +82,7 @@ class DashboardServer(TaskOwner):
     def _while_on(self, handler: Handler) -> Handler:
         async def serve(call: Call) -> web.StreamResponse:
             if not self._access.settings.get().dashboard:
-                raise NotFound("the dashboard is off: `shoal dashboard` switches it on")
+                raise NotFound("the dashboard is off: run `shoal dashboard` to turn it on")
             return await handler(call)
 
         return serve

@@ -78,7 +78,8 @@ def new_incarnation(view: View, me: NodeID, info: ManagerInfo, now: datetime) ->
                     NodeRole.WORKER,
                     manager=None,
                     state=NodeState.DOWN,
-                    message="the cluster was forced anew without this manager",
+                    message="the cluster was recreated with --force-new-cluster without"
+                    " this manager",
                     down_since=now,
                     updated_at=now,
                 )

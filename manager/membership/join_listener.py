@@ -250,7 +250,7 @@ class JoiningListener:
             error = known
         except Exception:  # noqa: BLE001 - a transport edge; logged with its trace
             _log.exception("joining failed", address=_source(request))
-            error = Internal("joining failed inside the manager; its log says why")
+            error = Internal("internal error while joining; see the manager's log")
         _log.info("join request refused", address=_source(request), reason=str(error))
         status, body = encode_error(error)
         return web.Response(status=status, body=body, content_type="application/json")

@@ -54,7 +54,7 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _activate(client: Client, arguments: argparse.Namespace) -> int:
     await _set_availability(client, arguments.node, Availability.ACTIVE)
-    print(f"{arguments.node} takes tasks again.")
+    print(f"Activated {arguments.node}.")
     return 0
 
 

@@ -15,7 +15,7 @@ def read_secret(what: str, *, confirm: bool = False) -> str:
         try:
             secret = getpass.getpass(f"{what.capitalize()}: ")
             if confirm and secret and getpass.getpass("Again: ") != secret:
-                raise InvalidArgument(f"the two {what}s differ")
+                raise InvalidArgument(f"the {what}s do not match")
         except (EOFError, KeyboardInterrupt):
             secret = ""
         except UnicodeError as error:
@@ -23,5 +23,7 @@ def read_secret(what: str, *, confirm: bool = False) -> str:
                 f"the {what} is not in the encoding that LANG names"
             ) from error
     if len(secret.splitlines()) != 1:
-        raise InvalidArgument(f"give the {what} as one line, typed or on the standard input")
+        raise InvalidArgument(
+            f"enter the {what} as one line, at the prompt or on standard input"
+        )
     return secret

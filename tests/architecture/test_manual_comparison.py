@@ -23,7 +23,7 @@ def test_ids_times_and_task_placement_are_ignored(shown: str, printed: str) -> N
     [
         ("web  2/2  running", "web  1/2  running"),
         ("web.1  w1  running", "web.1  w1  failed"),
-        ("shop runs as version 1", "shop runs as version 2"),
+        ("Deployed shop version 1", "Deployed shop version 2"),
         ("moved data to w1", "moved data to w2"),
         ("200 from 192.0.2.101", "200 from 192.0.2.102"),
         ("first\nsecond", "second\nfirst"),

@@ -190,7 +190,7 @@ def test_a_deployer_cannot_replace_the_image_of_a_privileged_service(
         ("create", "--privileged", name, "true"),
         ("build", "-f", str(tmp_path / "Derived"), str(tmp_path)),
     ):
-        assert "a deployer has given an image the name" in cluster.run("m1", *words).stderr
+        assert "a deployer tagged an image as" in cluster.run("m1", *words).stderr
     docker(laptop, f"save -o {archive} {name}")
     docker(laptop, f"rmi {name}")
     trusted = cluster.docker("m1", "import", str(archive), name).strip()

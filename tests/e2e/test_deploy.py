@@ -85,13 +85,13 @@ def fresh_cluster(images: None) -> Iterator[Cluster]:
 def test_from_a_folder_to_https(fresh_cluster: Cluster, tmp_path: Path) -> None:
     folder = Folder(fresh_cluster, shutil.copytree(ROOT / "deploy" / "demo", tmp_path / "app"))
     output = folder.shoal("deploy", "--domain", "demo.test")
-    assert "Switching the ingress on" in output
+    assert "Enabling the ingress" in output
     assert output.endswith("web  https://demo.test\n")
     (folder.path / "ca.pem").write_text(folder.shoal("ingress", "ca"))
     assert len(set(folder.visit("Hello from Shoal"))) == 5
 
     containers = fresh_cluster.containers()
-    assert "nothing changed" in folder.shoal("deploy")
+    assert "No changes:" in folder.shoal("deploy")
     refuse_and_plan(folder)
     assert fresh_cluster.containers() == containers
 
@@ -159,6 +159,6 @@ def test_a_dockerfile_that_does_not_answer(fresh_cluster: Cluster, tmp_path: Pat
     assert re.search(r"Interrupted.*web +1/1 +running", rest, re.DOTALL)
 
     output = folder.shoal("deploy", "--name", "deaf", "--timeout", "1", status=1)
-    assert "runs, but has not answered within 1 s: 8123/tcp" in output
+    assert "is running, but did not respond within 1 s: 8123/tcp" in output
     assert "  | on localhost\n" in output
     assert "was not rolled back" in output

@@ -88,7 +88,7 @@ def test_healthy_host_has_no_problems(cluster: Cluster, doctor: Doctor) -> None:
     assert problems(said) == []
     for name, host in cluster.hosts.items():
         if name != HOST:
-            assert said[f"{host['address']} answers through VXLAN (UDP port 4789)"] == "ok"
+            assert said[f"{host['address']} is reachable through VXLAN (UDP port 4789)"] == "ok"
 
 
 def test_dropping_firewall_chain_is_reported_until_fixed(
@@ -120,6 +120,6 @@ def test_blocked_vxlan_traffic_is_reported(cluster: Cluster, doctor: Doctor) -> 
     with rules(cluster, "type filter hook input priority -20; udp dport 4789 drop;"):
         found = problems(doctor())
         for name, host in cluster.hosts.items():
-            wanted = f"{host['address']} answers, but not through VXLAN (UDP port 4789)"
+            wanted = f"{host['address']} responds, but not through VXLAN (UDP port 4789)"
             assert any(problem.startswith(wanted) for problem in found) == (name != HOST)
     assert problems(doctor()) == []

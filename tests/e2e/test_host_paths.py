@@ -50,7 +50,7 @@ def test_path_is_created_and_pins_the_app(cluster: Cluster, tmp_path: Path) -> N
     proxy = container_of(cluster, "m2", f"{APP}_proxy")
     inode = cluster.docker("m2", "exec", proxy, "stat", "-c", "%i", "/var/run/docker.sock")
     assert int(inode) == (cluster.run_directory("m2") / "docker.sock").stat().st_ino
-    assert "nothing changed" in deploy()
+    assert "No changes:" in deploy()
 
     cluster.docker("m1", "node", "update", "--availability=drain", "m2")
     tasks = partial(cluster.docker, "m1", "service", "ps", "--no-trunc", f"{APP}_reader")

@@ -105,7 +105,7 @@ def test_project_files_travel_and_the_apps_writes_survive(folder: Folder) -> Non
     for path in folder.path.glob("*/*"):
         os.utime(path, (0, 0))
     output = folder.shoal("deploy")
-    assert "nothing changed" in output
+    assert "No changes:" in output
     assert "Uploaded" not in output
     assert folder.container() == container
 
@@ -129,7 +129,7 @@ def test_data_of_a_stopped_container_comes_along(cluster: Cluster, folder: Folde
         eventually(lambda: data.stat().st_uid, lambda uid: uid == 70)
         refusal = folder.shoal("deploy", "--yes", status=1)
         assert "./data is in use" in refusal
-        assert f"Nothing of {APP} was changed" in refusal
+        assert f"No changes were made to {APP}" in refusal
     finally:
         cluster.docker("m1", "rm", "-f", old)
     assert "warning" in folder.shoal("deploy")
@@ -139,7 +139,7 @@ def test_data_of_a_stopped_container_comes_along(cluster: Cluster, folder: Folde
     assert (data / "db/rows").read_text() == "row\n"
 
     shutil.rmtree(data)  # as in a fresh clone
-    assert "nothing changed" in folder.shoal("deploy")
+    assert "No changes:" in folder.shoal("deploy")
     assert folder.run("cat /data/db/rows").split() == ["row", "new"]
 
 

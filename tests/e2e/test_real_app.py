@@ -170,7 +170,7 @@ def deploy(app: App) -> None:
     app.check(1)
     assert {app.node_of("db"), app.node_of("web"), app.node_of("proxy")} in ({"w1"}, {"w2"})
     containers = app.cluster.containers()
-    assert "nothing changed" in app.shoal("deploy")
+    assert "No changes:" in app.shoal("deploy")
     assert app.cluster.containers() == containers
 
 

@@ -182,7 +182,7 @@ def test_the_doctor_finds_nothing_wrong(machine: Machine) -> None:
     assert doctor.returncode == 0
     said = " ".join(each["says"] for each in told["findings"])
     assert "port 2377/tcp (managers' gRPC) is held by this host's manager" in said
-    assert "the clock agrees with that of manager 192.0.2.10:2377" in said
+    assert "the clock is in sync with manager 192.0.2.10:2377" in said
     assert "the node's certificate is valid until" in said
 
 

@@ -65,7 +65,7 @@ def test_a_deploy_from_another_manager_changes_nothing(
         assert build("w1") != deployed  # a worker neither takes steps nor gives any
         output = second.shoal("deploy")
         assert image("m2") == deployed
-        assert "nothing changed" in output.lower()
+        assert "No changes:" in output
         assert cluster.docker("m1", "service", "ps", "-q", "same_web") == tasks
     finally:
         cluster.run("m1", "stack", "rm", "same")

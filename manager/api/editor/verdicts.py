@@ -65,7 +65,7 @@ class VerdictHandlers:
         status, timeout = await self._cluster.app_status(call.parts["app"]), timeout_of(call)
         if not status.services:
             raise NotFound(f"app {status.name} not found")
-        summary = f"{status.name} runs as version {status.version}"
+        summary = f"Deployed {status.name} version {status.version}"
         verdict = Verdict(succeeded=True, changed=True, summary=summary, status=status)
         stream = await call.stream("application/json")
         await self.send_verified(stream.json, verdict, (), timeout)
@@ -114,7 +114,7 @@ class VerdictHandlers:
             display.update(Progress(kind="service", name=name, state="Updated", done=True))
             services = verdict.status.services
             failures = await unanswered_services(self._cluster, services, display, timeout)
-            summary = f"{name} does not answer, and was not rolled back"
+            summary = f"{name} does not respond, and was not rolled back"
         if failures:
             return replace(verdict, succeeded=False, summary=summary, failures=failures)
         return verdict

@@ -64,7 +64,7 @@ class HostHandlers:
     async def remove(self, call: Call) -> web.StreamResponse:
         node = await self._node(call)
         if node.is_connected and not node.left:
-            raise Conflict(f"host {name_of(node)} is up: run `docker swarm leave` there first")
+            raise Conflict(f"node {name_of(node)} is up: run `docker swarm leave` there first")
         if node.spec.role == NodeRole.MANAGER:
             spec = replace(node.spec, role=NodeRole.WORKER.value)
             await self._nodes.update(node.id, spec, node.version)
@@ -84,7 +84,7 @@ class HostHandlers:
     @handles(shoal_routes.NODE_REMOVE_ITEM)
     async def remove_item(self, call: Call) -> web.StreamResponse:
         if (kind := call.parts["kind"]) not in _LISTS:
-            raise NotFound(f"hosts have no {kind}, only {', '.join(_LISTS)}")
+            raise NotFound(f"nodes have no {kind}, only {', '.join(_LISTS)}")
         node, name = await self._node(call), call.parts["name"]
         is_image_id = kind == "images" and name.startswith("sha256:")
         # Removing an image with several tags by id needs force, which would also delete the
@@ -132,7 +132,7 @@ class HostHandlers:
 
     async def _ask(self, node: Node, method: str, target: str) -> tuple[int, bytes]:
         if is_lost(node):
-            raise Unavailable(f"host {name_of(node)} is down")
+            raise Unavailable(f"node {name_of(node)} is down")
         seconds = _LIST_SECONDS if method == "GET" else _REMOVAL_SECONDS
         try:
             async with asyncio.timeout(seconds):

@@ -116,7 +116,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         if len(findings.refusals) == refused_before:  # otherwise the spec is incomplete
             check_converted_service(service, spec)
         if (first := keys_by_name.setdefault(spec.name.lower(), key)) != key:
-            service.refuse(f"{first} is named {spec.name} too: rename one of the two")
+            service.refuse(f"{first} is also named {spec.name}: rename one of the two")
         services[key] = AppService(
             spec=spec,
             depends_on=waits,
@@ -166,9 +166,7 @@ def _declared_networks(document: Document) -> dict[str, NetworkSpec]:
     for key in section.entries():
         spec = network_spec(document, key)
         if spec is not None and found.setdefault(spec.name, spec) != spec:
-            section[key].refuse(
-                f"another one is named {spec.name!r} too: give each its own name"
-            )
+            section[key].refuse(f"the name {spec.name!r} is used twice: give each its own name")
     if (default := network_spec(document, DEFAULT)) is not None:
         found.setdefault(default.name, default)
     return found

@@ -19,7 +19,7 @@ def ordered_dependencies(document: Document) -> dict[str, tuple[Dependency, ...]
     except CycleError as error:
         circle = error.args[1][::-1]
         services[circle[0]]["depends_on"].refuse(
-            f"{' -> '.join(circle)} wait for each other: remove one of these dependencies"
+            f"{' -> '.join(circle)} form a dependency cycle: remove one of these dependencies"
         )
         return found
 

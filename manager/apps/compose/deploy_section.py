@@ -57,7 +57,7 @@ def restart_policy(service: Element) -> RestartPolicy | None:
     attempts = parse_integer(count) if word == "on-failure" else None
     if (word and word not in _CONDITIONS) or (colon and attempts is None):
         restart.refuse(
-            f"give no, always, unless-stopped or on-failure[:TIMES], not {restart.text()!r}"
+            f"expected no, always, unless-stopped or on-failure[:TIMES], not {restart.text()!r}"
         )
     condition = _CONDITIONS.get(word)
     if not policy.is_given:
@@ -119,7 +119,9 @@ def _platforms(given: Element) -> tuple[Platform, ...]:
         return ()
     system, _, rest = given.text().lower().partition("/")
     if system != "linux":
-        given.refuse(f"hosts run Linux: give linux/amd64 or the like, not {given.text()!r}")
+        given.refuse(
+            f"nodes run Linux: specify a platform such as linux/amd64, not {given.text()!r}"
+        )
     return (Platform(os=system, architecture=rest.partition("/")[0]),)
 
 

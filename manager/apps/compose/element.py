@@ -97,7 +97,7 @@ class Element:
 
     def required_text(self, what: str) -> str:
         if self.value in (None, ""):
-            self.refuse(f"is missing: give {what}")
+            self.refuse(f"is missing: specify {what}")
         return self.text()
 
     def texts(self) -> tuple[str, ...]:
@@ -171,7 +171,7 @@ class Element:
                 hint = (
                     did_you_mean(key, self._children) or "remove it, or check its indentation"
                 )
-                Element(None, path, self._findings).refuse(f"there is no such key: {hint}")
+                Element(None, path, self._findings).refuse(f"unknown key: {hint}")
         for child in (*self._children.values(), *self._items):
             child.refuse_unknown_keys()
 
@@ -191,9 +191,9 @@ class Element:
 
     def _refuse_type(self, expected: str) -> None:
         if isinstance(self.value, Mapping):
-            self.refuse(f"give {expected}, not a mapping")
+            self.refuse(f"expected {expected}, not a mapping")
         elif isinstance(self.value, list | tuple):
-            self.refuse(f"give {expected}, not a list")
+            self.refuse(f"expected {expected}, not a list")
         elif self.is_given:
             self.refuse(f"give {expected}, not {self.text()[:_MAX_SHOWN]!r}")
 

@@ -107,7 +107,7 @@ def attachments_of(
     service = document.root["services"][key]
     mode, networks = service["network_mode"], service["networks"]
     if mode.text():
-        networks.refuse_if_set("network_mode is given too: remove one of the two")
+        networks.refuse_if_set("conflicts with network_mode: remove one of the two")
         service["mac_address"].refuse_if_set("this needs networks instead of network_mode")
         if names_other_service(mode):
             return ()
@@ -207,6 +207,6 @@ def _check_external_links(service: Element) -> None:
             link.notice(f"{name!r} resolves if it is on an external network of this service")
         else:
             link.refuse(
-                f"an app cannot rename what is outside it: give {name!r} the alias {alias!r}"
+                f"cannot alias a service outside the app: give {name!r} the alias {alias!r}"
                 " on an external network that both are on"
             )

@@ -94,10 +94,10 @@ def _address(given: Element, default: str) -> str:
     try:
         address = ip_address(text.strip("[]") if text else "::")
     except ValueError:
-        given.refuse(f"give an IP address such as 127.0.0.1, not {text!r}")
+        given.refuse(f"expected an IP address such as 127.0.0.1, not {text!r}")
         return ""
     if not (address.is_unspecified or address.is_loopback):
-        given.notice(f"name the host that has {address} in deploy.placement.constraints")
+        given.notice(f"select the node that has {address} in deploy.placement.constraints")
     return "" if address.is_unspecified else str(address)
 
 
@@ -106,7 +106,9 @@ def _port_range(element: Element, text: str) -> range:
     first = parse_integer_in_range(start, 0, _LAST_PORT)
     last = parse_integer_in_range(end, first or 0, _LAST_PORT) if dash else first
     if first is None or last is None:
-        element.refuse(f"give a port up to {_LAST_PORT} or a range such as 80-89, not {text!r}")
+        element.refuse(
+            f"expected a port up to {_LAST_PORT} or a range such as 80-89, not {text!r}"
+        )
         return range(0)
     return range(first, last + 1)
 
@@ -206,5 +208,5 @@ def _exposed(service: Element) -> set[int]:
         if protocol in ("", "tcp"):
             found.update(numbers[:2])
         elif protocol not in _PROTOCOLS:
-            item.refuse(f"give tcp, udp or sctp after the slash, not {protocol!r}")
+            item.refuse(f"expected tcp, udp or sctp after the slash, not {protocol!r}")
     return found

@@ -39,7 +39,7 @@ def project_bind(item: Element, mount: Mount) -> ProjectBind:
     """Return the bind that an item of a service's `volumes` describes."""
     path, create = project_path(mount.source), item["bind"]["create_host_path"]
     if not mount.source:
-        item["source"].refuse("is missing: give a path")
+        item["source"].refuse("is missing: specify a path")
     elif len(path) > _MAX_PATH or "{{" in path or not path.isprintable():
         item.refuse(
             f"a path in the project has at most {_MAX_PATH} printable characters, and no"

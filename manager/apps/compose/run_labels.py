@@ -142,7 +142,7 @@ def _requested(request: Element) -> tuple[Sequence[str], int]:
     capabilities = set(request["capabilities"].texts())
     request["options"].refuse_if_set("devices take no options: set them in the host's CDI file")
     if ids and count > 0:
-        request.refuse("give count or device_ids, not both")
+        request.refuse("set count or device_ids, not both")
     if (not ids) if driver == "cdi" else capabilities - _GPU_CAPABILITIES:
         request.refuse(
             "give capabilities: [gpu], or driver: cdi and device_ids such as vendor.com/kind=0"
@@ -179,5 +179,5 @@ def _hooks(given: Element) -> str:
         if hook.command:
             hooks.append(hook)
         else:
-            item["command"].refuse("is missing: give the command to run in the container")
+            item["command"].refuse("is missing: specify the command to run in the container")
     return msgspec.json.encode(hooks).decode() if hooks else ""

@@ -30,7 +30,7 @@ def payload_specs(document: Document, section: str) -> tuple[PayloadSpec, ...]:
     for key, declared in document.root[section].entries().items():
         name = document.name_of(section, key)
         for option in ("driver", "driver_opts"):
-            declared[option].refuse_if_set("there are no drivers: give file or environment")
+            declared[option].refuse_if_set("drivers are not supported: use file or environment")
         if is_external(declared):
             keys = ("file", "content", "environment", "labels", "template_driver")
             note_settings_of_external(declared, *keys)
@@ -48,17 +48,19 @@ def payload_specs(document: Document, section: str) -> tuple[PayloadSpec, ...]:
         if data is not None:
             _check(declared, spec, section)
         if found.setdefault(name, spec) != spec:
-            declared.refuse(f"another one is named {name!r} too: give each its own name")
+            declared.refuse(f"the name {name!r} is used twice: give each its own name")
     return tuple(found.values())
 
 
 def _data(document: Document, declared: Element) -> bytes | None:
     file, content = declared["file"], declared["content"]
     if declared["environment"].is_given:
-        declared["environment"].refuse("managers do not see your variables: send it as content")
+        declared["environment"].refuse(
+            "managers cannot read your environment variables: send it as content"
+        )
         return None
     if file.is_given == content.is_given:
-        declared.refuse("give one of file, content, environment and external")
+        declared.refuse("set one of file, content, environment and external")
         return None
     return document.read(file.text(), file) if file.is_given else content.text().encode()
 
@@ -66,7 +68,7 @@ def _data(document: Document, declared: Element) -> bytes | None:
 def _check(element: Element, spec: PayloadSpec, section: str) -> None:
     limit = _LIMITS[section]
     if not spec.data:
-        element.refuse(f"{section} cannot be empty: give it a line, or leave it out")
+        element.refuse(f"{section} cannot be empty: add content, or remove it")
     elif len(spec.data) >= limit:
         element.refuse(
             f"it has {len(spec.data)} bytes, and {section} must have less than {limit}:"

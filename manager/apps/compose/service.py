@@ -31,7 +31,7 @@ from shoal.model.spec.task import LogDriver, RestartPolicy, TaskSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.validate.task import task_warnings
 
-UNRESOLVED = "managers read no files: send the document as `docker compose config` prints it"
+UNRESOLVED = "managers cannot read your files: send the output of `docker compose config`"
 NO_MODELS = "there is no model runner: run the model's server as a service, with gpus: all"
 _OF_CLIENTS = ("build", "develop", "profiles")
 _REFUSED = {
@@ -47,11 +47,11 @@ _REFUSED = {
     "provider": "providers are plugins of Compose: create the resource beforehand, and pass its"
     " address in environment",
     "storage_opt": "a container's files have no quota: use read_only, and tmpfs with a size",
-    "use_api_socket": "your registry credentials stay with you: bind /run/shoal/docker.sock"
-    " under volumes, and pass credentials as secrets",
+    "use_api_socket": "your registry credentials are not shared with containers: bind"
+    " /run/shoal/docker.sock under volumes, and pass credentials as secrets",
 }
 _PERIODIC_PULL = re.compile(r"refresh|daily|weekly|every_(\d+[wdhms])+")
-_EACH_DEPLOY = "the registry is asked at each deploy, and never between deploys"
+_EACH_DEPLOY = "the registry is checked at each deploy, and never between deploys"
 
 
 class ConvertedService(msgspec.Struct, frozen=True):
@@ -133,10 +133,12 @@ def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:
         return spec
     policy = spec.task_template.restart_policy or RestartPolicy(condition="none")
     if policy.condition in ("", "any"):
-        service.notice("others wait for its end, so it restarts only after a failure")
+        service.notice(
+            "other services wait for it to complete, so it restarts only after a failure"
+        )
     if spec.update_config is not None:
         service["deploy"]["update_config"].notice(
-            "not applied: others wait for this service's end, so it runs as a job"
+            "not applied: other services wait for this one to complete, so it runs as a job"
         )
     return replace(
         spec,
@@ -165,16 +167,16 @@ def _check_elements_outside_specs(service: Element) -> None:
     for key, sentence in _REFUSED.items():
         service[key].refuse_if_set(sentence)
     if service["attach"].flag():
-        service["attach"].notice("a deploy follows no logs: use `shoal logs -f`")
+        service["attach"].notice("a deploy does not follow logs: use `shoal logs -f`")
     elif service["attach"].is_given:
-        service["attach"].notice("has no effect: a deploy follows no logs anyway")
+        service["attach"].notice("has no effect: a deploy never follows logs")
 
 
 def _image(document: Document, key: str, built: str) -> str:
     service = document.root["services"][key]
     named = service["image"].text()
     if not (built or named or service["build"].is_given or service["provider"].value):
-        service.refuse("give image or build")
+        service.refuse("set image or build")
     return built or named or built_image_name(document.app, key)
 
 

@@ -43,7 +43,7 @@ def sidecar_labels(document: Document, key: str) -> dict[str, str]:
                 f" {element} to {owner}"
             )
         for element in (element for element in _NOT_APPLIED if service[element].value):
-            service[element].notice(f"not applied: that of {owner} counts")
+            service[element].notice(f"not applied: the setting of {owner} is used")
     names = {
         owner: service_name(document.app, owner) if document.app else owner
         for owner in owners.values()

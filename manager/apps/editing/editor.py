@@ -108,7 +108,7 @@ class Editor:
     def edit(self, source: Source) -> Edit:
         """Return the edit for a changed source, or raise with all refusals."""
         if source.base not in ("", self.base):
-            raise Conflict("somebody has changed this since you opened it; load it again")
+            raise Conflict("another user has changed this since you opened it; reload it")
         before = self._written or self._read(self._shown)
         after = self._read(replace(self._shown, texts=self._texts(source)))
         if unset := after.unset - before.unset:
@@ -123,7 +123,7 @@ class Editor:
         specs |= {name: service.spec for name, service in target.app.services.items()}
         lines = text_difference(before.project.texts, after.project.texts)
         if self._drift and (effect := difference(self._stored, specs.values())):
-            lines += ("@@ The effect on what runs", *effect)
+            lines += ("@@ Effect on running services", *effect)
         is_own = self._written or not (
             self._has_files or after.project.texts[_NEW_FILE] == compose_text(specs.values())
         )
@@ -181,7 +181,7 @@ class Editor:
         if places := _listed(self._drift):
             yield f"Differs from the file, and stays as it runs unless you edit it: {places}."
         if idle := [key for key in files.app.services if key not in files.stored]:
-            yield f"Not deployed, until you change something of it: {', '.join(idle)}."
+            yield f"Not deployed until you edit them: {', '.join(idle)}."
         if extra := set(map(short_name, self._stored)) - set(
             map(short_name, files.stored.values())
         ):

@@ -232,8 +232,8 @@ def _new_builds(before: Converted, after: Converted) -> Iterator[str]:
 def _unbuilt(before: Converted, after: Converted) -> Iterator[str]:
     for key in _new_builds(before, after):
         yield (
-            f"services.{key}.build: the text is kept, but nothing is built here: that takes"
-            " `shoal deploy` in the project's folder"
+            f"services.{key}.build: saved, but not built: run `shoal deploy` in the"
+            " project's folder to build it"
         )
 
 

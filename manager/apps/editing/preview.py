@@ -94,8 +94,8 @@ def ingress_notices(view: View, specs: Iterable[ServiceSpec]) -> Iterator[str]:
         )
     else:
         yield (
-            "The first domain turns the ingress on, if you are an admin. It takes ports 80 and"
-            " 443 of every node."
+            "The first domain turns the ingress on, if you are an admin. It uses ports 80"
+            " and 443 on every node."
         )
 
 

@@ -173,14 +173,16 @@ def _bytes(field: str, text: str) -> int:
     try:
         return parse_size(text)
     except ValueError as error:
-        raise InvalidArgument(f"{field}: give a size such as 512M, not {text!r}") from error
+        raise InvalidArgument(f"{field}: expected a size such as 512M, not {text!r}") from error
 
 
 def _nano_cpus(text: str) -> int:
     try:
         return round(float(text) * 1e9)
     except (ValueError, OverflowError) as error:
-        raise InvalidArgument(f"ReserveCpu: give a number such as 0.5, not {text!r}") from error
+        raise InvalidArgument(
+            f"ReserveCpu: expected a number such as 0.5, not {text!r}"
+        ) from error
 
 
 def _with_port(spec: ServiceSpec, wanted: ServiceChange) -> ServiceSpec:

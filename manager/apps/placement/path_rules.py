@@ -112,9 +112,9 @@ class PathOutcome:
         )
         if silent and is_risk and (need.may_create or not is_old):
             return (
-                f"no node that answers has {self._subject}, and {self._silence(silent)}, so it"
-                " may be there. Bring that node back or upgrade it; or create the path on the"
-                " node that is to have it, or name that node in deploy.placement.constraints"
+                f"no reachable node has {self._subject}, and {self._silence(silent)}, so it"
+                " may be there. Bring that node back or upgrade it; or create the path on"
+                " the target node, or name that node in deploy.placement.constraints"
             )
         return ""
 
@@ -188,7 +188,7 @@ class PathOutcome:
         name = need.pin[1] if need.pin is not None else _name(self._view, node)
         state = need.states.get(node)
         if state is None or node in need.unknown:
-            text = f"is taken to be on {name}, which could not be checked"
+            text = f"is assumed to be on {name}, which could not be checked"
         else:
             text = f"exists on {name}" if state.exists else f"is created on {name}"
         text += "; the service is pinned to that node"

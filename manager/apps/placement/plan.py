@@ -133,7 +133,7 @@ def _conflicts(
             yield (
                 member,
                 (
-                    f"no node has all that it mounts ({where}): move a host path to another"
+                    f"no node has all of its mounts ({where}): move a host path to another"
                     f" node yourself (rsync -a, then rename the original){move}"
                 ),
             )

@@ -75,14 +75,14 @@ class NodeChoice:
             survey = await self.survey_as(survey.identity.node_id)
         if manager := _working_manager(survey):
             raise FailedPrecondition(
-                f"the cluster still has a working manager at {manager}: join it, or add --force"
-                " to take its hosts away from it"
+                f"the cluster still has a working manager at {manager}: join it, or add"
+                " --force to take over its nodes"
             )
         if not survey.states and (survey.other_ca or survey.refusing):
             changed = "managers have" if survey.refusing else "CA has"
             raise FailedPrecondition(
-                f"no running host would follow: the cluster's {changed} changed since this"
-                " backup. Use a newer one, or add --force and let the hosts join again"
+                f"no running node would reconnect: the cluster's {changed} changed since"
+                " this backup. Use a newer one, or add --force and rejoin the nodes"
             )
         return survey
 

@@ -30,7 +30,7 @@ def notes(
     found = [task for state in states.values() for task in state.assignments.tasks.values()]
     returning = {node.id: name_of(node) for node in view.nodes() if is_returning(node)}
     lists: dict[str, Iterable[str]] = {
-        "managers that give up their store and join this one": returning.values(),
+        "managers that discard their store and join this one": returning.values(),
         "former managers, workers now (`docker node promote` or `docker node rm`)": (
             name_of(node) for node in others if node.manager and node.id not in returning
         ),
@@ -39,14 +39,14 @@ def notes(
             for node in view.nodes()
             if backup.node(node.id) is None and node.id != me
         ),
-        "run on, but cannot start there again until the host has the role or label": (
+        "still running, but cannot restart there until the node has the role or label": (
             f"{task.service_spec.name} on {name_of(node)} ({' '.join(waived)})"
             for node in view.nodes()
             if (stored := view.keyed(ConstraintWaivers, node.id)) is not None
             for task in view.tasks_of_node(node.id)
             if (waived := stored.by_task.get(task.id)) and node.id in states
         ),
-        "changed since the backup, and return to it by their update rules": (
+        "changed since the backup; reverted according to their update settings": (
             service.spec.name
             for service in view.services()
             for task in view.tasks_of_service(service.id)
@@ -55,7 +55,7 @@ def notes(
         "not in the backup; their containers are removed, their volumes stay": (
             task.service_name for task in found if view.service(task.service_id) is None
         ),
-        "volumes that their host lacks; their services wait for `shoal volume restore`": (
+        "volumes missing from their node; their services wait for `shoal volume restore`": (
             claim.volume
             for claim in view.all_keyed(VolumeClaim)
             if claim.node_id in map(lost_disk, states) and view.service_named(claim.service)
@@ -66,4 +66,7 @@ def notes(
             yield f"{sentence}: {listed}"
     cluster = view.cluster()
     if cluster is not None and cluster.spec.encryption_config.auto_lock_managers:
-        yield "autolock is on, with the key of the backup's time: see `docker swarm unlock-key`"
+        yield (
+            "autolock is on, with the unlock key from the time of the backup: see"
+            " `docker swarm unlock-key`"
+        )

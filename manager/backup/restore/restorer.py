@@ -225,9 +225,9 @@ def _check_same_cluster(present: Identity, authorities: Authorities) -> None:
     cluster = authorities.cluster()
     roots = (root.encode().strip() for root in (cluster.root_ca, cluster.next_root) if root)
     if present.cluster_id != cluster.id:
-        why = "the backup is of another cluster than this host"
+        why = "the backup is from a different cluster than this host's"
     elif not any(root in present.roots_pem for root in roots):
-        why = "the cluster's CA has changed since this backup, so no host would follow"
+        why = "the cluster's CA has changed since this backup, so no node would reconnect"
     else:
         return
-    raise FailedPrecondition(f"{why}: to restore it all the same, `docker swarm leave` first")
+    raise FailedPrecondition(f"{why}: to restore it anyway, run `docker swarm leave` first")

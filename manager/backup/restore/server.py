@@ -55,7 +55,9 @@ async def restore_and_serve(
 
         await wait_until(memory, all_follow, _FOLLOW_SECONDS)
         await wait_until(memory, lambda: not absent(), _RETURN_SECONDS)
-        late = (f"{name_of(node)} is no manager yet: see `docker node ls`" for node in absent())
+        late = (
+            f"{name_of(node)} is not a manager yet: see `docker node ls`" for node in absent()
+        )
         return call.json(replace(result.report, notes=(*result.report.notes, *late)))
 
     async def verify_only(call: Call) -> web.StreamResponse:

@@ -75,7 +75,7 @@ class Survey:
                 status, body = await get(self, node, HOST_STATE.path(), limit=_ANSWER_BYTES)
             self._record(node, status, body)
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
-            self.failures[node] = "does not answer"
+            self.failures[node] = "does not respond"
             if isinstance(error.__cause__, ssl.SSLCertVerificationError):
                 self.other_ca.add(node)
                 self.failures[node] = f"is not trusted ({error.__cause__.verify_message})"
@@ -88,4 +88,4 @@ class Survey:
             self.refusing.add(node)
             self.failures[node] = "does not know this node as a manager"
         else:
-            self.failures[node] = "cannot say what it runs (it was removed, or is not upgraded)"
+            self.failures[node] = "cannot report its tasks (it was removed, or is not upgraded)"

@@ -114,13 +114,11 @@ class _Response(Struct, frozen=True):
         try:
             return msgspec.json.decode(self.body, type=model)
         except ValueError as error:
-            raise Unavailable(
-                f"{self.url} does not answer as an ACME server: {error}"
-            ) from error
+            raise Unavailable(f"{self.url} is not an ACME server: {error}") from error
 
     def created(self) -> str:
         if not self.location:
-            raise Unavailable(f"{self.url} does not answer as an ACME server: no Location")
+            raise Unavailable(f"{self.url} is not an ACME server: no Location")
         return self.location
 
 
@@ -137,7 +135,7 @@ class Busy(Unavailable):
     """A temporary rejection. `until` is the retry time, in the past if none was given."""
 
     def __init__(self, detail: str, until: datetime) -> None:
-        super().__init__(f"the authority cannot serve now: {detail}")
+        super().__init__(f"the CA is unavailable: {detail}")
         self.until = until
 
 

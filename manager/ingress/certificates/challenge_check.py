@@ -99,8 +99,8 @@ class ChallengeCheck:
                     return
                 if is_late:
                     raise NotAnswered(
-                        f"the hosts that {name} points to must answer the challenge on port"
-                        f" {self._port} before the authority is asked:"
+                        f"the nodes that {name} points to must serve the challenge on port"
+                        f" {self._port} before a certificate is ordered:"
                         f" {'; '.join(problems[:_NAMED_HOSTS])}"
                     )
                 await asyncio.sleep(_POLL_SECONDS)
@@ -127,7 +127,7 @@ class ChallengeCheck:
     ) -> list[str]:
         """Return the failures that block validation."""
         if not answers or not any(node.addr for node in ingress_nodes(self._view)):
-            return ["no ingress host is up"]
+            return ["no ingress node is up"]
         failed = [(node, failure) for node, failure in answers if failure is not None]
 
         def blocks(node: Node, failure: _Failure) -> bool:
@@ -158,4 +158,6 @@ class ChallengeCheck:
             return _Failure(failure_reason(error), is_closed=True)
         except (aiohttp.ClientError, OSError, ResourceExhausted) as error:
             return _Failure(failure_reason(error))
-        return None if body.strip() == response.encode() else _Failure("another server answers")
+        return (
+            None if body.strip() == response.encode() else _Failure("another server responds")
+        )

@@ -90,7 +90,7 @@ class Configuration:
             cause="test",
             kind="test",
             severity=Severity.WARNING.value,
-            title="Test of Shoal's alerts",
+            title="Shoal test alert",
             reason=f"{current_caller()} requested this test message. Nothing is wrong.",
         )
         message = message_of(self._memory, operations.me, alert, None)

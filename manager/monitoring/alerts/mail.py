@@ -53,7 +53,7 @@ async def send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
 
 def _reason(error: Exception) -> str:
     if isinstance(error, aiosmtplib.SMTPResponseException):
-        return f"it answers {error.code} {error.message}"
+        return f"it returned {error.code} {error.message}"
     match error.__cause__ or error:
         case ssl.SSLCertVerificationError(verify_message=reason):
             return f"its certificate is not trusted ({reason}): see --ca and --no-tls"

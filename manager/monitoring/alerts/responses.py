@@ -23,7 +23,7 @@ REPORT_ERRORS_IN_BODY = (ChannelKind.TEAMS, ChannelKind.SLACK, ChannelKind.TELEG
 def failure_of(spec: ChannelSpec, status: int, body: bytes) -> str:
     """Return why the message was not delivered, without credentials; "" if it was."""
     if status // 100 == 3:
-        return f"it answers with status {status}: give the address that it redirects to"
+        return f"it returned status {status}: use the URL that it redirects to"
     text = body.decode(errors="replace")
     try:
         document = msgspec.json.decode(text, type=dict[str, Any])
@@ -34,7 +34,7 @@ def failure_of(spec: ChannelSpec, status: int, body: bytes) -> str:
         return ""
     reason = _masked(_reason(document) or re.sub(r"<[^<>]*>", " ", text), spec)
     reason = printable(" ".join(reason.split())[:_MAX_REASON])
-    return f"it answers with status {status}" + (f": {reason}" if reason else "")
+    return f"it returned status {status}" + (f": {reason}" if reason else "")
 
 
 def _reason(document: dict[str, Any]) -> str:

@@ -30,7 +30,7 @@ def on_host(node: Node, command: str) -> str:
 
 def bring_back(node: Node) -> Action:
     command = on_host(node, "systemctl restart shoal")
-    return Action(label=f"Switch {name_of(node)} on, or restart Shoal there", command=command)
+    return Action(label=f"Power on {name_of(node)}, or restart Shoal there", command=command)
 
 
 def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Problem:
@@ -45,14 +45,14 @@ def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble
     if node.left:
         state, cause = "has left the cluster", "It stays in the list until it is removed"
     elif node.state is not NodeState.DOWN:
-        state, outlook = "does not answer", "Its tasks move unless it is back within seconds"
+        state, outlook = "does not respond", "Its tasks move unless it is back within seconds"
         if node.message == MASS_SILENCE_MESSAGE:
             outlook = node.message.capitalize()
     is_planned = (node.left or node.spec.availability == Availability.DRAIN) and not risk
     own = Severity.WARNING if is_planned else Severity.ERROR
     demote = f"docker node demote {quote(name)} && " if risk else ""
     remove = Action(
-        label="Remove the host",
+        label="Remove the node",
         command=f"{demote}docker node rm --force {quote(name)}",
         request=Request(path=NODE_REMOVE.path(id=node.id)),
         confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",

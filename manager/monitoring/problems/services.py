@@ -75,7 +75,7 @@ class Trouble(Struct, frozen=True):
         standing, desired = self.standing, self.standing.tasks.desired
         if self.is_early:
             return (
-                f"The rollout of {self.name} waits"
+                f"The rollout of {self.name} is waiting"
                 if standing.is_rolling_out
                 else f"{self.name} is still starting"
             )
@@ -122,7 +122,7 @@ def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
             cause = cause_of(standing.undone, _NO_OUTPUT, 0)
         summary = cause.summary if cause else "a new task failed to start"
         reason = sentences(
-            cause.reason if cause else "", "The service runs its previous spec again"
+            cause.reason if cause else "", "The service is running its previous spec"
         )
         cause = Cause(ProblemKind.ROLLED_BACK, summary, reason)
         return Trouble(standing, cause, standing.undone, status.started_at)

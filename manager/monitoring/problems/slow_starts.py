@@ -52,7 +52,7 @@ def slowness(standing: Standing, task: Task, facts: Facts) -> Cause | None:
         image = image_of(task.service_spec).partition("@")[0]
         reason = sentences(
             "Its node has not pulled and unpacked the image yet",
-            f"It may be large, or registry {image_registry(task.service_spec)} may not answer",
+            f"It may be large, or registry {image_registry(task.service_spec)} may not respond",
             report if status.message != status.state.api_name else "",
         )
         return Cause(kind, f"a task waits for image {image}", reason, image)

@@ -89,7 +89,7 @@ async def _add(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _update(client: Client, arguments: argparse.Namespace) -> int:
     if not (arguments.role or arguments.secret or _wants_certificate(arguments)):
-        raise InvalidArgument("nothing to change: give --role, --password or --certificate")
+        raise InvalidArgument("nothing to change: specify --role, --password or --certificate")
     return await _save(client, USER_UPDATE.path(name=arguments.name), arguments)
 
 
@@ -130,7 +130,9 @@ async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int
 
 def _prepare(directory: Path) -> None:
     if set(str(directory)) & set(',"'):
-        raise InvalidArgument(f'docker cannot name {directory}: give a --dir without , and "')
+        raise InvalidArgument(
+            f"docker cannot use the path {directory}: choose a --dir without commas or quotes"
+        )
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         TemporaryFile(dir=directory).close()
@@ -145,8 +147,8 @@ def _write(file: Path, content: bytes) -> Path:
             out.write(content)
     except OSError as error:
         raise FailedPrecondition(
-            f"cannot write {file}: {error.strerror}; `shoal access update NAME --certificate`"
-            " makes another certificate"
+            f"cannot write {file}: {error.strerror}; run `shoal access update NAME"
+            " --certificate` to issue a new certificate"
         ) from error
     return file
 

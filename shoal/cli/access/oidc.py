@@ -54,7 +54,9 @@ async def configure(client: Client, arguments: argparse.Namespace) -> int:
         await client.send("DELETE", OIDC_REMOVE.path())
     elif given:
         if not (arguments.issuer and arguments.client_id):
-            raise InvalidArgument("give the whole configuration, with --issuer and --client-id")
+            raise InvalidArgument(
+                "specify the whole configuration, including --issuer and --client-id"
+            )
         given["ca"] = read_pem_files([arguments.ca]) if arguments.ca else ""
         await client.send("POST", OIDC_CONFIGURE.path(), body=api.OidcSettings(**given))
     status = await client.get(ACCESS_STATUS.path(), api.AccessStatus)

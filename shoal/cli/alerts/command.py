@@ -208,7 +208,7 @@ async def _silence(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _unsilence(client: Client, arguments: argparse.Namespace) -> int:
     await client.send("DELETE", SILENCE_REMOVE.path(), query={"match": arguments.match})
-    print(f"The silence for {arguments.match} has ended.")
+    print(f"Removed the silence for {arguments.match}.")
     return 0
 
 
@@ -245,4 +245,4 @@ def _print_channels(status: AlertsStatus) -> None:
     if rows:
         print_table(("CHANNEL", "KIND", "SEVERITY", "TO", "LAST ERROR"), rows)
     else:
-        print(f"So far {_NO_CHANNEL}.")
+        print(f"Note: {_NO_CHANNEL}.")

@@ -54,8 +54,8 @@ def _web_service(project: Project, candidates: Sequence[str], domain: str) -> st
         if len(found) == 1:
             return found[0]
     raise InvalidArgument(
-        f"cannot tell which service gets the domain ({', '.join(candidates)}):"
-        f" use --domain SERVICE={domain}"
+        f"several services could get the domain ({', '.join(candidates)}): use --domain"
+        f" SERVICE={domain}"
     )
 
 

@@ -69,7 +69,7 @@ def _print_status(status: AppStatus) -> None:
 
 async def _print_current_state(rollout: RolloutClient) -> None:
     if not rollout.has_begun:
-        say(f"Nothing of {rollout.app} was changed.")
+        say(f"No changes were made to {rollout.app}.")
         return
     try:
         async with asyncio.timeout(_QUERY_SECONDS):

@@ -62,7 +62,7 @@ async def _audit(client: Client, arguments: argparse.Namespace) -> int:
             print(msgspec.json.encode(entry).decode())
     else:
         print_table(
-            ("TIME", "WHO", "ACTION", "NAME", "HOST", "DETAIL"),
+            ("TIME", "USER", "ACTION", "NAME", "NODE", "DETAIL"),
             map(_row, reversed(found.entries)),
         )
     for warning in found.warnings:

@@ -32,7 +32,7 @@ _COMMANDS = {
     "create": "write a backup; `shoal backup FILE` is short for this",
     "verify": "restore a backup into a temporary store and compare it",
     "schedule": "schedule regular backups on the leader, and take the first one now",
-    "now": "take a scheduled backup now",
+    "now": "run the scheduled backup now",
     "status": "show the schedule and the last backup; fails if one is overdue",
     "off": "remove the schedule; existing backups are kept",
 }
@@ -116,11 +116,11 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
         snapshot = b"".join([chunk async for chunk in content])
     result = await client.call("POST", BACKUP_VERIFY.path(), Verification, body=snapshot)
     print(describe(result.contents))
-    print(f"Restored into a temporary store: all {result.contents.keys} keys are the same.")
+    print(f"Test restore succeeded: all {result.contents.keys} keys match.")
     if result.differences is None:
         print("Not compared with the running cluster: this node is not one of its managers.")
     elif result.differences:
-        print("Since then:", *result.differences, sep="\n  ")
+        print("Changes since the backup:", *result.differences, sep="\n  ")
     else:
         print(
             "The running cluster has the same nodes, services, networks, secrets and configs."

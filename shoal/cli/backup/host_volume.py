@@ -102,7 +102,9 @@ class HostVolume(Struct, frozen=True):
     async def check_writable(self, *, force: bool) -> None:
         await self.check_stoppable()
         if (await self.use()).has_files and not force:
-            raise FailedPrecondition(f"{self.title} has files: add --force to replace them")
+            raise FailedPrecondition(
+                f"{self.title} is not empty: add --force to replace its files"
+            )
 
     async def hook_container(self, wanted: str) -> VolumeUser:
         users = [
@@ -135,7 +137,7 @@ class HostVolume(Struct, frozen=True):
                 return
             if not here[0].is_starting and monotonic() > begun + _PATIENCE_SECONDS:
                 raise Unavailable(
-                    f"{self.title} is in place, but a service is not running: {waiting[0]}"
+                    f"{self.title} is ready, but a service is not running: {waiting[0]}"
                 )
             if monotonic() > begun + 5 and waiting[0] not in said:
                 print(f"Waiting for {waiting[0]}", file=sys.stderr)
@@ -228,7 +230,7 @@ async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterato
         try:
             await client.send("DELETE", HOLD_RELEASE.path(id=hold.id))
         except ClusterError:
-            print(f"Services start again within {HOLD_TIME.seconds} s.", file=sys.stderr)
+            print(f"Services restart within {HOLD_TIME.seconds} s.", file=sys.stderr)
         raise
 
 

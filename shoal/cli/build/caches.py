@@ -103,7 +103,7 @@ class Caches(content_pb2_grpc.ContentServicer):
     ) -> list[dict[str, str]]:
         caches = [parse_cache(entry) for entry in entries]
         self.warnings += [
-            f"build.{key}: type={each['type']} is left out: use {' or '.join(kinds)}"
+            f"build.{key}: type={each['type']} is ignored: use {' or '.join(kinds)}"
             for each in caches
             if each["type"] not in kinds
         ]
@@ -174,7 +174,9 @@ async def _receive(request: Any, context: Any, partial: Path, path: Path) -> Non
         size += len(request.data)
         if request.action == content_pb2.COMMIT:
             if digest.hexdigest() != path.name:
-                await context.abort(grpc.StatusCode.DATA_LOSS, f"{path.name} arrived damaged")
+                await context.abort(
+                    grpc.StatusCode.DATA_LOSS, f"{path.name} was corrupted in transfer"
+                )
             await asyncio.to_thread(partial.replace, path)
         await context.write(
             content_pb2.WriteContentResponse(action=request.action, offset=size)

@@ -49,9 +49,9 @@ def judge_skew(manager: str, ahead: timedelta) -> Finding:
     """Return a finding; `ahead` is how far the manager's clock is ahead of ours."""
     difference = abs(ahead)
     if difference <= TOLERATED_SKEW:
-        return ok(f"the clock agrees with that of manager {manager}")
+        return ok(f"the clock is in sync with manager {manager}")
     side = "behind" if ahead > timedelta() else "ahead of"
-    says = f"this clock is {difference.total_seconds():.0f} s {side} that of manager {manager}"
+    says = f"this clock is {difference.total_seconds():.0f} s {side} manager {manager}"
     helps = "synchronize both with NTP (chrony or systemd-timesyncd)"
     return problem(says, helps) if difference > MAX_SKEW else warning(says, helps)
 

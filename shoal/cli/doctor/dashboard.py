@@ -28,9 +28,11 @@ def dashboard(host: CheckedHost) -> Iterable[Finding]:
 def judge_access(status: AccessStatus, now: datetime) -> Iterator[Finding]:
     """Evaluate the user API port and the users' certificates."""
     if status.error:
-        yield problem("this manager serves neither dashboard nor `shoal access`", status.error)
+        yield problem("the dashboard and the user API are off on this manager", status.error)
     elif status.listening:
-        yield ok(f"port {status.port}/tcp (dashboard and users) is held by this host's manager")
+        yield ok(
+            f"port {status.port}/tcp (dashboard and user API) is held by this host's manager"
+        )
     for user in status.users:
         if (ends := user.certificate_expires) is not None and ends - now < SOON:
             yield warning(

@@ -269,9 +269,10 @@ def judge_encryption(*, kernel: bool, program: bool) -> Finding:
     if kernel:
         return ok("the kernel has WireGuard: networks can be encrypted")
     if program:
-        return ok("networks can be encrypted by wireguard-go, slowly: the kernel has none")
+        return ok(
+            "networks are encrypted with the slower wireguard-go: the kernel has no WireGuard"
+        )
     return warning(
-        "neither the kernel nor a program has WireGuard: this host cannot use encrypted"
-        " networks",
+        "WireGuard is not installed: this host cannot use encrypted networks",
         "`apt-get install wireguard-go`, or a kernel with CONFIG_WIREGUARD",
     )

@@ -77,7 +77,7 @@ def judge(program: Program, path: str, output: str) -> Finding:
     """Judge whether a program is installed and new enough."""
     if not path:
         return problem(
-            f"there is no {program.name} on this host",
+            f"{program.name} is not installed on this host",
             f"`apt-get install {program.package}`, or `shoal install`",
         )
     number = find_version(output)

@@ -47,7 +47,7 @@ def certificates(host: CheckedHost) -> Iterable[Finding]:
         yield judge_end(name, ends, now)
     if not _has_names(files.chain[0]):
         yield warning(
-            f"{files.names[1]} names no host: `docker` refuses it",
+            f"{files.names[1]} has no subject alternative name: `docker` rejects it",
             "create one with a subjectAltName: see docs/guides/users-and-roles.md",
         )
 

@@ -68,7 +68,7 @@ def ownership(host: CheckedHost) -> Iterable[Finding]:
     """Check who owns the state directory, who can read its secrets, and if it is in use."""
     state = Path(host.config.state)
     if not state.exists():
-        return [ok(f"{state} does not exist yet: the host creates it")]
+        return [ok(f"{state} does not exist yet: Shoal creates it on startup")]
     found = [judge_owner(str(state), state.stat().st_uid, state.stat().st_mode)]
     secrets = (state / "identity" / "node.key", state / "manager", state / "etcd")
     found += [judge_secret(str(path), path.stat().st_mode) for path in secrets if path.exists()]
@@ -78,7 +78,7 @@ def ownership(host: CheckedHost) -> Iterable[Finding]:
         ok(f"{state} is in use by the host process {host_pid}")
         if host_pid is not None
         else warning(
-            f"no host process runs on {state}",
+            f"Shoal is not running on {state}",
             "start it: `systemctl start shoal`, or `shoal host`",
         )
     )
@@ -137,7 +137,7 @@ def store(host: CheckedHost) -> Iterable[Finding]:
     """Check how full this host's etcd member is."""
     socket = Path(host.config.state) / "etcd" / SOCKET_NAME
     if not socket.exists():
-        return [ok("this host has no member of the managers' store")]
+        return [ok("this host is not a member of the managers' store")]
     try:
         return [judge_store(asyncio.run(read_usage(socket)))]
     except Unavailable as error:

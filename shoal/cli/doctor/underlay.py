@@ -25,14 +25,14 @@ def underlay(host: CheckedHost) -> Iterable[Finding]:
 def judge_path(peer: str, mtu: int, *, answers: bool, full: bool) -> Finding:
     """Return a finding from the results of pings to a host."""
     if full:
-        return ok(f"packets of {mtu} bytes pass to {peer}")
+        return ok(f"packets of {mtu} bytes reach {peer}")
     if not answers:
         return warning(
-            f"{peer} does not answer pings: whether packets of {mtu} bytes pass is unknown",
-            "allow ICMP between the hosts to find out",
+            f"{peer} does not respond to ping: cannot test packets of {mtu} bytes",
+            "allow ICMP between the hosts to test the MTU",
         )
     return problem(
-        f"{peer} answers, but packets of {mtu} bytes do not pass: large responses from its"
+        f"{peer} responds, but packets of {mtu} bytes are dropped: large responses from its"
         " containers are lost",
         "set the hosts' link to the path MTU, or give networks a smaller one (`docker"
         f" network create --opt com.docker.network.driver.mtu=...`, {_VXLAN_OVERHEAD} less)",
@@ -52,15 +52,15 @@ def tunnels(host: CheckedHost) -> Iterable[Finding]:
 def judge_tunnel(peer: str, port: int, *, through: bool, plainly: bool) -> Finding:
     """Return a finding from the results of pings through VXLAN and directly."""
     if through:
-        return ok(f"{peer} answers through VXLAN (UDP port {port})")
+        return ok(f"{peer} is reachable through VXLAN (UDP port {port})")
     if not plainly:
         return warning(
-            f"{peer} answers neither directly nor through VXLAN (UDP port {port}): it is"
+            f"{peer} responds neither directly nor through VXLAN (UDP port {port}): it is"
             " down or unreachable",
             "check that host and the firewalls between; a host behind NAT needs a VPN",
         )
     return problem(
-        f"{peer} answers, but not through VXLAN (UDP port {port}): containers on the two"
+        f"{peer} responds, but not through VXLAN (UDP port {port}): containers on the two"
         " hosts cannot reach each other, and published ports cannot route to its tasks",
         f"allow UDP port {port} between the hosts, in both directions; `shoal doctor` on"
         f" {peer} shows whether its own rules drop it",
@@ -88,11 +88,11 @@ def judge_handshakes(
         if not port.isdigit():  # its address is not known yet
             continue
         if last.get(key, "0") != "0":
-            yield ok(f"{peer} has answered on encrypted networks (UDP port {port})")
+            yield ok(f"{peer} is reachable on encrypted networks (UDP port {port})")
         else:
             yield problem(
-                f"{peer} has never answered WireGuard's handshake (UDP port {port}): encrypted"
-                " networks do not reach it",
+                f"{peer} has never completed a WireGuard handshake (UDP port {port}):"
+                " encrypted networks do not reach it",
                 f"allow UDP port {port} between the hosts, in both directions",
             )
 

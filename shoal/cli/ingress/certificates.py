@@ -37,7 +37,7 @@ def add_commands(commands: "argparse._SubParsersAction[argparse.ArgumentParser]"
     listing.add_argument("--json", action="store_true", help="print the list as JSON")
     listing.set_defaults(action=_list)
     verbs = listing.add_subparsers(metavar="[COMMAND]")
-    add = verbs.add_parser("add", help="serve a certificate of your own")
+    add = verbs.add_parser("add", help="add your own certificate")
     add.add_argument(
         "files",
         nargs="+",

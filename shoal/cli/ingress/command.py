@@ -16,7 +16,7 @@ from shoal.model.ingress.traefik_source import AUTO
 
 _TEXT_FLAGS = (
     ("--email", "ADDRESS", "get certificates from Let's Encrypt, and accept its terms"),
-    ("--acme-directory", "URL", "get them from this ACME authority instead"),
+    ("--acme-directory", "URL", "get certificates from this ACME server instead"),
     ("--dns-hook", "PROGRAM", "a program on the managers that sets TXT records for DNS-01"),
     ("--node-label", "KEY=VALUE", "run Traefik only on nodes with this label"),
     (
@@ -78,7 +78,7 @@ async def _off(client: Client, _: argparse.Namespace) -> int:
     before = await client.get(INGRESS_STATUS.path(), IngressStatus)
     _print(await client.call("DELETE", INGRESS_DISABLE.path(), IngressStatus))
     if before.routes:
-        print("These routes are now offline; `shoal ingress on` brings them back:\n")
+        print("These routes are now offline; run `shoal ingress on` to restore them:\n")
         print_table(("ROUTE", "SERVICE"), [(r.url, r.service) for r in before.routes])
     return 0
 

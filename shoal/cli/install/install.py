@@ -33,7 +33,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for flag, text in {
         "--docker-socket": "fail if /run/docker.sock cannot point to Shoal",
         "--no-enable": "do not start Shoal at boot",
-        "--no-start": "do not start or restart the host now",
+        "--no-start": "do not start or restart Shoal now",
         "--packages-only": "only install packages: enough for `shoal sandbox`",
     }.items():
         parser.add_argument(flag, action="store_true", help=text)
@@ -63,7 +63,7 @@ def run(arguments: argparse.Namespace) -> int:
         print(notice)
     carry_out(steps, arguments)
     if not steps:
-        print("This host is set up already.")
+        print("This host is already set up.")
     elif not arguments.dry_run and _runs_this_installation(config):
         print(f"{UNIT} runs Shoal {shoal.__version__}.")
         if is_new:
@@ -95,7 +95,7 @@ def _service_steps(config: HostConfig, arguments: argparse.Namespace) -> Iterato
         yield Step(f"enable {UNIT} at boot", partial(systemctl, "reenable", UNIT))
     if not has_systemd():
         program = own_program("shoal")
-        yield Step(f"start nothing, as systemd does not run here; run `{program} host`")
+        yield Step(f"not start Shoal, because systemd is not running; run `{program} host`")
     elif arguments.no_start:
         text = f"load {UNIT}, but not start this version; `shoal restart` does"
         yield Step(text, partial(systemctl, "daemon-reload"))
@@ -128,4 +128,4 @@ def _restart() -> None:
     systemctl("daemon-reload")
     if subprocess.call((own_program("shoal"), "restart")):
         again = "dpkg --configure shoal" if is_packaged() else "shoal install"
-        raise FailedPrecondition(f"the installation is not complete: `{again}` continues it")
+        raise FailedPrecondition(f"the installation is not complete: run `{again}` to continue")

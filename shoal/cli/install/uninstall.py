@@ -52,7 +52,7 @@ def _host_steps(config: HostConfig) -> Iterator[Step]:
         return
     has_unit = unit_files.unit_program() is not None and shutil.which("systemctl") is not None
     if Path(config.run, "host.lock").exists():
-        yield Step("stop the host and all its containers", partial(_stop, config))
+        yield Step("stop Shoal and all its containers", partial(_stop, config))
         text = "remove their mounts, network devices and firewall rules"
         yield Step(text, partial(_clean_up, config))
     if has_unit and not unit_files.is_masked():

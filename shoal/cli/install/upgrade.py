@@ -48,7 +48,7 @@ def run(arguments: argparse.Namespace) -> int:
         return run_with_client(arguments, _finish if arguments.action == "finish" else _status)
     except NotFound as error:
         raise FailedPrecondition(
-            f"this manager runs an older Shoal: ask one that has {__version__}"
+            f"this manager runs an older Shoal: use a manager that runs {__version__}"
         ) from error
 
 
@@ -95,13 +95,13 @@ def _check(arguments: argparse.Namespace) -> int:
 async def _status(client: Client, _: argparse.Namespace) -> int:
     status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
     print_table(("HOSTNAME", "ROLE", "VERSION", "FORMAT", "NEWEST"), map(_row, status.nodes))
-    print(f"\nThe cluster has format {status.format.text}.")
+    print(f"\nThe cluster uses store format {status.format.text}.")
     for obstacle in status.obstacles:
         print(f"  {obstacle}")
     if status.rises_to is not None:
         print(
-            f"`shoal upgrade finish` raises it to {status.rises_to.text};"
-            " after that no manager can go back."
+            f"`shoal upgrade finish` raises it to {status.rises_to.text}; after that,"
+            " managers cannot be downgraded."
         )
     return 0
 
@@ -127,7 +127,10 @@ async def _finish(client: Client, _: argparse.Namespace) -> int:
             status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
         except Unavailable:
             continue  # this manager's etcd member is restarting
-    print(f"The cluster has format {status.format.text}, the newest that all managers have.")
+    print(
+        f"The cluster uses store format {status.format.text}, the newest that all"
+        " managers support."
+    )
     return 0
 
 

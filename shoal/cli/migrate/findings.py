@@ -87,7 +87,7 @@ def object_obstacles(survey: Survey, needs: Needs) -> Iterator[str]:
     for name in needs.configs:
         there = survey.shoal.configs.get(name)
         if there and there.spec.data != survey.swarm.configs[name].spec.data:
-            yield f"Shoal has a config {name} with other content: remove it"
+            yield f"Shoal already has a config {name} with different content: remove it"
 
 
 def _of_service(survey: Survey, member: Member) -> Iterator[str]:
@@ -96,7 +96,7 @@ def _of_service(survey: Survey, member: Member) -> Iterator[str]:
     except ClusterError as error:
         yield str(error)
     if member.name in survey.shoal.services and not member.is_copied:
-        yield "Shoal has a service of that name: remove one of the two"
+        yield "Shoal already has a service with that name: remove one of the two"
     for other in survey.shoal.services.values():
         for port in member.progress.ports if other.name != member.name else ():
             theirs = other.endpoint.ports
@@ -105,7 +105,9 @@ def _of_service(survey: Survey, member: Member) -> Iterator[str]:
             if number and (number, protocol) in {
                 (p.published_port, protocol_of(p)) for p in theirs
             }:
-                yield f"Shoal's service {other.name} has port {number}/{protocol}: free it"
+                yield (
+                    f"Shoal's service {other.name} publishes port {number}/{protocol}: free it"
+                )
 
 
 def _of_placement(survey: Survey, member: Member) -> Iterator[str]:

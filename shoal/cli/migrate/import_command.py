@@ -180,7 +180,7 @@ async def _agreed(arguments: argparse.Namespace, obstacles: Sequence[str]) -> bo
     if obstacles:
         if is_wanted:
             raise FailedPrecondition(f"nothing was changed: {printable(obstacles[0])}")
-        print("Nothing was changed. Solve each PROBLEM, then repeat the command.")
+        print("Nothing was changed. Fix each PROBLEM, then run the command again.")
         return False
     if is_wanted or (not arguments.dry_run and sys.stdin.isatty() and await _asked()):
         return True

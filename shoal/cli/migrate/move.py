@@ -105,7 +105,7 @@ class Mover(Struct, frozen=True, kw_only=True):
             print(f"shoal: {error}", file=sys.stderr, flush=True)
             await self._undo(group)
             raise WentBack(
-                f"{', '.join(group.names)} went back to the Swarm; use --stay to leave"
+                f"{', '.join(group.names)} rolled back to the Swarm; use --stay to leave"
                 " failed services in Shoal for debugging"
             ) from error
         await services.set_phase(swarm, pending, Phase.MOVED)

@@ -94,7 +94,9 @@ def return_rows(plan: Return) -> Iterator[Row]:
         )
         yield "service", f"{member.name}, with the spec that it had in the Swarm{rules}"
     for copy in plan.group.copied:
-        files = "replaced by Shoal's" if copy in plan.sources else "WITHOUT what Shoal wrote"
+        files = (
+            "replaced by Shoal's" if copy in plan.sources else "WITHOUT changes made in Shoal"
+        )
         yield "volume", f"{title_of(plan.survey, copy).removeprefix('volume ')}, {files}"
     for copy, host in extra_copies(plan.group):
         title = title_of(plan.survey, replace(copy, node=host)).removeprefix("volume ")

@@ -71,7 +71,7 @@ async def _find_sources(clusters: Clusters, plan: Return) -> None:
                         f"Shoal's container {user.name} uses {source.title}: stop it"
                     )
         except ClusterError as error:
-            plan.obstacles.append(f"{error}; --discard goes back to the Swarm's own files")
+            plan.obstacles.append(f"{error}; use --discard to return to the Swarm's old data")
 
 
 async def _source(

@@ -79,7 +79,7 @@ async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
         if not what:
             return
         if monotonic() - begun > seconds:
-            raise Unavailable(f"gave up waiting for {printable(what)}")
+            raise Unavailable(f"timed out waiting for {printable(what)}")
         if monotonic() - begun > _QUIET_SECONDS and what not in said:
             print(f"Waiting for {printable(what)}", flush=True)
             said.add(what)

@@ -54,7 +54,7 @@ async def target_obstacles(
         if use.users:
             yield f"Shoal's container {use.users[0].name} uses {volume.title}: stop it"
         elif use.has_files and not force and copy not in agreed:
-            yield f"Shoal's {volume.title} has files: add --force to replace them"
+            yield f"Shoal's {volume.title} is not empty: add --force to replace its files"
         for place in await places_of(clusters.shoal, volume.name):
             if (volume.name, place.node_id) not in targets:
                 yield (

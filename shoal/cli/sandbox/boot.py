@@ -31,7 +31,7 @@ def program(name: str) -> str:
     own_bin = Path(sys.executable).parent
     found = shutil.which(name, path=f"{own_bin}:{os.environ.get('PATH', os.defpath)}")
     if found is None:
-        raise NotFound(f"there is no `{name}` on this machine; ./scripts/install brings it")
+        raise NotFound(f"`{name}` is not installed on this machine; run ./scripts/install")
     return found
 
 

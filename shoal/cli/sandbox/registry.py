@@ -74,7 +74,7 @@ class Registry:
             return None
         except msgspec.DecodeError as error:
             raise Internal(
-                f"{path} cannot be read ({error}); it was written by hand"
+                f"{path} cannot be read ({error}); it may have been edited by hand"
             ) from error
         return msgspec.structs.replace(plan, base=self.base)
 

@@ -36,7 +36,7 @@ async def await_answer(
         await asyncio.sleep(min(0.2 + (monotonic() - began) / 10, 2))
     if failed:
         display.update(Progress(kind="address", name=service.name, state="Error", failed=True))
-        return f"runs, but has not answered within {seconds:g} s: {_describe(failed)}"
+        return f"is running, but did not respond within {seconds:g} s: {_describe(failed)}"
     if doubts:
         display.note(f"{service.name}: {_describe(doubts)}")
     if hosts := {
@@ -45,7 +45,7 @@ async def await_answer(
         detail = f"on {counted(len(hosts), 'node')}"
         display.update(
             Progress(
-                kind="address", name=service.name, state="Answers", detail=detail, done=True
+                kind="address", name=service.name, state="Reachable", detail=detail, done=True
             )
         )
     return ""

@@ -52,9 +52,9 @@ async def ensure_ingress(
         return None
     if status.configured:
         raise FailedPrecondition(
-            "the ingress was switched off, so domains are unreachable: run shoal ingress on"
+            "the ingress was turned off, so domains are unreachable: run shoal ingress on"
         )
-    display.note("Switching the ingress on: it uses ports 80 and 443 of every node.")
+    display.note("Enabling the ingress: it uses ports 80 and 443 on every node.")
     display.update(Progress(kind="ingress", name="", state="Starting"))
     status = await switch_on(cluster, IngressSpec(email=email))
     display.update(Progress(kind="ingress", name="", state="Running", done=True))
@@ -87,7 +87,7 @@ async def await_certificates(
         await asyncio.sleep(0.5)
     for each in certificates:
         if each.state != CertificateState.READY or each.source == Source.CLUSTER:
-            display.note(f"Certificate of {each.name}: {each.message or each.state}")
+            display.note(f"Certificate for {each.name}: {each.message or each.state}")
     if any(certificate.source == Source.CLUSTER for certificate in certificates):
         display.note("Browsers warn unless they trust the cluster's CA: shoal ingress ca")
 

@@ -10,7 +10,7 @@ from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
 from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import ServiceFailure, ServiceStatus, Verdict
 
-_ADVICE = "Does it listen on 0.0.0.0, at the port that the project or the image names?"
+_ADVICE = "Check that it listens on 0.0.0.0, on the port set in the project or the image."
 
 
 async def verify(
@@ -33,9 +33,9 @@ async def verify(
         return verdict
     if verdict.changed:  # so that later rollbacks skip it
         await cluster.mark_failed(app, version)
-    summary = f"{app} does not answer, and was not rolled back"
+    summary = f"{app} does not respond, and was not rolled back"
     if version > 1:
-        summary += f"; `shoal rollback {app}` does that"
+        summary += f"; run `shoal rollback {app}` to roll back"
     return replace(verdict, succeeded=False, summary=summary, failures=failures)
 
 

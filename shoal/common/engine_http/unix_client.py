@@ -73,7 +73,7 @@ class UnixClient(Client):
                 was_read = not isinstance(error, RequestUnread)
                 if was_read and not is_read_only:
                     raise Unavailable(
-                        f"{self._server} closed the connection before it answered, and the"
+                        f"{self._server} closed the connection before it responded, and the"
                         " change may have happened; check the object before you try again"
                     ) from error
                 is_late = idle is None and monotonic() >= began + self._wait_seconds
@@ -137,7 +137,7 @@ class _IdleConnection(asyncio.Protocol):
 
 def no_answer(server: str) -> Unavailable:
     """Return the error for a server that is down."""
-    return Unavailable(f"{server} does not answer; try again in a moment", retry_after=1)
+    return Unavailable(f"{server} does not respond; try again in a moment", retry_after=1)
 
 
 async def connect_with_retries(

@@ -137,7 +137,7 @@ def failure_reason(error: Exception) -> str:
     """Describe a connection failure in Go's wording, which users search for."""
     match error:
         case TimeoutError():
-            return "it does not answer in time"
+            return "it did not respond in time"
         case aiohttp.ClientConnectorCertificateError():
             return f"x509: {error.certificate_error}"
         case aiohttp.ClientConnectorSSLError() if "WRONG_VERSION" in str(error):

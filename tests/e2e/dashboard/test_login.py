@@ -47,7 +47,10 @@ def test_user_is_added_signs_in_at_any_manager_and_is_removed(
     )
     guest.expect_errors("status of 401|WebSocket")
     guest.page.get_by_label("Username").fill("guest")
-    for password, text in (("wrong", "is wrong"), ("correct horse", "but not secrets")):
+    for password, text in (
+        ("wrong", "wrong user name or password"),
+        ("correct horse", "but not secrets"),
+    ):
         guest.page.get_by_label("Password").fill(password)
         guest.press("Sign in")
         expect(guest.main).to_contain_text(text)

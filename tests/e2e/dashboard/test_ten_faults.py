@@ -193,6 +193,6 @@ def test_full_disk_is_cleaned_up_and_dead_node_is_removed(
         hosts.sandbox("kill", "w1")
         hosts.leave_free((25 << 20) * managers)
         screen.press(screen.await_problem("The disk of m1 is"), "Remove unused images")
-        screen.press(screen.await_problem("Host w1 is down"), "Remove the host")
+        screen.press(screen.await_problem("Host w1 is down"), "Remove the node")
         expect(dashboard.main).to_contain_text("No problems")
         dashboard.page.close()

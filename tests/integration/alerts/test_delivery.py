@@ -94,7 +94,7 @@ async def test_ntfy_gets_the_last_lines_and_the_link_within_its_limit() -> None:
 async def test_http_error_is_reported_without_the_url(status: int) -> None:
     with http_receiver() as server:
         server.status = status
-        with pytest.raises(Unavailable, match=f"^it answers with status {status}[^/]*$"):
+        with pytest.raises(Unavailable, match=f"^it returned status {status}[^/]*$"):
             await send("heartbeat", f"{server.url}/t0ken")
     assert [request.method for request in server.requests] == ["GET"]
 
@@ -179,7 +179,7 @@ async def test_receiver_error_is_shown_without_credentials(
         server.status, server.body = status, body
         with pytest.raises(Unavailable) as failure:
             await send(kind, f"{server.url}/bot1:t0ken?sig=s3cret&chat_id=7")
-    assert str(failure.value) == f"it answers with status {status}: {reason}"
+    assert str(failure.value) == f"it returned status {status}: {reason}"
 
 
 async def test_closed_port_is_reported_as_connection_refused() -> None:

@@ -191,8 +191,8 @@ async def test_nothing_is_ordered_until_every_node_serves_challenge(
     ("label", "host", "problem"),
     [
         ("", "silent", "dial tcp"),
-        ("", "taken", "another server answers"),
-        ("edge=true", "misleading", "another server answers"),
+        ("", "taken", "another server responds"),
+        ("edge=true", "misleading", "another server responds"),
         ("edge=true", "silent", ""),
         ("edge=true", "taken", ""),
         ("", "down", ""),
@@ -310,7 +310,7 @@ async def test_neither_users_nor_new_leaders_cause_five_failures_in_an_hour(
         next_try = await leader.failed(NAME, 4)
     assert "404" in leader.status(NAME).message
     assert next_try > began + HOUR
-    with pytest.raises(Conflict, match="limits allow no try"):
+    with pytest.raises(Conflict, match="limits allow no retry"):
         await retry(NAME)
     leader.hides_from_authority = False
     async with leader.leading():

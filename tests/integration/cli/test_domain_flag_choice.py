@@ -26,5 +26,5 @@ def test_only_built_service_with_expose_is_chosen(tmp_path: Path) -> None:
     files = {"Dockerfile": _DOCKERFILE, "compose.yaml": _COMPOSE % "worker"}
     assert parse_domain_flags(project_of(tmp_path, files), ["a.test"], ()) == {"app": "a.test"}
     both = project_of(tmp_path, {"compose.yaml": _COMPOSE % "server"})
-    with pytest.raises(InvalidArgument, match=r"which service .*app, jobs, db"):
+    with pytest.raises(InvalidArgument, match=r"several services .*app, jobs, db"):
         parse_domain_flags(both, ["a.test"], ())

@@ -87,5 +87,5 @@ async def test_ingress_is_not_enabled_unless_requested(client: Client, router: R
     own_proxy = ServiceSpec(name="a", labels=labels)
     assert await ensure_ingress(RemoteCluster(client), [own_proxy], "", PlainDisplay()) is None
     named = ServiceSpec(name="a", labels={DOMAIN_LABEL: "a.test"})
-    with pytest.raises(FailedPrecondition, match="was switched off"):
+    with pytest.raises(FailedPrecondition, match="was turned off"):
         await ensure_ingress(RemoteCluster(client), [named], "", PlainDisplay())

@@ -187,7 +187,7 @@ async def test_edits_requiring_project_directory_are_rejected(cluster: AppCluste
     ):
         with pytest.raises(InvalidArgument, match=said):
             shop.edit(old, new)
-    assert "nothing is built" in shop.edit("context: .", "context: web").target.app.notices[0]
+    assert "but not built" in shop.edit("context: .", "context: web").target.app.notices[0]
 
 
 @simulated

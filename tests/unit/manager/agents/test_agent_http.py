@@ -235,7 +235,7 @@ async def test_container_requests_are_forwarded_to_their_node(tmp_path: Path) ->
         status, answer = await client.ask("GET", "/containers/none/json")
         assert (status, answer["message"]) == (
             404,
-            "No such container: none (no answer from m2)",
+            "No such container: none (no response from m2)",
         )
         for hostile in ("%ff%fe", "x%0d%0aX-Y:%20z", "a%20b", "%00"):
             status, answer = await client.ask("GET", f"/containers/{hostile}/json")
@@ -256,7 +256,10 @@ async def test_container_search_awaits_slow_node_and_names_unreachable_ones(
         assert await client.get(f"/containers/{PLAIN}/json") == {"Id": PLAIN}
         manager.agents.sockets.clear()
         status, answer = await client.ask("GET", "/containers/db/json")
-    assert (status, answer["message"]) == (404, "No such container: db (no answer from m2, w1)")
+    assert (status, answer["message"]) == (
+        404,
+        "No such container: db (no response from m2, w1)",
+    )
 
 
 async def test_connection_is_kept_alive_after_forwarded_response(tmp_path: Path) -> None:

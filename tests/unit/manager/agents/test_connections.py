@@ -17,7 +17,7 @@ async def test_handshake_with_busy_agent_times_out() -> None:
     began = loop.time()
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
-        pytest.raises(Unavailable, match="node w1 does not answer: timed out"),
+        pytest.raises(Unavailable, match="node w1 does not respond: timed out"),
     ):
         await connect_to_agent(NodeID("id"), "w1", listener.getsockname(), context)
     assert loop.time() - began >= HANDSHAKE_SECONDS

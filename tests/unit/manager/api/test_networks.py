@@ -245,7 +245,7 @@ async def test_bridge_network_is_accepted_unless_combined_with_internal(tmp_path
         both = {**service_on("bridge"), "Name": "both"}
         both["TaskTemplate"]["Networks"].append({"Target": "closed"})
         status, answer = await client.ask("POST", "/services/create", both)
-        assert (status, "as a way out" in answer["message"]) == (501, True)
+        assert (status, "for a default route" in answer["message"]) == (501, True)
 
 
 async def test_host_network_rejects_port_mapping_aliases_and_other_networks(
@@ -261,14 +261,14 @@ async def test_host_network_rejects_port_mapping_aliases_and_other_networks(
                 {"EndpointSpec": {"Ports": [{**port, "PublishMode": "host"}]}},
                 "published=80,target=80,mode=host",
             ),
-            (service_on({"Target": "host", "Aliases": ["a"]}), "no names on the network host"),
+            (service_on({"Target": "host", "Aliases": ["a"]}), "aliases are not supported"),
         ):
             status, answer = await client.ask("POST", "/services/create", {**spec, **changed})
             assert (status, sentence in answer["message"]) == (400, True)
         both = service_on("host")
         both["TaskTemplate"]["Networks"].append({"Target": "back"})
         status, answer = await client.ask("POST", "/services/create", both)
-        assert (status, "goes with no other network" in answer["message"]) == (400, True)
+        assert (status, "cannot be combined with other" in answer["message"]) == (400, True)
 
 
 async def test_service_update_changes_networks_and_virtual_ips(tmp_path: Path) -> None:

@@ -32,7 +32,7 @@ async def test_repeated_deploy_writes_nothing(shop: AppCluster) -> None:
     revision = shop.memory.revision
     again = await shop.deploy(document)
     assert (again.succeeded, again.changed) == (True, False)
-    assert again.summary == "nothing changed: shop runs as version 1"
+    assert again.summary == "No changes: shop is at version 1"
     assert shop.memory.revision == revision
 
 
@@ -145,7 +145,7 @@ async def test_repeated_request_finishes_interrupted_deploy(shop: AppCluster) ->
             async with asyncio.timeout(seconds):
                 await shop.deploy(document)
         verdict = await shop.deploy(document)
-        assert verdict.summary == f"shop runs as version {number}"
+        assert verdict.summary == f"Deployed shop version {number}"
         assert shop.running("web").isdisjoint(before)
         assert shop.service("web").spec.task_template.force_update == number - 1
     assert set(shop.versions().values()) == {"deployed"}
@@ -197,7 +197,7 @@ async def test_pull_policy_decides_fallback_when_registry_is_down(shop: AppClust
     assert (shop.running("a") == a, shop.running("b") == b) == (False, True)
     shop.release = None
     assert not (await shop.deploy(document)).changed
-    assert "service a gets the image a:latest that the cluster has" in shop.notices
+    assert "service a uses the cluster's copy of a:latest" in shop.notices
     for refused in (project(a="a:2"), project(a={"image": "a", "pull_policy": "always"})):
         with pytest.raises(InvalidArgument, match=r"service a: image a.*connection refused"):
             await shop.deploy(refused)

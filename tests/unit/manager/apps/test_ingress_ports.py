@@ -127,7 +127,7 @@ async def test_running_app_gets_a_domain_and_keeps_it_in_a_rollback(shop: AppClu
     await shop.deploy(project(web=web(port(80, 80), image="old")))
     with_domain = project(web=web(port(80, 8000), domain="a.test", image="new"))
     deployer = Caller(kind=CallerKind.PERSON, name="ci", role="deployer")
-    with acting_as(deployer), pytest.raises(InvalidArgument, match="Only an admin can switch"):
+    with acting_as(deployer), pytest.raises(InvalidArgument, match="Only an admin can turn"):
         await shop.plan(with_domain)
     assert (await shop.deploy(with_domain)).succeeded
     await switch_on(shop)

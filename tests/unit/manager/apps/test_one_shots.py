@@ -36,7 +36,7 @@ async def test_service_that_exits_with_0_becomes_a_job_and_runs_once(
     assert mode_of(cluster.service("seed").spec) is Mode.REPLICATED_JOB
 
     await asyncio.sleep(60)
-    assert (await cluster.deploy(SHOP)).summary == "nothing changed: shop runs as version 1"
+    assert (await cluster.deploy(SHOP)).summary == "No changes: shop is at version 1"
     assert not cluster.notices
     assert task_states(cluster, "seed") == [TaskState.COMPLETE]
     assert states(cluster) == {"seed": "completed", "web": "running"}

@@ -127,7 +127,7 @@ async def test_volume_on_unreachable_node_counts_as_written(shop: AppCluster) ->
     assert not (await app.send(request)).changed
     await shop.remover.remove()
     app.states["shop_data"] = None
-    with pytest.raises(InvalidArgument, match="not known whether it holds data"):
+    with pytest.raises(InvalidArgument, match="cannot check it for data"):
         await app.plan(DATA)
 
 
@@ -143,7 +143,7 @@ async def test_file_images_missing_from_nodes_are_uploaded_again(shop: AppCluste
     stale = await app.request(document, upload=True)
     app.images.remove(app.mounts("web")["/s"].source)
     app.states["shop_data"] = SeedState()
-    with pytest.raises(InvalidArgument, match=r"lacks the files of \./data, \./site"):
+    with pytest.raises(InvalidArgument, match=r"does not have the files of \./data, \./site"):
         await app.send(stale)
     assert (await app.plan(document)).risks
     assert (await app.deploy(document)).changed

@@ -28,7 +28,7 @@ async def test_failed_update_is_rolled_back(shop: AppCluster) -> None:
     assert [(failure.message, failure.rolled_back) for failure in verdict.failures] == [
         (EXIT, True)
     ] * 2
-    assert verdict.failures[0].outcome.endswith("was rolled back: 1 of 1 tasks run")
+    assert verdict.failures[0].outcome.endswith("was rolled back: 1 of 1 tasks running")
     assert verdict.summary.endswith("the app is at version 1")
     assert not (await shop.deploy(project(web="web"))).changed
     assert shop.versions() == {1: "deployed", 2: "failed"}
@@ -127,7 +127,7 @@ async def test_deploy_survives_short_store_outage_and_resumes_after_long(
             await asyncio.sleep(seconds)
             shop.manager.kv.reachable = True
         assert deploy.result().succeeded == succeeds
-        assert ("the same command continues it" in deploy.result().summary) != succeeds
+        assert ("run the command again to continue" in deploy.result().summary) != succeeds
         await asyncio.sleep(30)
         assert (await shop.deploy(document)).succeeded
     assert shop.versions() == {1: "deployed", 2: "deployed"}

@@ -38,7 +38,7 @@ async def test_ten_versions_keep_their_secrets_and_images(shop: AppCluster) -> N
         await shop.rollback(2)
     assert (
         await shop.rollback(3)
-    ).summary == "shop runs as version 13, which is version 3 again"
+    ).summary == "Deployed shop version 13 (rollback to version 3)"
     assert shop.service("web").spec == specs[3]
     before = shop.running("web")
     await shop.deploy(release(3))
@@ -79,7 +79,7 @@ async def test_rollback_restores_services_and_networks_in_order(shop: AppCluster
         async with asyncio.timeout(10):
             await shop.rollback()
     assert shop.images() == {"db": "slow"}
-    assert (await shop.rollback()).summary == "shop runs as version 3, which is version 1 again"
+    assert (await shop.rollback()).summary == "Deployed shop version 3 (rollback to version 1)"
     assert shop.images() == {"db": "slow", "app": "app"}
     assert "leaves volumes alone: the data in shop_data" in shop.notices
 

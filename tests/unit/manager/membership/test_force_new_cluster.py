@@ -38,7 +38,7 @@ def test_only_this_manager_remains_and_other_state_is_kept() -> None:
         "m2": ("worker", "worker", None),
     }
     assert (nodes["m2"].state, nodes["m2"].down_since) == (NodeState.DOWN, at(9))
-    assert "forced anew without" in nodes["m2"].message
+    assert "--force-new-cluster without" in nodes["m2"].message
     assert nodes["m2"].spec == NodeSpec(
         role="worker", availability="drain", labels={"disk": "ssd"}
     )

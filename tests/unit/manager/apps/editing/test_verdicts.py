@@ -63,7 +63,7 @@ async def test_edit_fails_if_ingress_was_turned_off(client: Client) -> None:
     shown = await preview(client, WEB, "replicas: 0", DOMAIN)
     await send(client, shown)
     found = await verdict(client, shown["Verify"])
-    assert (found["Succeeded"], "was switched off" in found["Summary"]) == (False, True)
+    assert (found["Succeeded"], "was turned off" in found["Summary"]) == (False, True)
     assert not (await client.get("/shoal/v1/ingress"))["On"]
 
 

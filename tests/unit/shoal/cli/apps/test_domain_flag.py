@@ -58,7 +58,7 @@ def test_explicit_service_overrides_the_guess() -> None:
 @pytest.mark.parametrize(
     ("flag", "sentence"),
     [
-        ("a.test", "gets the domain .app, db.: use --domain SERVICE=a.test"),
+        ("a.test", "get the domain .app, db.: use --domain SERVICE=a.test"),
         ("wbe=a.test", "no service wbe, only app, db"),
         ("app=https://a.test", "looks like a URL"),
         ("", "use DOMAIN"),

@@ -188,7 +188,7 @@ def test_clock_skew_and_certificate_dates_are_checked() -> None:
     assert clock.judge_skew("a", timedelta(seconds=1.9)).level is Level.OK
     late = clock.judge_skew("a", timedelta(seconds=30))
     assert late.level is Level.WARNING
-    assert "30 s behind that of manager a" in late.says
+    assert "30 s behind manager a" in late.says
     assert clock.judge_skew("a", timedelta(seconds=-90)).level is Level.PROBLEM
     day = timedelta(days=1)
     assert clock.judge_dates(NOW - day, NOW + day, NOW).level is Level.OK

@@ -17,7 +17,7 @@ def test_lost_full_size_packets_are_a_problem() -> None:
     assert underlay.judge_path(PEER, 1500, answers=True, full=True).level is Level.OK
     lost = underlay.judge_path(PEER, 1500, answers=True, full=False)
     assert lost.level is Level.PROBLEM
-    assert "1500 bytes do not pass" in lost.says
+    assert "1500 bytes are dropped" in lost.says
     silent = underlay.judge_path(PEER, 1500, answers=False, full=False)
     assert silent.level is Level.WARNING
 
@@ -26,7 +26,7 @@ def test_blocked_vxlan_is_distinguished_from_offline_host() -> None:
     assert underlay.judge_tunnel(PEER, 4789, through=True, plainly=True).level is Level.OK
     closed = underlay.judge_tunnel(PEER, 4789, through=False, plainly=True)
     assert closed.level is Level.PROBLEM
-    assert "192.0.2.2 answers, but not through VXLAN (UDP port 4789)" in closed.says
+    assert "192.0.2.2 responds, but not through VXLAN (UDP port 4789)" in closed.says
     off = underlay.judge_tunnel(PEER, 4789, through=False, plainly=False)
     assert off.level is Level.WARNING
 
@@ -36,7 +36,7 @@ def test_peer_without_handshake_is_reported() -> None:
     last = {"key1=": "1767225600", "key2=": "0"}
     said = list(underlay.judge_handshakes(endpoints, last))
     assert [finding.level for finding in said] == [Level.OK, Level.PROBLEM]
-    assert said[1].says.startswith("192.0.2.3 has never answered")
+    assert said[1].says.startswith("192.0.2.3 has never completed")
     assert "UDP port 51821" in said[1].helps
 
 

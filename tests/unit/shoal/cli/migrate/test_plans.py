@@ -163,7 +163,7 @@ def test_plan_reports_obstacles_that_would_lose_data() -> None:
         (replace(both, successors={}), "has no node in Shoal"),
         (replace(both, engines={}), "add --from ssh://root@b"),
         (replace(both, engines=busy), "container cron uses volume data on a"),
-        (replace(both, shoal=replace(both.shoal, services={"db": db})), "of that name"),
+        (replace(both, shoal=replace(both.shoal, services={"db": db})), "with that name"),
         (survey_of(service("db", volume="data", rule="node.role==manager")), "does not meet"),
         (
             survey_of(service("db", volume="v{{.Task.Slot}}"), tasks=(task("a", 2),)),

@@ -151,7 +151,7 @@ async def test_server_errors_keep_their_type_and_fields(door: RunningListener) -
         await join(door.manager, token, NEWCOMER, new_key_pem())
     assert late.value.retry_after == 2.5
     door.backend.error = ZeroDivisionError("secret")
-    with pytest.raises(Internal, match="its log says why"):
+    with pytest.raises(Internal, match="see the manager's log"):
         await join(door.manager, token, NEWCOMER, new_key_pem())
     with pytest.raises(InvalidArgument, match="SWMTKN-1-"):
         await join(door.manager, "token", NEWCOMER, new_key_pem())
