@@ -1,4 +1,4 @@
-"""Pebble, Let's Encrypt's ACME server for tests, with a name server that only it asks."""
+"""Pebble, Let's Encrypt's ACME server for tests, with its own DNS server."""
 
 import json
 import socket
@@ -68,11 +68,11 @@ class Pebble:
         (self._place / "pebble.log").write_text("")
 
     def count(self, event: str) -> int:
-        """Count how often something has happened so far: `ORDERS`, `ACCOUNTS`, `ISSUED`."""
+        """Count the log events of one kind: `ORDERS`, `ACCOUNTS` or `ISSUED`."""
         return (self._place / "pebble.log").read_text().count(event)
 
     def root(self) -> str:
-        """Return the root of the certificates that it issues."""
+        """Return the root certificate of Pebble's CA."""
         trust = public_tls_context(str(self.ca_file))
         with closing(HTTPSConnection(self._address, _MANAGEMENT, context=trust)) as connection:
             connection.request("GET", "/roots/0")

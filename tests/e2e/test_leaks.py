@@ -96,10 +96,10 @@ def _round(cluster: Cluster, number: int, replicas: int, runs: int, *, kill: boo
     With `kill`, one agent is killed while containers start, the other while they stop.
     """
     names = [f"n{number}-{index}" for index in range(NETWORKS)]
-    for each, name in enumerate(names):
-        flags = ["--subnet", f"10.66.{each}.0/27", "--attachable"]
-        flags += ["--opt", "encrypted"] if each == 1 else []
-        flags += ["--ipv6"] if each == 2 else []
+    for index, name in enumerate(names):
+        flags = ["--subnet", f"10.66.{index}.0/27", "--attachable"]
+        flags += ["--opt", "encrypted"] if index == 1 else []
+        flags += ["--ipv6"] if index == 2 else []
         cluster.docker("m1", "network", "create", "-d", "overlay", *flags, name)
     for index, name in enumerate(names):
         flags = ["--network", KEPT, "-p", "8500:80", "-p", "8600:81/udp"] if index == 0 else []

@@ -1,4 +1,4 @@
-"""Binds of the project's folder, from `shoal deploy` on a manager to a task on a worker."""
+"""Bind mounts of project files, from `shoal deploy` on a manager to a worker's task."""
 
 import json
 import os
@@ -88,7 +88,7 @@ def folder(cluster: Cluster, tmp_path: Path) -> Iterator[Folder]:
         eventually(remove, lambda done: done.returncode == 0)
 
 
-def test_project_files_travel_and_the_apps_writes_survive(folder: Folder) -> None:
+def test_project_files_are_uploaded_and_app_writes_survive_deploys(folder: Folder) -> None:
     binds = ("./init:/init:ro", "./empty:/empty:ro", "./site:/site", "./state.json:/state")
     folder.write(web=service(*binds, "./missing:/missing"))
     files = {"init/run": "1", "empty": "", "site/a": "1", "site/b": "1", "state.json": "1"}
@@ -118,7 +118,9 @@ def test_project_files_travel_and_the_apps_writes_survive(folder: Folder) -> Non
     assert folder.run(show).split() == ["/init/run:1", "/site/a:1", *kept]
 
 
-def test_data_of_a_stopped_container_comes_along(cluster: Cluster, folder: Folder) -> None:
+def test_data_of_a_stopped_container_is_copied_into_the_app(
+    cluster: Cluster, folder: Folder
+) -> None:
     folder.write(web=service("./data:/data"))
     data = folder.path / "data"
     data.mkdir()

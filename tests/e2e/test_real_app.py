@@ -107,7 +107,7 @@ class App:
         assert not failures, output + self.shoal("logs", "--all", "--tail=20", "notes")
 
     def check(self, version: int) -> None:
-        """The app runs in this version, has every note, and takes another."""
+        """Check that the app runs this version, has all notes and accepts a new one."""
         assert (self.ask("/"), self.ask("/proxy")) == (f"web {version}", f"proxy {version}")
         assert self.add_note() == ""
         stored = json.loads(self.ask("/notes"))
@@ -118,7 +118,7 @@ class App:
         return node
 
     def data(self) -> dict[Path, tuple[int, ...]]:
-        """Return what shows any change to the folder's data."""
+        """Return the ctime and size of every data file, to detect changes."""
         paths = [*(self.folder / "data").rglob("*"), *(self.folder / "uploads").rglob("*")]
         return {path: (path.stat().st_ctime_ns, path.stat().st_size) for path in paths}
 
@@ -188,7 +188,7 @@ def change_and_roll_back(app: App) -> None:
 
 
 def move(app: App) -> None:
-    """After the move, a deploy still updates the project's files and spares the app's."""
+    """After the move, a deploy updates project files and keeps the app's data."""
     target = "w2" if app.node_of("db") == "w1" else "w1"
     for volume in ("notes_data", "notes_uploads", "notes_nginx.conf"):
         app.shoal("volume", "move", volume, "--to", target)

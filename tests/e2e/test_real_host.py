@@ -1,7 +1,7 @@
-"""A host as on a real machine: its default directories and ports, no flag but its prefix.
+"""A host as on a real machine: default directories and ports, only an instance prefix.
 
-It runs in mount and network namespaces of the test's own, with an empty /var/lib and /run:
-nothing of the machine is seen or touched.
+It runs in private mount and network namespaces with an empty /var/lib and /run, isolated from
+the machine.
 """
 
 import json
@@ -34,7 +34,7 @@ ip address add 192.0.2.10/24 dev eth0 && ip address add 198.51.100.10/24 dev eth
 
 
 class Machine:
-    """Holds the namespaces; the host in them can be started and stopped."""
+    """Holds the namespaces, and starts and stops the host in them."""
 
     def __init__(self, log: Path) -> None:
         self._log = log
@@ -64,7 +64,7 @@ class Machine:
             systemd.settimeout(60)
             env = {**os.environ, "NOTIFY_SOCKET": str(self._notified)}
             self._host = subprocess.Popen(self.inside(*shoal), cwd=ROOT, stderr=log, env=env)
-            while systemd.recv(100) != b"READY=1":  # what it says first is of its sockets
+            while systemd.recv(100) != b"READY=1":  # earlier messages are about sockets
                 pass
         assert "Server" in self.docker("version")
 
@@ -74,7 +74,7 @@ class Machine:
             assert self._host.wait(40) == 0
 
     def docker(self, *words: str) -> str:
-        """Output and errors of the stock CLI."""
+        """Run the Docker CLI and return stdout and stderr."""
         return self.run("docker", "-H", "unix:///run/shoal/docker.sock", *words).stdout
 
     def run(self, *words: str) -> subprocess.CompletedProcess[str]:
@@ -105,7 +105,7 @@ def machine(images: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         made.end()
 
 
-def test_init_asks_which_of_two_addresses_it_shall_be(machine: Machine) -> None:
+def test_init_needs_valid_advertise_addr_with_two_interfaces(machine: Machine) -> None:
     said = machine.docker("swarm", "init")
     assert (
         "could not choose an IP address to advertise since this system has multiple addresses "
@@ -122,7 +122,7 @@ def test_init_asks_which_of_two_addresses_it_shall_be(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize("port", [2377, 2378, 2384, 7946])
-def test_a_taken_port_is_named(machine: Machine, port: int) -> None:
+def test_init_and_doctor_report_a_port_in_use(machine: Machine, port: int) -> None:
     script = (
         f"import socket; s = socket.create_server(('', {port})); print(1, flush=True); input()"
     )
@@ -159,7 +159,7 @@ def test_a_service_outlives_the_daemons(machine: Machine) -> None:
     eventually(lambda: machine.docker(*replicas).strip(), lambda said: said == "2/2")
 
 
-def test_what_a_host_says_of_itself_is_where_tasks_are_placed_by(machine: Machine) -> None:
+def test_placement_uses_engine_labels_and_generic_resources(machine: Machine) -> None:
     wanted = ("--constraint", "engine.labels.disk==ssd", "--generic-resource")
     for name, claim in (("fits", "gpu=1"), ("waits", "gpu=3")):
         machine.docker("service", "create", "-d", "--name", name, *wanted, claim,
@@ -174,13 +174,13 @@ def test_what_a_host_says_of_itself_is_where_tasks_are_placed_by(machine: Machin
     machine.docker("service", "rm", "fits", "waits")
 
 
-def test_the_doctor_finds_nothing_wrong(machine: Machine) -> None:
+def test_doctor_passes_on_a_healthy_host(machine: Machine) -> None:
     doctor = machine.run(sys.executable, "-m", "shoal.cli", "doctor", "--json")
     told = json.loads(doctor.stdout)
-    problems = [each for each in told["findings"] if each["level"] == "problem"]
+    problems = [finding for finding in told["findings"] if finding["level"] == "problem"]
     assert problems == []
     assert doctor.returncode == 0
-    said = " ".join(each["says"] for each in told["findings"])
+    said = " ".join(finding["says"] for finding in told["findings"])
     assert "port 2377/tcp (managers' gRPC) is held by this host's manager" in said
     assert "the clock is in sync with manager 192.0.2.10:2377" in said
     assert "the node's certificate is valid until" in said

@@ -1,4 +1,4 @@
-"""Two hosts as providers rent them: a VPN with a small MTU that comes up late, and NAT."""
+"""Two typical rented servers: a VPN with a small MTU that comes up late, and NAT."""
 
 import os
 import subprocess
@@ -56,7 +56,7 @@ def join(cluster: Cluster, manager: str, *flags: str, address: str = VPN["w1"]) 
 
 
 def deploy_web(cluster: Cluster, host: str) -> None:
-    """Start a service on one host, and wait until both answer on its published port."""
+    """Start a service on one host and wait until both serve its published port."""
     placed = ("--constraint", f"node.hostname=={host}", "-p", "8080:80")
     cluster.docker("m1", "service", "create", "-d", "--name", "web", *placed, "demo/web:1")
     await_web(cluster)
@@ -82,7 +82,7 @@ def test_host_waits_for_its_vpn_address_and_never_takes_the_public_one(
         servers.sandbox("start", host)
     assert node_address(servers, "w1") == VPN["w1"]
     run(servers, "m1", f"ip address add {VPN['m1']}/24 dev vpn")
-    run(servers, "w1", "ip address add 100.64.0.77/24 dev vpn")  # another lease
+    run(servers, "w1", "ip address add 100.64.0.77/24 dev vpn")  # a different DHCP lease
     form = ("node", "inspect", "-f", "{{.Status.Addr}} {{.Status.State}}", *HOSTS)
     eventually(
         lambda: servers.docker("m1", *form, check=False).splitlines(),
@@ -91,8 +91,8 @@ def test_host_waits_for_its_vpn_address_and_never_takes_the_public_one(
     await_web(servers)
 
 
-def test_manager_advertises_its_public_address_behind_one_to_one_nat(servers: Cluster) -> None:
-    """The translation is on the worker's side, so the manager cannot reach its own address."""
+def test_manager_advertises_its_public_ip_behind_one_to_one_nat(servers: Cluster) -> None:
+    """NAT is on the worker's side, so the manager cannot reach its public IP."""
     public, private = "100.64.0.99", VPN["m1"]
     for rule in (
         "add table ip provider",
@@ -130,7 +130,7 @@ def test_ipv6_address_needs_an_ipv4_data_path(servers: Cluster) -> None:
     eventually(lambda: servers.docker("m1", *status, check=False), lambda s: s == "reachable\n")
 
 
-def test_services_and_containers_fit_links_with_small_mtus(servers: Cluster) -> None:
+def test_networks_adapt_to_a_small_link_mtu(servers: Cluster) -> None:
     for host in HOSTS:
         run(servers, host, "ip link set vpn mtu 1280")
     servers.docker("m1", "swarm", "init", "--advertise-addr", "vpn")

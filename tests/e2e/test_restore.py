@@ -32,7 +32,7 @@ def create(hosts: Cluster, name: str, *flags: str) -> None:
 
 
 def await_replaced(hosts: Cluster, manager: str, service: str, before: dict[str, str]) -> None:
-    """Wait until as many other containers run on w1, and the manager knows it."""
+    """Wait until the containers on w1 are replaced and the manager reports it."""
     listing = ("ps", "-q", "--no-trunc", "--filter", f"name={service}.")
     eventually(
         lambda: set(hosts.docker("w1", *listing).split()),
@@ -75,7 +75,7 @@ def back_up_and_go_on(hosts: Cluster, file: Path) -> None:
         hosts.await_running("m1", service, 1)
 
 
-def test_no_container_of_an_unchanged_service_restarts(hosts: Cluster, tmp_path: Path) -> None:
+def test_restore_does_not_restart_unchanged_services(hosts: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "cluster.backup"
     back_up_and_go_on(hosts, file)
     said = shoal(hosts, "m1", "backup", "verify", str(file))
@@ -120,6 +120,6 @@ def test_no_container_of_an_unchanged_service_restarts(hosts: Cluster, tmp_path:
     script = ("sh", "-c", "ping -c1 tasks.untouched >/dev/null && cat /run/secrets/token")
     replicas = hosts.containers_on("w1", "replaced")
     eventually(
-        lambda: [hosts.run("w1", "exec", one, *script).stdout for one in replicas],
+        lambda: [hosts.run("w1", "exec", container, *script).stdout for container in replicas],
         lambda secrets: secrets == ["hunter2", "hunter2"],
     )

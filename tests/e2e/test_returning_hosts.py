@@ -1,4 +1,4 @@
-"""Hosts that come back to another world: expired certificates, another address."""
+"""Hosts that come back online with expired certificates or a new IP address."""
 
 import os
 import subprocess
@@ -13,12 +13,12 @@ from tests.e2e.cluster import Cluster, eventually
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 HOSTS = ("m1", "m2", "w1")
-PAST = "-120d"  # certificates are valid for 90
+PAST = "-120d"  # certificates are valid for 90 days
 
 
 @pytest.fixture
 def old(images: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    """Two managers and a worker that live four months ago."""
+    """Two managers and a worker whose clocks are set four months back."""
     found = Cluster(f"o{os.getpid() % 100000}")
     program = tmp_path / "shoal"
     shoal = Path(sys.executable).with_name("shoal")
@@ -44,7 +44,7 @@ def await_ready(cluster: Cluster) -> None:
 
 
 def move(cluster: Cluster, host: str, last: int) -> None:
-    """Give a host whose daemons are down another address, as DHCP would."""
+    """Change the IP address of a host whose daemons are down, as DHCP would."""
     before = cluster.hosts[host]["address"]
     now = f"{before.rpartition('.')[0]}.{last}"
     for change in (("del", before), ("add", now)):
@@ -53,7 +53,7 @@ def move(cluster: Cluster, host: str, last: int) -> None:
     cluster.hosts[host]["address"] = now
 
 
-def test_hosts_that_were_all_off_for_months_come_back(old: Cluster) -> None:
+def test_cluster_recovers_from_expired_certificates_and_new_ips(old: Cluster) -> None:
     old.docker("m1", "service", "create", "-d", "--name", "web", "--replicas", "3", "busybox",
                "sleep", "100000")  # fmt: skip
     old.await_running("m1", "web", 3)
@@ -63,7 +63,7 @@ def test_hosts_that_were_all_off_for_months_come_back(old: Cluster) -> None:
         old.sandbox("start", host)
     await_ready(old)
     old.await_running("m1", "web", 3)
-    # Both managers have other addresses: the worker knows neither, and each other's are old.
+    # Both managers change their IP address, so every node's list of managers is stale.
     before = old.containers_of("web")
     for number, host in enumerate(("m1", "m2")):
         old.sandbox("kill", host, "daemons")

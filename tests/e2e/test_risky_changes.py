@@ -53,7 +53,7 @@ class Shell:
         )
 
     def run(self, words: str, status: int = 0, typed: str | None = None) -> str:
-        """With `typed`, standard input is a terminal."""
+        """Run `shoal`; with `typed`, stdin is a terminal that receives this text."""
         keyboard, terminal = pty.openpty()
         try:
             os.write(keyboard, (typed or "").encode())

@@ -1,4 +1,4 @@
-"""What `docker run` and its kin promise of a container, asked through the stock CLI."""
+"""Options and lifecycle guarantees of `docker run`, through the Docker CLI."""
 
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
@@ -13,11 +13,11 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 
 def run(host: Cluster, *words: str) -> str:
-    """What a container says that is gone afterwards; all of it where it fails."""
+    """Run a container with --rm and return its output, including errors."""
     return host.docker("m1", "run", "--rm", *words, check=False).strip()
 
 
-def test_a_container_shares_its_namespaces_if_it_says_so(host: Cluster) -> None:
+def test_containers_join_pid_and_shareable_ipc_namespaces(host: Cluster) -> None:
     host.docker("m1", "run", "-d", "--name", "giver", "--ipc=shareable", "busybox", "top")
     host.docker("m1", "run", "-d", "--name", "private", "busybox", "top")
     run(host, "--ipc=container:giver", "busybox", "touch", "/dev/shm/told")
@@ -30,7 +30,7 @@ def test_a_container_shares_its_namespaces_if_it_says_so(host: Cluster) -> None:
     assert "No such container: given" in run(host, "--pid=container:given", "busybox", "id")
 
 
-def test_a_restart_is_not_the_end_of_a_container_that_is_removed_at_its_end(
+def test_restart_does_not_remove_an_auto_remove_container(
     host: Cluster,
 ) -> None:
     host.docker("m1", "run", "--rm", "-d", "--name", "again", "busybox", "top")
@@ -45,11 +45,11 @@ def test_a_signal_right_after_the_start_reaches_the_command(host: Cluster) -> No
         host.docker("m1", "run", "-d", "--name", "brief", "busybox", "sleep", "60")
         host.docker("m1", "stop", "-t", "0", "brief")
         state = host.docker("m1", "inspect", "-f", "{{.State.ExitCode}}", "brief")
-        assert state == "137"  # as the first process it does not hear a SIGTERM
+        assert state == "137"  # as PID 1 it ignores SIGTERM
         host.docker("m1", "rm", "brief")
 
 
-def test_a_container_that_is_just_ending_can_be_removed(host: Cluster) -> None:
+def test_rm_force_removes_an_exiting_container(host: Cluster) -> None:
     for _ in range(5):
         host.docker(
             "m1", "run", "-d", "--name", "ending", "-v", "kept:/kept", "busybox", "true"
@@ -58,29 +58,29 @@ def test_a_container_that_is_just_ending_can_be_removed(host: Cluster) -> None:
         host.docker("m1", "volume", "rm", "kept")
 
 
-def test_an_exec_has_the_limits_of_its_container(host: Cluster) -> None:
+def test_exec_inherits_the_containers_ulimits(host: Cluster) -> None:
     host.docker(
         "m1", "run", "-d", "--name", "bounded", "--ulimit", "nofile=100:200", "busybox", "top"
     )
-    for _ in range(3):  # runc alone is right now and then
+    for _ in range(3):  # runc alone gets it right only sometimes
         limits = "ulimit -Sn; ulimit -Hn"
         found = host.docker("m1", "exec", "bounded", "sh", "-c", limits)
         assert found.split() == ["100", "200"]
     host.docker("m1", "rm", "-f", "bounded")
 
 
-def test_the_times_of_a_short_run_are_in_order(host: Cluster) -> None:
+def test_timestamps_of_a_short_run_are_in_order(host: Cluster) -> None:
     host.docker("m1", "run", "--name", "short", "busybox", "echo", "x")
     form = "{{.Created}} {{.State.StartedAt}} {{.State.FinishedAt}}"
     created, started, finished = host.docker("m1", "inspect", "-f", form, "short").split()
     said = host.docker("m1", "logs", "-t", "short").split()[0]
     for times in ((created, started, finished), (started, said)):
-        found = [datetime.fromisoformat(each) for each in times]
+        found = [datetime.fromisoformat(text) for text in times]
         assert found == sorted(found)
     host.docker("m1", "rm", "short")
 
 
-def test_force_removes_what_is_just_starting(host: Cluster) -> None:
+def test_rm_force_removes_a_starting_container(host: Cluster) -> None:
     for _ in range(3):
         host.docker("m1", "create", "--name", "begins", "busybox", "top")
         with ThreadPoolExecutor() as pool:
@@ -90,14 +90,14 @@ def test_force_removes_what_is_just_starting(host: Cluster) -> None:
     assert host.docker("m1", "ps", "-aqf", "name=begins") == ""
 
 
-def test_what_the_kernel_cannot_limit_is_said(host: Cluster) -> None:
+def test_unsupported_blkio_weight_is_discarded_with_a_warning(host: Cluster) -> None:
     said = run(host, "--blkio-weight=300", "busybox", "echo", "runs")
     assert said.startswith("runs")
     known = any(Path("/sys/fs/cgroup").glob("*/blkio*.weight"))
     assert known or Path("/sys/fs/cgroup/cgroup.controllers").exists() or "discarded" in said
 
 
-def test_want_of_memory_is_told_while_the_container_runs_on(host: Cluster) -> None:
+def test_oom_kill_is_reported_while_the_container_keeps_running(host: Cluster) -> None:
     eats = "sh -c 'x=a; while true; do x=$x$x; done'; sleep 99"
     host.docker("m1", "run", "-d", "--name", "hungry", "-m", "12m", "busybox", "sh", "-c", eats)
     look = ("inspect", "-f", "{{.State.Status}} {{.State.OOMKilled}}", "hungry")
@@ -108,7 +108,7 @@ def test_want_of_memory_is_told_while_the_container_runs_on(host: Cluster) -> No
     host.docker("m1", "rm", "-f", "hungry")
 
 
-def test_a_device_brings_what_its_vendor_says(host: Cluster) -> None:
+def test_cdi_device_adds_its_device_nodes_and_environment(host: Cluster) -> None:
     described = Path("/var/run/cdi/shoal-test.yaml")
     described.parent.mkdir(exist_ok=True)
     nodes = "{deviceNodes: [{path: /dev/of-test, hostPath: /dev/net/tun}], env: [GIVEN=yes]}"
@@ -124,7 +124,7 @@ def test_a_device_brings_what_its_vendor_says(host: Cluster) -> None:
         described.unlink()
 
 
-def test_lists_name_the_image_that_a_container_has(host: Cluster) -> None:
+def test_ps_stops_showing_an_image_name_after_it_is_untagged(host: Cluster) -> None:
     host.docker("m1", "tag", "busybox", "mine")
     host.docker("m1", "run", "-d", "-p", "18080:80", "--name", "named", "mine", "top")
     by_port = ("ps", "-f", "publish=18000-18090", "--format", "{{.Image}}")
@@ -134,14 +134,14 @@ def test_lists_name_the_image_that_a_container_has(host: Cluster) -> None:
     host.docker("m1", "rm", "-f", "named")
 
 
-def test_volumes_have_the_images_content_before_their_container_runs(host: Cluster) -> None:
+def test_volume_is_populated_from_the_image_at_create(host: Cluster) -> None:
     host.docker("m1", "create", "--name", "data", "-v", "/etc", "busybox", "true")
     assert "passwd" in run(host, "--volumes-from", "data", "busybox", "ls", "/etc")
     host.docker("m1", "rm", "-v", "data")
     assert host.docker("m1", "volume", "ls", "-q") == ""
 
 
-def test_what_is_mounted_where(host: Cluster) -> None:
+def test_read_only_device_and_tmpfs_mounts_apply_or_are_rejected(host: Cluster) -> None:
     assert "Read-only file system" in run(host, "--read-only", "busybox", "touch", "/etc/hosts")
     assert "tun" in run(host, "--device=/dev/net:/dev/of-host", "busybox", "ls", "/dev/of-host")
     assert "not a device node" in run(host, "--device=/etc", "busybox", "id")
@@ -150,7 +150,7 @@ def test_what_is_mounted_where(host: Cluster) -> None:
     assert run(host, "--tmpfs=/a", "-v", "/a", "busybox", "stat", "-fc%T", "/a") == "tmpfs"
 
 
-def test_a_part_of_a_volume_and_an_image_can_be_mounted(host: Cluster) -> None:
+def test_volume_subpath_and_image_can_be_mounted(host: Cluster) -> None:
     run(host, "-v", "shelf:/s", "busybox", "sh", "-c", "mkdir /s/a && echo told > /s/a/b")
     part = "type=volume,src=shelf,dst=/p,volume-subpath=a"
     assert run(host, "--mount", part, "busybox", "cat", "/p/b") == "told"

@@ -1,4 +1,4 @@
-"""Each manager has a checkout of its own, and commands write other bytes each time."""
+"""Managers build the same image from separate checkouts, despite random build output."""
 
 import os
 from pathlib import Path
@@ -62,7 +62,7 @@ def test_a_deploy_from_another_manager_changes_nothing(
     try:
         first.shoal("deploy")
         deployed, tasks = image("m1"), cluster.docker("m1", "service", "ps", "-q", "same_web")
-        assert build("w1") != deployed  # a worker neither takes steps nor gives any
+        assert build("w1") != deployed  # a worker does not share the build cache
         output = second.shoal("deploy")
         assert image("m2") == deployed
         assert "No changes:" in output

@@ -1,4 +1,4 @@
-"""A sandbox says that it has no uplink, and removes paused containers too."""
+"""A sandbox reports that it has no uplink, and removes paused containers too."""
 
 import os
 

@@ -15,7 +15,7 @@ TEMPLATE = '{{.Node.Hostname}} {{secret "word"}} {{env "A"}}'
 
 
 def container_of(cluster: Cluster, service: str, *, check: bool = True) -> str:
-    """Of its newest task; where it may have none yet, unchecked, any other word."""
+    """Return the newest task's container ID; unchecked, any text if it has none."""
     task = cluster.docker("m1", "service", "ps", "-q", "--no-trunc", service).split()[0]
     form = "{{.Status.ContainerStatus.ContainerID}}"
     return cluster.docker("m1", "inspect", "-f", form, task, check=check)
@@ -23,11 +23,11 @@ def container_of(cluster: Cluster, service: str, *, check: bool = True) -> str:
 
 def files(cluster: Cluster, host: str) -> list[Path]:
     run = Path(cluster.hosts[host]["docker_host"].removeprefix("unix://")).parent
-    # `glob` would raise where a directory goes while it looks.
+    # `glob` raises if a directory is removed during the walk.
     return [Path(top, name) for top, _, names in os.walk(run / "payloads") for name in names]
 
 
-def test_they_are_files_in_memory_where_they_are_used(cluster: Cluster) -> None:
+def test_secrets_and_configs_are_in_memory_files_on_the_tasks_node(cluster: Cluster) -> None:
     cluster.docker("m1", "secret", "create", "word", "-", stdin=WORD)
     cluster.docker("m1", "config", "create", "plain", "-", stdin="as it is")
     cluster.docker("m1", "config", "create", "--template-driver", "golang", "made", "-",
@@ -64,7 +64,7 @@ def test_they_are_files_in_memory_where_they_are_used(cluster: Cluster) -> None:
         assert found.stdout == ""
 
 
-def test_a_restarted_agent_keeps_them(cluster: Cluster) -> None:
+def test_secrets_survive_agent_restart(cluster: Cluster) -> None:
     container = container_of(cluster, "keeps")
     old = cluster.pids("w1")["agent"]
     cluster.sandbox("kill", "w1", "agent")
@@ -77,7 +77,7 @@ def test_a_restarted_agent_keeps_them(cluster: Cluster) -> None:
     )
 
 
-def test_a_stack_whose_config_has_changed_is_updated_and_rolls_back(
+def test_changed_config_updates_the_stack_and_can_be_rolled_back(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     page = tmp_path / "page"
@@ -96,7 +96,7 @@ configs:
 """
 
     def deploy(text: str) -> str:
-        """With that page; the id of the config that it is then."""
+        """Deploy with this page content and return the config's ID."""
         page.write_text(text)
         cluster.docker("m1", "stack", "deploy", "--resolve-image=never", "-c", "-", "shop",
                        stdin=compose)  # fmt: skip
@@ -114,7 +114,7 @@ configs:
     eventually(shown, lambda said: said == "one")
     deploy("three")
     deploy("four")
-    assert cluster.docker("m1", "config", "inspect", first)  # the app's history names it
+    assert cluster.docker("m1", "config", "inspect", first)  # the app's history references it
     cluster.docker("m1", "stack", "rm", "shop")
     gone = f"config {first} not found"
     eventually(
@@ -123,7 +123,7 @@ configs:
     )
 
 
-def test_in_use_they_stay_and_then_nothing_of_them_does(cluster: Cluster) -> None:
+def test_rm_is_refused_while_in_use_and_later_leaves_no_files(cluster: Cluster) -> None:
     for kind, name in (("secret", "word"), ("config", "plain")):
         refused = cluster.docker("m1", kind, "rm", name, check=False)
         assert f"{kind} '{name}' is in use by the following service: keeps" in refused

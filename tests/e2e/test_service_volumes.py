@@ -117,7 +117,7 @@ def pair(images: None) -> Iterator[Cluster]:
         hosts.sandbox("down")
 
 
-def test_lost_node_and_older_backup_bring_no_old_copy_into_use(
+def test_stale_volume_is_not_reused_after_node_loss_or_restore(
     pair: Cluster, tmp_path: Path
 ) -> None:
     docker, run = partial(pair.docker, "m1"), partial(shoal, pair, "m1")

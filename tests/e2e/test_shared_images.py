@@ -19,7 +19,7 @@ def _classic(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def build(cluster: Cluster, host: str, context: Path, tag: str, text: str) -> None:
-    """Have an image on one host that writes a text and waits."""
+    """Build an image on one host that prints a text and sleeps."""
     (context / "text").write_text(text)
     (context / "Dockerfile").write_text(
         "FROM busybox\nCOPY text /text\nLABEL made=here\nSTOPSIGNAL KILL\n"
@@ -29,14 +29,14 @@ def build(cluster: Cluster, host: str, context: Path, tag: str, text: str) -> No
 
 
 def await_logs(cluster: Cluster, service: str, wanted: list[str]) -> None:
-    """A task runs before its program has written anything."""
+    """Wait for the log lines: a task is running before it has written any."""
     eventually(
         lambda: cluster.run("m1", "service", "logs", "--raw", service),
         lambda done: done.returncode == 0 and sorted(done.stdout.splitlines()) == wanted,
     )
 
 
-def test_a_service_runs_everywhere_from_an_image_of_one_manager(
+def test_image_built_on_one_manager_runs_on_every_node(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     build(cluster, "m2", tmp_path, "made:here", "first\n")
@@ -53,8 +53,10 @@ def test_a_service_runs_everywhere_from_an_image_of_one_manager(
     cluster.docker("m1", "service", "rm", "made")
 
 
-def test_a_name_on_a_worker_means_nothing_to_others(cluster: Cluster, tmp_path: Path) -> None:
-    """A worker that was taken over could otherwise give everybody its image of that name."""
+def test_image_tag_on_a_worker_is_not_used_by_other_nodes(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    """Otherwise a compromised worker could supply its image to every node."""
     build(cluster, "w1", tmp_path, "made:there", "text\n")
     cluster.docker("m1", "service", "create", "-d", "--name", "there", "--mode", "global",
                    "--no-resolve-image", "made:there")  # fmt: skip
@@ -68,8 +70,8 @@ def test_a_name_on_a_worker_means_nothing_to_others(cluster: Cluster, tmp_path: 
     cluster.docker("m1", "service", "rm", "there")
 
 
-def test_one_host_asks_the_registry_for_all(cluster: Cluster, tmp_path: Path) -> None:
-    """Only the host that is first in line reaches the registry."""
+def test_one_node_pulls_from_the_registry_for_all(cluster: Cluster, tmp_path: Path) -> None:
+    """Only the node with the lowest ID can reach the registry."""
     rows = cluster.docker("m1", "node", "ls", "--format", "{{.ID}} {{.Hostname}}")
     first = min(row.split() for row in rows.splitlines())[1]
     with registry_on(cluster, first, tmp_path, port=5077) as address:
@@ -87,7 +89,7 @@ def test_one_host_asks_the_registry_for_all(cluster: Cluster, tmp_path: Path) ->
     cluster.docker("m1", "service", "rm", "pulled")
 
 
-def test_a_manager_relays_between_workers(cluster: Cluster, tmp_path: Path) -> None:
+def test_manager_relays_an_image_between_workers(cluster: Cluster, tmp_path: Path) -> None:
     with registry_on(cluster, "w1", tmp_path, port=5078) as address:
         name = f"{address}/relayed:1"
         build(cluster, "w1", tmp_path, name, "relayed\n")
@@ -111,7 +113,7 @@ def test_a_manager_relays_between_workers(cluster: Cluster, tmp_path: Path) -> N
     cluster.docker("m1", "service", "rm", "relayed", "behind")
 
 
-def test_a_layer_that_another_image_has_does_not_come_from_the_registry(
+def test_layer_shared_with_another_image_is_fetched_from_a_peer(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     with registry_on(cluster, "w2", tmp_path, port=5079) as address:
@@ -124,7 +126,7 @@ def test_a_layer_that_another_image_has_does_not_come_from_the_registry(
         with registry_on(cluster, "w1", tmp_path, port=5079):  # with the same files
             cluster.docker("w1", "pull", "-q", first)
         blobs = tmp_path.glob("data/**/data")
-        layers = [each for each in blobs if not each.read_bytes().startswith(b"{")]
+        layers = [blob for blob in blobs if not blob.read_bytes().startswith(b"{")]
         assert len(layers) == 2
         for layer in layers:
             layer.unlink()
@@ -135,7 +137,7 @@ def test_a_layer_that_another_image_has_does_not_come_from_the_registry(
     cluster.docker("w1", "rmi", first)
 
 
-def test_a_name_is_looked_up_here_and_then_on_the_other_managers(
+def test_image_name_resolves_locally_then_on_other_managers(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     name = "127.0.0.1:1/named:1"
@@ -144,7 +146,7 @@ def test_a_name_is_looked_up_here_and_then_on_the_other_managers(
     older = cluster.call("m2", path)
     assert cluster.call("m1", path) == older
 
-    # A task leaves the name on m1, which must not hide later builds.
+    # A task leaves the tag on m1, which must not hide later builds.
     cluster.docker("m1", "service", "create", "-d", "--name=named", "--no-resolve-image",
                    "--constraint", "node.hostname==m1", name)  # fmt: skip
     cluster.await_running("m1", "named", 1)

@@ -57,7 +57,7 @@ def deploy(cluster: Cluster, admin: BuildKitClient, release: int) -> None:
 
 
 def await_new_pair(cluster: Cluster, old_client: str = "") -> tuple[str, str]:
-    """Return the containers of vpn and client, once the client answers at vpn's port."""
+    """Return the vpn and client containers once the client serves vpn's port."""
 
     def containers() -> list[list[str]]:
         filters = (f"name=pair_{name}" for name in ("vpn", "client"))
@@ -74,7 +74,9 @@ def await_new_pair(cluster: Cluster, old_client: str = "") -> tuple[str, str]:
     return vpn, client
 
 
-def test_client_follows_its_vpn(cluster: Cluster, admin: BuildKitClient) -> None:
+def test_sidecar_is_recreated_when_its_target_restarts(
+    cluster: Cluster, admin: BuildKitClient
+) -> None:
     try:
         deploy(cluster, admin, 1000)
         vpn, client = await_new_pair(cluster)

@@ -1,4 +1,4 @@
-"""Hosts that accept images by a policy, through the stock CLI."""
+"""Hosts that enforce an image signature policy, through the Docker CLI."""
 
 import json
 import os
@@ -27,7 +27,7 @@ def policy(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def strict(images: None, policy: Path) -> Iterator[Cluster]:
-    """A manager and a worker that accept busybox alone."""
+    """A manager and a worker that accept only busybox."""
     shoal = Path(sys.executable).with_name("shoal")
     program = policy.with_name("shoal")
     program.write_text(f'#!/bin/sh\nexec {shoal} "$@" --signature-policy {policy}\n')
@@ -44,7 +44,7 @@ def strict(images: None, policy: Path) -> Iterator[Cluster]:
             found.sandbox("down")
 
 
-def test_an_own_image_needs_a_rule_wherever_it_runs(
+def test_locally_built_image_needs_a_policy_rule_on_every_node(
     strict: Cluster, policy: Path, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text(
@@ -69,7 +69,7 @@ def test_an_own_image_needs_a_rule_wherever_it_runs(
     assert strict.docker("m1", "run", "--rm", "made", "cat", "/text") == "hello"
 
 
-def test_what_is_refused_is_not_built_upon(
+def test_rejected_image_cannot_be_pulled_or_used_as_a_base(
     strict: Cluster, policy: Path, tmp_path: Path
 ) -> None:
     strict.docker("m1", "tag", "busybox", "other")
@@ -80,7 +80,7 @@ def test_what_is_refused_is_not_built_upon(
     assert "image other:latest is refused by the rule 'default'" in refused
 
 
-def test_the_unnamed_result_of_another_build_is_like_a_stage(
+def test_untagged_bake_target_is_allowed_like_a_build_stage(
     strict: Cluster, tmp_path: Path
 ) -> None:
     client = BuildKitClient(strict, "m1", tmp_path)

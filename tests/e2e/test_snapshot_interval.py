@@ -1,4 +1,4 @@
-"""`docker swarm update --snapshot-interval` reaches etcd, and no write fails over it."""
+"""`docker swarm update --snapshot-interval` reaches etcd without failing any write."""
 
 import itertools
 import os
@@ -10,7 +10,7 @@ from tests.e2e.cluster import Cluster, eventually
 pytestmark = [pytest.mark.root, pytest.mark.e2e]
 
 
-def test_etcd_takes_snapshots_as_often_as_asked() -> None:
+def test_etcd_takes_snapshots_at_the_configured_interval() -> None:
     cluster, numbers = Cluster(f"si{os.getpid() % 100000}"), itertools.count()
 
     def write_and_look() -> bool:

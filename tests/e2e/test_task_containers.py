@@ -1,7 +1,7 @@
-"""A person's hand on containers of services, jobs and cluster networks.
+"""Manual Docker commands on the containers of services, jobs and overlay networks.
 
-Whatever is done to one, a slot has one running container in the end, an address one owner, and
-a service what its restart policy says.
+After any command, each slot has one running container, each IP address has one owner, and the
+restart policy holds.
 """
 
 import json
@@ -53,7 +53,7 @@ def service(cluster: Cluster) -> Iterator[str]:
         ("kill ID, restart ID", TAKEN, False),
     ],
 )
-def test_a_slot_has_one_container(
+def test_slot_has_one_container_after_manual_commands(
     cluster: Cluster, service: str, does: str, refusal: str, goes_on: bool
 ) -> None:
     before = container_of(cluster, HOST, service)
@@ -76,7 +76,9 @@ def test_a_slot_has_one_container(
 
 
 @pytest.mark.parametrize("condition", ["none", "on-failure"])
-def test_what_runs_once_is_restarted_and_not_started(cluster: Cluster, condition: str) -> None:
+def test_run_once_task_allows_restart_but_not_start_after_stop(
+    cluster: Cluster, condition: str
+) -> None:
     cluster.docker("m1", "service", "create", "-d", "--name", "once", "--restart-condition",
                    condition, "--constraint", f"node.hostname=={HOST}", "busybox", "sh", "-c",
                    "trap 'exit 0' TERM; while :; do sleep 1 & wait; done")  # fmt: skip
@@ -119,8 +121,10 @@ def test_a_restarted_job_completes_once(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "rm", "count")
 
 
-def test_an_address_has_one_owner(cluster: Cluster, service: str) -> None:
-    """A container that stops gives its address back, and comes again with a free one."""
+def test_ip_addresses_stay_unique_across_stops_and_restarts(
+    cluster: Cluster, service: str
+) -> None:
+    """A stopped container releases its IP address and restarts with a free one."""
     hosts = {"one": "m1", "two": "w2"}
     for name, host in hosts.items():
         cluster.docker(host, "run", "-d", "--name", name, "--network", "hands", "busybox",
@@ -131,7 +135,7 @@ def test_an_address_has_one_owner(cluster: Cluster, service: str) -> None:
             cluster.docker(hosts[words.split()[-1]], *words.split())
             held = [_addresses(cluster, host, name) for name, host in hosts.items()]
             held.append(_addresses(cluster, HOST, container_of(cluster, HOST, service)))
-            every = [address for each in held for address in each]
+            every = [address for addresses in held for address in addresses]
             assert len(set(every)) == len(every), f"after {words}: {every}"
     finally:
         for name, host in hosts.items():

@@ -1,4 +1,4 @@
-"""The Engine API on TCP, through the stock CLI with certificates of its own."""
+"""The Engine API on TCP, through the Docker CLI with user-supplied certificates."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -25,7 +25,7 @@ def authority(tmp_path: Path) -> TlsAuthority:
 
 @pytest.fixture
 async def docker(host: Cluster, authority: TlsAuthority) -> AsyncIterator[Docker]:
-    """The CLI with a certificate, against a host's socket on TCP; exit code and output."""
+    """Run the CLI over TCP with a certificate; return exit code and output."""
     certificate, key = authority.sign("server")
     client = authority.sign("client")
     address = f"tcp://127.0.0.1:{free_port()}"
@@ -55,7 +55,7 @@ async def docker(host: Cluster, authority: TlsAuthority) -> AsyncIterator[Docker
         yield run
 
 
-async def test_all_works_that_works_on_the_socket(docker: Docker) -> None:
+async def test_run_and_exec_streams_work_over_tcp(docker: Docker) -> None:
     assert await docker("run", "--rm", "busybox", "echo", "said") == (0, "said")
     told = await docker("run", "-i", "--rm", "busybox", "sh", "-c", "cat; exit 3", stdin="in")
     assert told == (3, "in")
@@ -67,7 +67,7 @@ async def test_all_works_that_works_on_the_socket(docker: Docker) -> None:
     assert await docker("rm", "-f", identity) == (0, identity)
 
 
-async def test_only_its_authority_opens_it(
+async def test_foreign_expired_and_missing_certificates_are_rejected(
     docker: Docker, authority: TlsAuthority, tmp_path: Path
 ) -> None:
     code, told = await docker("ps", pair=TlsAuthority(tmp_path / "theirs").sign("client"))

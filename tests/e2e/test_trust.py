@@ -1,7 +1,7 @@
-"""Who may come in: joins, tokens, certificates of others, demoted and removed nodes.
+"""Node authentication: joins, tokens, foreign certificates, demoted and removed nodes.
 
-The test itself calls the hosts' ports, with identities copied from their state directories:
-what somebody with a stolen, foreign or outdated certificate could do.
+The tests call the nodes' ports with identities copied from their state directories, as the
+holder of a stolen, foreign or outdated certificate could.
 """
 
 import asyncio
@@ -30,18 +30,18 @@ from tests.e2e.cluster import Cluster, eventually
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(120)]
 
 AT_ONCE = 2.0
-"""Seconds from the command that demotes or removes to the first refusal."""
+"""Seconds allowed between a demotion or removal and the first rejection."""
 
 
 class Doors:
-    """The ports of one host, knocked at with some identity."""
+    """Calls one node's ports with a given identity."""
 
     def __init__(self, cluster: Cluster, host: str) -> None:
         self.address = str(cluster.hosts[host]["address"])
         self.owner = identity(cluster, host)
 
     async def admit(self, who: Identity) -> None:
-        """The managers' call that hands out the store's data key."""
+        """Call `Admit`, the managers' RPC that returns the store's data key."""
         request = members_pb2.AdmitRequest(peer_url=f"https://{self.address}:2384")
         await self._call(who, lambda to: unary(MembersStub(to).Admit, request, seconds=30))
 
@@ -77,7 +77,7 @@ class Doors:
         await self._call(who, open_one)
 
     async def engine(self, who: Identity) -> int:
-        """The agent's Engine API for managers: the status it answers."""
+        """Call the agent's Engine API for managers and return the HTTP status."""
         connector = aiohttp.TCPConnector(ssl=client_context(self._trusting(who)))
         async with (
             aiohttp.ClientSession(connector=connector) as client,
@@ -99,7 +99,7 @@ class Doors:
 
 
 def identity(cluster: Cluster, host: str) -> Identity:
-    """A copy of a host's identity as it is now."""
+    """Load a host's current identity."""
     return IdentityStore(cluster.run_directory(host).with_name("state") / "identity").load()
 
 
@@ -129,7 +129,7 @@ def token(cluster: Cluster, role: str, *flags: str) -> str:
 
 @pytest.fixture(scope="module")
 def two() -> Iterator[Cluster]:
-    """m1 and m4 have founded a cluster each; m2, m3 and w1 are in none."""
+    """m1 and m4 each have their own cluster; m2, m3 and w1 are in none."""
     made = Cluster(f"t{os.getpid() % 100000}")
     try:
         made.up(4, 1, "--bare")
@@ -141,7 +141,7 @@ def two() -> Iterator[Cluster]:
         made.sandbox("down")
 
 
-def test_tokens_that_are_wrong_rotated_or_of_another_cluster(two: Cluster) -> None:
+def test_invalid_rotated_and_foreign_join_tokens_are_rejected(two: Cluster) -> None:
     old = token(two, "worker")
     new = token(two, "worker", "--rotate")
     assert new != old
@@ -171,7 +171,7 @@ def test_two_managers_join_at_once(two: Cluster) -> None:
 
 
 def test_a_locked_manager_serves_once_it_is_unlocked(two: Cluster) -> None:
-    """Its host ended in order, or lost power; a crash of a process locks nobody out."""
+    """A shutdown or power cut locks a manager; a process crash does not."""
     two.docker("m1", "swarm", "update", "--autolock")
     key = two.docker("m1", "swarm", "unlock-key", "-q")
     state, run = two.run_directory("m3").with_name("state"), two.run_directory("m3")
@@ -197,8 +197,8 @@ def test_a_locked_manager_serves_once_it_is_unlocked(two: Cluster) -> None:
     assert "not locked" in two.docker("m3", "swarm", "unlock", check=False, stdin=key)
 
 
-def test_the_ca_is_changed_while_everything_runs(two: Cluster) -> None:
-    """The stock CLI waits until all nodes have followed; no node is lost on the way."""
+def test_ca_rotation_keeps_nodes_ready_and_containers_running(two: Cluster) -> None:
+    """The Docker CLI waits until all nodes have rotated; no node is lost."""
     two.load("demo-sleep-1")
     two.docker("m1", "service", "create", "-d", "--name", "s", "--mode", "global",
                "demo/sleep:1")  # fmt: skip
@@ -222,7 +222,7 @@ def test_the_ca_is_changed_while_everything_runs(two: Cluster) -> None:
     two.docker("m1", "service", "rm", "s")
 
 
-def test_certificate_of_another_cluster_opens_nothing(two: Cluster) -> None:
+def test_certificate_of_another_cluster_is_rejected(two: Cluster) -> None:
     stranger = identity(two, "m4")
     for host in ("m1", "m2"):
         doors = Doors(two, host)
@@ -232,7 +232,7 @@ def test_certificate_of_another_cluster_opens_nothing(two: Cluster) -> None:
             run(doors.engine(stranger))
 
 
-def test_worker_may_not_make_the_managers_calls(two: Cluster) -> None:
+def test_worker_cannot_call_manager_apis(two: Cluster) -> None:
     worker = identity(two, "w1")
     doors = Doors(two, "m1")
     victim = identity(two, "m3").node_id
@@ -245,7 +245,7 @@ def test_worker_may_not_make_the_managers_calls(two: Cluster) -> None:
     assert run(Doors(two, "w1").engine(identity(two, "m2"))) == 200
 
 
-def test_demoted_manager_is_one_no_more_at_once(two: Cluster) -> None:
+def test_demoted_manager_loses_access_immediately(two: Cluster) -> None:
     before = identity(two, "m3")
     others = [Doors(two, host) for host in ("m1", "m2", "w1")]
     assert [run(doors.engine(before)) for doors in others] == [200] * 3
@@ -268,7 +268,7 @@ def test_demoted_manager_is_one_no_more_at_once(two: Cluster) -> None:
     eventually(lambda: managers_secrets(two, "m3"), lambda left: left == [])
 
 
-def test_removed_nodes_are_refused_at_every_door(two: Cluster) -> None:
+def test_removed_nodes_are_rejected_by_every_api(two: Cluster) -> None:
     worker, was_manager = identity(two, "w1"), identity(two, "m2")
     doors = Doors(two, "m1")
     refused = two.docker("m1", "node", "rm", "w1", check=False)
@@ -293,7 +293,7 @@ def test_removed_nodes_are_refused_at_every_door(two: Cluster) -> None:
     eventually(lambda: two.node_state("m1", "w1"), lambda state: state == "Ready")
 
 
-def test_host_that_left_serves_another_cluster_as_a_manager(two: Cluster) -> None:
+def test_host_that_left_can_join_another_cluster_as_a_manager(two: Cluster) -> None:
     state = "{{.Swarm.LocalNodeState}}"
     eventually(lambda: two.docker("m2", "info", "-f", state), lambda s: s == "error")
     assert not two.pids("m2")["manager"]
@@ -310,13 +310,13 @@ def test_host_that_left_serves_another_cluster_as_a_manager(two: Cluster) -> Non
 
 
 def managers_secrets(cluster: Cluster, host: str) -> list[str]:
-    """What only a manager may have on its disk."""
+    """List the files that only a manager may have on disk."""
     directory = cluster.run_directory(host).with_name("state") / "manager"
     return sorted(path.name for path in directory.glob("*"))
 
 
 def members(cluster: Cluster, host: str) -> list[str]:
-    """Names of the store's members, as etcd on that host knows them."""
+    """List the etcd member names as seen from this host."""
     directory = cluster.etcd_directory(host)
     said = cluster.etcdctl(directory, "member", "list", "-w", "json")
     return [member.get("name", "") for member in json.loads(said)["members"]]
