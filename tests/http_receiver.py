@@ -1,4 +1,4 @@
-"""A real HTTP server in a thread, which keeps what it is sent."""
+"""A real HTTP server in a thread that records its requests."""
 
 import json
 import threading
@@ -27,9 +27,11 @@ class HttpReceiver:
         self.requests: list[Received] = []
 
     def alerts(self, cause: str) -> list[Any]:
-        """The JSON that webhooks have brought about one cause."""
-        posted = (json.loads(one.body) for one in self.requests if one.method == "POST")
-        return [one for one in posted if one["cause"] == cause]
+        """Return the JSON bodies of the webhooks with this cause."""
+        posted = (
+            json.loads(request.body) for request in self.requests if request.method == "POST"
+        )
+        return [alert for alert in posted if alert["cause"] == cause]
 
 
 @contextmanager
@@ -54,7 +56,7 @@ def http_receiver(address: str = "127.0.0.1") -> Iterator[HttpReceiver]:
         def log_message(self, format: str, *args: Any) -> None:
             return
 
-    # Not HTTPServer, which looks its own name up.
+    # Not HTTPServer, which resolves its own host name.
     with TCPServer((address, 0), Handler) as server:
         receiver.url = f"http://{address}:{server.server_address[1]}"
         thread = threading.Thread(target=server.serve_forever, args=(0.05,))

@@ -1,4 +1,4 @@
-"""What every container runtime must do, checked with the OCI driver on the real kernel."""
+"""The container runtime contract, checked with the OCI driver on the real kernel."""
 
 import asyncio
 import os
@@ -118,7 +118,7 @@ async def test_output_and_exit_code_are_kept(runtime: OciRuntime, make: Make) ->
         await runtime.wait(bundle.id)
 
 
-async def test_output_that_is_not_kept_still_reaches_who_is_attached(
+async def test_output_reaches_attached_clients_when_logging_is_off(
     runtime: OciRuntime, make: Make
 ) -> None:
     _, bundle = make("echo", "out")
@@ -128,7 +128,7 @@ async def test_output_that_is_not_kept_still_reaches_who_is_attached(
     await runtime.delete(unkept.id)
 
 
-async def test_a_container_can_be_made_again_in_its_directory(
+async def test_container_can_be_recreated_in_the_same_directory(
     runtime: OciRuntime, make: Make
 ) -> None:
     _, bundle = make("sh", "-c", "echo again")
@@ -146,7 +146,7 @@ async def test_a_container_can_be_made_again_in_its_directory(
         ("/etc/passwd", 126, 'exec: "/etc/passwd": permission denied'),
     ],
 )
-async def test_what_cannot_run_is_said_in_dockers_words(
+async def test_invalid_command_is_reported_in_dockers_words(
     runtime: OciRuntime, make: Make, program: str, word: str, code: int, text: str
 ) -> None:
     _, bundle = make(word)
@@ -160,7 +160,9 @@ async def test_what_cannot_run_is_said_in_dockers_words(
     assert not runtime.containers()
 
 
-async def test_signals_and_states(runtime: OciRuntime, make: Make) -> None:
+async def test_signals_and_pause_require_the_right_state(
+    runtime: OciRuntime, make: Make
+) -> None:
     _, bundle = make("sh", "-c", "trap 'exit 7' TERM; echo ready; while :; do sleep 0.05; done")
     await runtime.create(bundle)
     with pytest.raises(Conflict):
@@ -210,7 +212,7 @@ async def test_stdin_is_passed_and_half_closed(runtime: OciRuntime, make: Make) 
         await attachment.write(b"late")
 
 
-async def test_stdin_stays_open_for_the_next_attacher(runtime: OciRuntime, make: Make) -> None:
+async def test_stdin_stays_open_for_the_next_attach(runtime: OciRuntime, make: Make) -> None:
     _, bundle = make("cat", config=ContainerConfig(open_stdin=True))
     await runtime.create(bundle)
     first = await runtime.attach(bundle.id)
@@ -226,7 +228,7 @@ async def test_stdin_stays_open_for_the_next_attacher(runtime: OciRuntime, make:
     assert (await runtime.wait(bundle.id)).code == 137
 
 
-async def test_a_terminal_and_its_size(runtime: OciRuntime, make: Make) -> None:
+async def test_terminal_can_be_resized(runtime: OciRuntime, make: Make) -> None:
     config = ContainerConfig(tty=True, open_stdin=True)
     _, bundle = make("sh", config=config)
     await runtime.create(bundle)
@@ -240,7 +242,7 @@ async def test_a_terminal_and_its_size(runtime: OciRuntime, make: Make) -> None:
     assert (await runtime.wait(bundle.id)).code == 3
 
 
-async def test_a_slow_attacher_is_dropped_and_stops_nothing(
+async def test_slow_attached_client_is_dropped_without_blocking_others(
     runtime: OciRuntime, make: Make
 ) -> None:
     _, bundle = make("sh", "-c", "seq 1000000000001 1000000400000; exit 5")  # 5.6 MB
@@ -255,7 +257,9 @@ async def test_a_slow_attacher_is_dropped_and_stops_nothing(
     assert said[STDOUT].endswith(b"\n1000000400000\n")
 
 
-async def test_exec(runtime: OciRuntime, make: Make) -> None:
+async def test_exec_returns_output_exit_code_and_start_errors(
+    runtime: OciRuntime, make: Make
+) -> None:
     request, bundle = make("sleep", "60")
     await runtime.create(bundle)
     await runtime.start(bundle.id)
@@ -289,7 +293,7 @@ async def test_exec_with_stdin_and_terminal(runtime: OciRuntime, make: Make) -> 
     assert (await shell.wait()).code == 4
 
 
-async def test_an_exec_ends_with_its_container(runtime: OciRuntime, make: Make) -> None:
+async def test_deleting_a_container_kills_its_execs(runtime: OciRuntime, make: Make) -> None:
     request, bundle = make("sleep", "60")
     await runtime.create(bundle)
     await runtime.start(bundle.id)
@@ -298,7 +302,9 @@ async def test_an_exec_ends_with_its_container(runtime: OciRuntime, make: Make) 
     assert (await running.wait()).code == 137
 
 
-async def test_probes(runtime: OciRuntime, make: Make) -> None:
+async def test_probe_returns_exit_code_and_bounded_output_or_times_out(
+    runtime: OciRuntime, make: Make
+) -> None:
     request, bundle = make("sleep", "60")
     await runtime.create(bundle)
     await runtime.start(bundle.id)
@@ -318,7 +324,9 @@ async def test_probes(runtime: OciRuntime, make: Make) -> None:
             await asyncio.sleep(0.01)
 
 
-async def test_memory_limit_kills_and_is_told(runtime: OciRuntime, make: Make) -> None:
+async def test_exceeding_memory_limit_is_reported_as_oom_kill(
+    runtime: OciRuntime, make: Make
+) -> None:
     hog = "x=$(yes | head -c 200000000); echo $x"
     _, bundle = make("sh", "-c", hog, host=HostConfig(memory=16 << 20))
     await runtime.create(bundle)
@@ -328,9 +336,11 @@ async def test_memory_limit_kills_and_is_told(runtime: OciRuntime, make: Make) -
     assert not list(Path.cwd().glob("oom"))
 
 
-async def test_pids_limit_and_stats(runtime: OciRuntime, make: Make) -> None:
+async def test_pids_limit_is_enforced_and_shown_in_stats(
+    runtime: OciRuntime, make: Make
+) -> None:
     forks = "i=0; while [ $((i+=1)) -le 30 ]; do sleep 60 & done; wait"
-    script = f"sh -c '{forks}'; exec sleep 60"  # the inner shell dies of it
+    script = f"sh -c '{forks}'; exec sleep 60"  # the inner shell exits when fork fails
     _, bundle = make("sh", "-c", script, host=HostConfig(pids_limit=20, memory=64 << 20))
     await runtime.create(bundle)
     attachment = await runtime.attach(bundle.id)
@@ -354,7 +364,9 @@ async def test_limits_can_be_changed(runtime: OciRuntime, make: Make) -> None:
     assert stats.cpu_total > 0
 
 
-async def test_confinement(runtime: OciRuntime, make: Make) -> None:
+async def test_seccomp_capabilities_and_read_only_root_are_enforced(
+    runtime: OciRuntime, make: Make
+) -> None:
     script = (
         "unshare -U true; echo user:$?; mount -t tmpfs x /tmp; echo mount:$?;"
         "touch /x; echo touch:$?; head -n1 /proc/kcore; "
@@ -373,7 +385,7 @@ async def test_confinement(runtime: OciRuntime, make: Make) -> None:
     assert "Seccomp:2" in out
 
 
-async def test_cancelling_a_create_leaves_nothing(runtime: OciRuntime, make: Make) -> None:
+async def test_cancelled_create_leaves_no_container(runtime: OciRuntime, make: Make) -> None:
     _, bundle = make("sleep", "60")
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.01):

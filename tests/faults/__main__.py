@@ -1,4 +1,4 @@
-"""Attack the promises: random faults on a sandbox of 3 managers and 2 workers, under load."""
+"""Test the guarantees: random faults under load on 3 managers and 2 workers."""
 
 import argparse
 import os
@@ -16,7 +16,7 @@ from tests.faults.instrumented_host import PLANTS
 from tests.faults.trial import Trial
 
 _SECONDS = (1, 4, 8, 20)
-"""Shorter and longer than the leader's lease, and than the time after which a node is down."""
+"""Fault durations, below and above the leader's lease and the node-down timeout."""
 
 
 def main() -> int:
@@ -42,12 +42,13 @@ def main() -> int:
             trial = Trial(hosts, options.seed)
             end, deck = time.monotonic() + 60 * options.minutes, list[str]()
             while time.monotonic() < end:
-                deck = deck or chance.sample(kinds, len(kinds))  # each kind gets its turn
+                # use every kind before repeating one
+                deck = deck or chance.sample(kinds, len(kinds))
                 names = [deck.pop() for _ in deck[: chance.randint(1, 2)]]
                 trial.attack(names, chance.choice(_SECONDS), say)
             trial.finish()
         except AssertionError as violation:
-            for path in ("/nodes", "/services", "/tasks"):  # for the record
+            for path in ("/nodes", "/services", "/tasks"):  # recorded in the history file
                 hosts.request("m1", "GET", path)
             say(f"seed {options.seed}: VIOLATION: {violation}")
             return 1

@@ -1,4 +1,4 @@
-"""What must hold once the faults are mended. Each check yields what is wrong, in sentences."""
+"""Invariants that must hold after the faults end. Each check yields violations as text."""
 
 import json
 import re
@@ -13,14 +13,14 @@ from tests.faults.hosts import HOSTS, MANAGERS, Hosts
 from tests.faults.services import PORT
 
 Processes = dict[tuple[str, str], int]
-"""Process ids, by host and name of the container."""
+"""Process IDs by host and container name."""
 
 _TASK_ID = "com.docker.swarm.task.id"
 _OF_OBJECTS = re.compile("shoal/(service|spec|task|status|network|config|secret|name|port|ref)")
 _PORTS = re.compile(rf"\b({PORT}|{PORT + 1})\b")
 _ID = re.compile("[0-9a-z]{25}")
 _MOST_STOPPED = 2
-"""One is being replaced; the one before may run without having said so yet."""
+"""One task is being replaced; the previous one may run but not have logged it yet."""
 
 
 def differences_from_specs(hosts: Hosts) -> Iterator[str]:
@@ -44,8 +44,10 @@ def differences_from_specs(hosts: Hosts) -> Iterator[str]:
         found = [t["Spec"]["ForceUpdate"] for t in running if t["ServiceID"] == service["ID"]]
         if found != [spec["TaskTemplate"]["ForceUpdate"]] * wanted:
             yield f"{spec['Name']} wants {wanted} tasks of its last version, and has {found}"
-    containers = [one for host in HOSTS for one in hosts.call(host, "/containers/json") or ()]
-    present = Counter(each["Labels"].get(_TASK_ID, "plain") for each in containers)
+    containers = [
+        container for host in HOSTS for container in hosts.call(host, "/containers/json") or ()
+    ]
+    present = Counter(container["Labels"].get(_TASK_ID, "plain") for container in containers)
     expected = Counter([task["ID"] for task in running] + ["plain"] * len(HOSTS))
     if present != expected:
         yield f"containers missing: {[*expected - present]}, too many: {[*present - expected]}"
@@ -84,16 +86,17 @@ def needless_restarts(now: Round, before: Processes, after: Processes) -> Iterat
 
 
 def running_in_slots(hosts: Hosts) -> set[tuple[str, str]]:
-    """Return (slot, task) for the tasks of `rolling` that run."""
+    """Return (slot, task) for the running tasks of `rolling`."""
     path = f"/tasks?filters={quote(json.dumps({'service': ['rolling']}))}"
     tasks = hosts.insist("m1", "GET", path).body
     return {(str(t["Slot"]), t["ID"]) for t in tasks if t["Status"]["State"] == "running"}
 
 
 def hasty_updates(witnessed: Sequence[str], at_end: set[tuple[str, str]]) -> Iterator[str]:
-    """A stop does not count if another task of the slot runs, as after a move to another host.
+    """Report updates that stop too many slots at once.
 
-    That is worked out backwards, because a container that is killed writes no line.
+    A stop does not count if another task of the slot runs, as after a move. Events are read
+    backwards, because a killed container writes no line.
     """
     running, events = set(at_end), []
     for event, slot, task in map(str.split, reversed(witnessed)):
@@ -117,13 +120,13 @@ def second_starts(witnessed: Sequence[str]) -> Iterator[str]:
 
 
 def inventory(hosts: Hosts) -> Counter[str]:
-    """Return what services and containers could leave on the hosts and in the store."""
+    """Count the resources that services could leak on hosts and in the store."""
     found = Counter(key for key in store(hosts, "m1") if _OF_OBJECTS.match(key))
     for host in HOSTS:
         present = things(hosts, host)
         present["containers"] = hosts.docker(host, "ps", "-a", "--format={{.Names}}").split()
         for kind in ("containers", "links", "namespaces", "mounts", "cgroups", "processes"):
-            found.update(f"{kind} of {host}: {each}" for each in present[kind])
+            found.update(f"{kind} of {host}: {item}" for item in present[kind])
         found.update(f"rules of {host}: {r}" for r in present["rules"] if _PORTS.search(r))
         found.update(f"files of {host}: {f}" for f in present["folders"] if _ID.search(f))
     return found

@@ -1,4 +1,4 @@
-"""The faults. Each is a generator that breaks something, yields, and mends it."""
+"""The faults. Each is a generator that injects a fault, yields, and reverts it."""
 
 import os
 import random
@@ -16,13 +16,13 @@ from tests.upgrade.versions import FIRST
 
 
 class Round:
-    """Faults that are there at the same time, each on hosts of its own.
+    """Simultaneous faults, each on different hosts.
 
     Attributes:
-        unreachable: hosts that the cluster may rightly give up, and whose tasks may move.
+        unreachable: hosts that the cluster may mark as down, and whose tasks may move.
         left: hosts that have left the cluster.
         runs_earlier_version: whether a leader may be of the earlier version.
-        powerless: hosts whose containers have ended.
+        powerless: hosts that lost power, and so their containers.
         can_start_tasks: whether an update has no reason to lose replicas.
     """
 
@@ -38,7 +38,7 @@ class Round:
         self._taken: set[str] = set()
 
     def victim(self, among: Sequence[str] = HOSTS, *, unreachable: bool = False) -> str:
-        host = self.chance.choice([each for each in among if each not in self._taken])
+        host = self.chance.choice([name for name in among if name not in self._taken])
         self._taken.add(host)
         if unreachable:
             self.unreachable.add(host)
@@ -69,7 +69,7 @@ def _until_done(hosts: Hosts, host: str, *words: str) -> str:
 
 def change_role(now: Round) -> Iterator[None]:
     host = now.victim()
-    asked = next(each for each in MANAGERS if each != host)
+    asked = next(manager for manager in MANAGERS if manager != host)
     there, back = ("demote", "promote") if host in MANAGERS else ("promote", "demote")
     now.describe(f"{host} is {there}d")
     _until_done(now.hosts, asked, "node", there, host)
@@ -124,7 +124,7 @@ def power_cut(now: Round) -> Iterator[None]:
 
 
 def late_address(now: Round) -> Iterator[None]:
-    """A host boots with a public address only; its own appears later, as that of a VPN does."""
+    """Boot a host with only a public IP; its own appears later, as with a VPN."""
     host = now.victim(unreachable=True)
     now.describe(f"{host} boots without its address")
     now.powerless.add(host)
@@ -145,7 +145,7 @@ def late_address(now: Round) -> Iterator[None]:
 
 
 def packet_loss(now: Round) -> Iterator[None]:
-    """A host's link loses too few packets to give the host up."""
+    """Drop some of a host's packets, too few for it to be marked as down."""
     host, percent = now.victim(), now.chance.choice(["1", "3", "5"])
     now.describe(f"{host} loses {percent} % of its packets")
     now.hosts.sandbox("link", host, "loss", percent)
@@ -188,7 +188,7 @@ _CHAINS = """table ip faults {
 
 
 def partition(now: Round) -> Iterator[None]:
-    """One or two hosts are parted from all others or from some, in one of several ways."""
+    """Partition one or two hosts from some or all others, in one of several ways."""
     side = [now.victim(unreachable=True) for _ in range(now.chance.choice([1, 1, 2]))]
     peers = [host for host in HOSTS if host not in side]
     if now.chance.random() < 0.5:
@@ -245,4 +245,4 @@ FAULTS: dict[str, Callable[[Round], Iterator[None]]] = {
         *(full_disk, clock_jump, late_message, late_address, packet_loss),
     )
 }
-"""They begin in this order and end in the reverse one: the first two need a quorum."""
+"""Faults start in this order and end in reverse: the first two need a quorum."""

@@ -1,4 +1,4 @@
-"""The sandbox under attack: each host has its own disk, and every request is recorded."""
+"""The sandbox for fault tests: each host has its own disk; every request is recorded."""
 
 import http.client
 import json
@@ -31,7 +31,7 @@ EARLIER_VERSION = "earlier-version"
 BEFORE_BOOT = "before-boot"
 """A script that runs once, before the host's next supervisor."""
 
-# The sandbox calls it with `host --state DIRECTORY ...`. A power cut takes the bind mount away.
+# The sandbox calls it with `host --state DIRECTORY ...`. A power cut removes the bind mount.
 _LAUNCHER = """#!/bin/sh -e
 own={scratch}/$(hostname)
 exec >>{records}/"$(hostname).log" 2>&1
@@ -43,7 +43,7 @@ PYTHONPATH={root} exec {python} -m tests.faults.instrumented_host "$own" "$@"
 
 
 class Answer(NamedTuple):
-    """The status is HTTP's, `NOT_SENT` or `NO_ANSWER`."""
+    """A response. `status` is an HTTP status, `NOT_SENT` or `NO_ANSWER`."""
 
     status: int
     body: Any
@@ -56,7 +56,7 @@ class Answer(NamedTuple):
 
 
 class Hosts(Cluster):
-    """Three managers and two workers. `records` outlasts them, `scratch` does not."""
+    """Three managers and two workers. `records` is kept afterwards, `scratch` is not."""
 
     def __init__(self, scratch: Path, records: Path, cleanup: ExitStack) -> None:
         super().__init__(f"x{os.getpid() % 100000}")
@@ -70,7 +70,7 @@ class Hosts(Cluster):
         return self._cleanup.enter_context(earlier(FIRST))
 
     def set_switch(self, host: str, name: str, value: str = "") -> None:
-        """Write a file for `instrumented_host`, which never sees half of it."""
+        """Atomically write a switch file for `instrumented_host`."""
         new = self.scratch / host / "new"
         new.write_text(value)
         new.rename(new.with_name(name))
@@ -114,7 +114,7 @@ class Hosts(Cluster):
         return done
 
     def insist(self, host: str, method: str, path: str, body: object = None) -> Answer:
-        """Repeat a request until it is carried out or refused."""
+        """Retry a request until it succeeds or is rejected."""
         return eventually(
             lambda: self.request(host, method, path, body),
             lambda answer: NOT_SENT < answer.status < 500,
@@ -123,7 +123,7 @@ class Hosts(Cluster):
 
 @contextmanager
 def running_hosts(records: Path, plant: str | None) -> Iterator[Hosts]:
-    """Bring the sandbox up, with a bug of `instrumented_host.PLANTS` if one is named."""
+    """Start the sandbox, optionally with a bug from `instrumented_host.PLANTS`."""
     build_images()
     with ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-faults-")))

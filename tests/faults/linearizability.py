@@ -1,4 +1,4 @@
-"""Whether the answers about one object fit some order of its requests (Wing and Gong). Pure."""
+"""Check that the operations on one object are linearizable (Wing and Gong). Pure."""
 
 import math
 from collections.abc import Sequence
@@ -9,11 +9,11 @@ Outcome = Literal["done", "missing", "exists", "unknown"]
 
 
 class Operation(NamedTuple):
-    """A request and its answer. One of unknown outcome happens at any later time, or never.
+    """A request and its response. With an unknown outcome, it may apply later or never.
 
     Attributes:
         value: what was read or written; each write has its own.
-        expected: the value whose version an update names.
+        expected: the value that an update expects to replace.
     """
 
     verb: Verb
@@ -25,8 +25,11 @@ class Operation(NamedTuple):
 
 
 def is_linearizable(operations: Sequence[Operation]) -> bool:
-    """Search for an order in which each takes effect between its request and its answer."""
-    ends = [math.inf if each.outcome == "unknown" else each.ended for each in operations]
+    """Search for an order where each takes effect between request and response."""
+    ends = [
+        math.inf if operation.outcome == "unknown" else operation.ended
+        for operation in operations
+    ]
     waiting = [(frozenset(range(len(operations))), "")]
     seen = set(waiting)
     while waiting:

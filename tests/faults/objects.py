@@ -18,13 +18,13 @@ _SPECS: dict[str, dict[str, Any]] = {
         "Mode": {"Replicated": {"Replicas": 0}},
     },
 }
-# Clients go on to a new object then: the search for an order doubles with each unknown outcome.
+# Limits per object: the search for an order doubles with each unknown outcome.
 _MOST_OPERATIONS = 60
 _MOST_UNKNOWN = 6
 
 
 class Objects:
-    """The value of an object is a label. `operations` are by the object's path."""
+    """Stores each object's value in a label. `operations` is keyed by object path."""
 
     def __init__(self, hosts: Hosts) -> None:
         self._hosts = hosts
@@ -33,7 +33,7 @@ class Objects:
         self.operations: defaultdict[str, list[Operation]] = defaultdict(list)
 
     def use(self, seed: float, stop: threading.Event) -> None:
-        """Be one client: read through one manager, then write through another."""
+        """Run one client: read through one manager, then write through another."""
         chance = random.Random(seed)
         while not stop.wait(chance.uniform(0, 0.3)):
             kind = chance.choice(list(_SPECS))
@@ -54,7 +54,7 @@ class Objects:
                 self._note(path, "update", answer, value, _value_of(read))
 
     def violations(self) -> Iterator[str]:
-        """Judge each object, with a last read on every manager to show what was lost."""
+        """Check each object, with a final read on every manager to find lost writes."""
         for path, operations in self.operations.items():
             for host in MANAGERS:
                 read = self._hosts.insist(host, "GET", path)
@@ -64,7 +64,7 @@ class Objects:
 
     def _name(self, kind: str) -> str:
         name = f"object-{self._numbers[kind]:05}"
-        outcomes = [each.outcome for each in self.operations[f"/{kind}/{name}"]]
+        outcomes = [operation.outcome for operation in self.operations[f"/{kind}/{name}"]]
         if len(outcomes) >= _MOST_OPERATIONS or outcomes.count("unknown") >= _MOST_UNKNOWN:
             self._numbers[kind] += 1
         return name
@@ -83,7 +83,7 @@ def _value_of(read: Answer) -> str:
 
 
 def _outcome(verb: Verb, answer: Answer) -> Outcome | None:
-    """Return None for a request that has neither changed nor shown anything."""
+    """Classify a response; None if the request changed and revealed nothing."""
     if answer.is_success:
         return "done"
     if answer.status == 404:

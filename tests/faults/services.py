@@ -1,8 +1,8 @@
-"""What runs during the faults, and the client that keeps changing it.
+"""The services that run during the faults, and the client that keeps changing them.
 
 `steady`, `pinned` (one replica that cannot move) and a plain container on each host never
-change. `rolling` is updated, and its containers write into one file when they start and stop.
-`passing` comes and goes.
+change. `rolling` is updated, and its containers write to one file when they start and stop.
+`passing` is created and removed repeatedly.
 """
 
 import random
@@ -25,14 +25,14 @@ _PASSING = {
 
 
 def witness_file(hosts: Hosts) -> Path:
-    """Its lines are `start|stop SLOT TASK`."""
+    """Return the file whose lines are `start|stop SLOT TASK`."""
     return hosts.records / "rolling.txt"
 
 
 def start(hosts: Hosts) -> None:
     witness_file(hosts).touch()
     create = ["service", "create", "-d", "--restart-delay=1s", "--stop-grace-period=2s"]
-    create += ["--no-resolve-image"]  # the first version finds no loaded image by its digest
+    create += ["--no-resolve-image"]  # the first release cannot find a loaded image by digest
     hosts.docker("m1", "network", "create", "-d", "overlay", "inner")
     hosts.docker("m1", *create, "--name=steady", "--mode=global", "--network=inner",
                  f"--publish={PORT}:80", "demo/web:1")  # fmt: skip
@@ -47,7 +47,7 @@ def start(hosts: Hosts) -> None:
 
 
 def change(hosts: Hosts, seed: float, stop: threading.Event) -> None:
-    """Update, create and remove, whatever the answers are: the stored specs are the goal."""
+    """Update, create and remove services; the stored specs are the desired state."""
     chance = random.Random(seed)
     while not stop.is_set():
         host = chance.choice(MANAGERS)
@@ -64,8 +64,8 @@ def change(hosts: Hosts, seed: float, stop: threading.Event) -> None:
 def remove(hosts: Hosts) -> None:
     """Remove these and all other services, configs and secrets."""
     for kind in ("services", "configs", "secrets"):
-        for each in hosts.insist("m1", "GET", f"/{kind}").body:
-            hosts.insist("m1", "DELETE", f"/{kind}/{each['ID']}")
+        for item in hosts.insist("m1", "GET", f"/{kind}").body:
+            hosts.insist("m1", "DELETE", f"/{kind}/{item['ID']}")
     for host in HOSTS:
         hosts.docker(host, "rm", "-f", "plain")
     hosts.insist("m1", "DELETE", "/networks/inner")

@@ -1,4 +1,4 @@
-"""The check of updates counts the slots that are without a container."""
+"""The update check counts the slots that have no running container."""
 
 import pytest
 
@@ -14,6 +14,8 @@ from tests.faults.checks import hasty_updates
         ("start 1 moved, stop 1 old", "start 2 new, stop 1 moved, start 1 new", False),
     ],
 )
-def test_a_third_stopped_slot(before: str, after: str, is_hasty: bool) -> None:
+def test_third_stopped_slot_is_a_violation_unless_replaced(
+    before: str, after: str, is_hasty: bool
+) -> None:
     witnessed = f"{before}, stop 2 old, stop 3 old, {after}".split(", ")
     assert any(hasty_updates(witnessed, {("1", "new")})) == is_hasty

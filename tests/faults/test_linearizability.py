@@ -1,4 +1,4 @@
-"""The check accepts what may happen, and refuses each classic anomaly."""
+"""The check accepts valid histories and rejects each classic anomaly."""
 
 import pytest
 
@@ -31,5 +31,5 @@ ANOMALIES = {
 
 
 @pytest.mark.parametrize("name", [*POSSIBLE, *ANOMALIES])
-def test_a_history_is_judged(name: str) -> None:
+def test_valid_histories_pass_and_anomalies_fail(name: str) -> None:
     assert is_linearizable([CREATED, *(POSSIBLE | ANOMALIES)[name]]) == (name in POSSIBLE)

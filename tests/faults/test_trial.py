@@ -1,4 +1,4 @@
-"""The short form of `scripts/faults`; with `--full`, also that it finds planted bugs."""
+"""A short run of `scripts/faults`; with `--full`, also checks it finds planted bugs."""
 
 from pathlib import Path
 
@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 ROUNDS = (("kill", "late-message"), ("partition", "clock-jump"), ("power-cut", "pause"))
 
 
-def test_the_promises_hold_under_faults(tmp_path: Path) -> None:
+def test_guarantees_hold_under_faults(tmp_path: Path) -> None:
     with running_hosts(tmp_path, None) as hosts:
         trial = Trial(hosts, seed=1)
         for faults in ROUNDS:
@@ -40,7 +40,7 @@ def test_a_planted_bug_is_found(
                 trial.attack(["late-message"], 4, print)
 
 
-def test_a_founder_that_has_missed_its_demotion_can_be_promoted(tmp_path: Path) -> None:
+def test_first_manager_that_missed_its_demotion_can_be_promoted(tmp_path: Path) -> None:
     with running_hosts(tmp_path, None) as hosts:
 
         def change_role(verb: str) -> None:

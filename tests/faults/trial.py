@@ -24,14 +24,14 @@ class Trial:
         self._hosts = hosts
         self._chance = random.Random(seed)
         self.objects = Objects(hosts)
-        for host in HOSTS:  # the first container makes what all of them share
+        for host in HOSTS:  # the first container creates shared resources
             hosts.docker(host, "run", "--rm", "busybox", "true")
         self._inventory = checks.inventory(hosts)
         services.start(hosts)
         self._await_convergence()
 
     def attack(self, names: Sequence[str], seconds: float, say: Callable[[str], None]) -> None:
-        """Cause one or two of `FAULTS` for a time, mend them, and check the cluster."""
+        """Inject one or two of `FAULTS` for a time, revert them, check the cluster."""
         now = Round(self._hosts, self._chance)
         before, known = checks.unchanging_processes(self._hosts), len(self._witnessed())
         with self._workload():
@@ -43,7 +43,7 @@ class Trial:
                 time.sleep(seconds)
             self._hosts.record(fault=None)
             mended = time.monotonic()
-            time.sleep(1)  # a manager that has just come back must not answer with old state
+            time.sleep(1)  # a manager that has just recovered must not serve stale state
         self._await_convergence()
         took = time.monotonic() - mended
         say(f"  converged after {took:.0f} s")
@@ -57,12 +57,12 @@ class Trial:
             _expect_none(checks.hasty_updates(self._witnessed()[known:], running))
 
     def finish(self) -> None:
-        """Judge all answers, remove everything, and look for what is left."""
+        """Check all responses, remove everything, and check for leaks."""
         _expect_none(self.objects.violations())
         services.remove(self._hosts)
         eventually(
             lambda: [
-                f"left: {each}" for each in checks.inventory(self._hosts) - self._inventory
+                f"left: {item}" for item in checks.inventory(self._hosts) - self._inventory
             ],
             lambda left: not left,
             CONVERGENCE_SECONDS,

@@ -1,4 +1,4 @@
-"""This checkout's package, and the releases of Debian that it is tried on."""
+"""This checkout's package, and the Debian releases that it is tested on."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ def package() -> Path:
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Without `--full`, the newest alone: the other layers run on the oldest."""
+    """Without `--full`, use only the newest release: other layers use the oldest."""
     if "release" in metafunc.fixturenames:
         releases = [*RELEASES] if metafunc.config.getoption("full") else [*RELEASES][-1:]
         metafunc.parametrize("release", releases, scope="module")

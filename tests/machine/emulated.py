@@ -1,7 +1,7 @@
-"""A whole emulated machine: Debian's own kernel and systemd, reached by ssh over loopback.
+"""An emulated machine with Debian's kernel and systemd, reached by ssh over loopback.
 
-In software alone, so that it runs wherever the tests do. While it works, its clock counts
-instructions, so no time-out in it passes because other tests have taken the processors.
+Emulation is in software, so it runs anywhere. While busy, its clock counts instructions, so
+load from other tests causes no timeouts inside it.
 """
 
 import contextlib
@@ -30,7 +30,7 @@ _KERNEL_FLAGS = (
 
 
 class Machine(Shell):
-    """A machine that runs. `port` on loopback leads to its ssh."""
+    """A running machine. A loopback port is forwarded to its ssh server."""
 
     patience = 3600
 
@@ -38,7 +38,7 @@ class Machine(Shell):
         self._image = image
         self._console = directory / "console"
         self._port = free_port()
-        # One connection for all commands: to agree on keys takes the machine a second.
+        # One connection for all commands: a key exchange takes the machine a second.
         self._control = directory / "ssh"
         self._line: subprocess.Popen[bytes] | None = None
         self._process = self._switch_on()
@@ -64,7 +64,7 @@ class Machine(Shell):
             )
 
     def await_boot(self) -> None:
-        """Until one can log in."""
+        """Wait until ssh logins work."""
         self._await(lambda: READY.encode() in self._console.read_bytes())
         self._line = subprocess.Popen(
             self._command("-M", "-N"), stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL
@@ -81,33 +81,33 @@ class Machine(Shell):
 
     @override
     def until(self, script: str, seconds: float = 300) -> str:
-        """The seconds are those of the machine's clock."""
+        """Retry a script until it succeeds; `seconds` is on the machine's clock."""
         return self.run(_UNTIL.format(script=script, seconds=seconds))
 
     def cut_power(self) -> None:
-        """At once, nothing is written any more; it boots again."""
+        """Reset the machine without syncing its disk, and boot it again."""
         self._boot_anew("echo 1 > /proc/sys/kernel/sysrq; echo b > /proc/sysrq-trigger")
 
     def reboot(self) -> None:
-        """In order, as an administrator does it."""
+        """Reboot cleanly, as an administrator would."""
         self._boot_anew("systemctl reboot")
 
     def _boot_anew(self, order: str) -> None:
-        self._shell(order, self.patience)  # its connection may end with the machine
+        self._shell(order, self.patience)  # the connection may drop as the machine stops
         self._process.wait(self.patience)
         self._hang_up()
         self._process = self._switch_on()
         self.await_boot()
 
     def end(self) -> None:
-        """Switch it off. Idempotent."""
+        """Power off the machine. Idempotent."""
         self._hang_up()
         self._process.kill()
         self._process.wait()
         self._image.disk.unlink(missing_ok=True)
 
     def _hang_up(self) -> None:
-        """End the connection that all commands share."""
+        """Close the ssh connection that all commands share."""
         if self._line is not None:
             self._line.terminate()
             self._line.wait()
@@ -144,7 +144,7 @@ _ENVIRONMENT = "DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8"
 
 @contextlib.contextmanager
 def running(image: Image, directory: Path) -> Iterator[Machine]:
-    """A machine that has booted, with the package still to be installed."""
+    """Boot a machine on which the package is not installed yet."""
     machine = Machine(image, directory)
     try:
         machine.await_boot()

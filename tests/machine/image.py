@@ -1,7 +1,7 @@
-"""Bare Debian systems, as directories and as disks to be emulated.
+"""Minimal Debian systems, as directories and as disk images for the emulator.
 
-The directories are kept in `build/machine` until their recipe changes. The systems have no
-network later, so apt's cache has what they are going to install.
+The directories are cached in `build/machine` until their recipe changes. The systems run
+without a network, so apt's cache holds the packages that they will install.
 """
 
 import hashlib
@@ -41,7 +41,7 @@ depmod $(ls /lib/modules)
 """
 _DISK_SIZE = "4G"
 READY = "ssh listens"
-"""What a machine says on its console."""
+"""The console message of a machine that has booted."""
 _ANNOUNCE = f"[Service]\nExecStartPost=sh -c 'echo {READY} >/dev/console'\n"
 _NETWORK = """
 [Unit]
@@ -71,12 +71,12 @@ mount -t proc none "$1/proc"; mount --rbind /dev "$1/dev"
 exec chroot "$1" sh -ec "$2"
 """
 ENDS_WITH_CALLER = ("setpriv", "--pdeathsig", "KILL")
-# No mount and no process outlives the command or its caller, however they end.
+# No mount or process outlives the command or its caller, however they exit.
 _CONFINED = (*ENDS_WITH_CALLER, "unshare", "--mount-proc", "--pid", "--kill-child")
 
 
 class Image(Struct, frozen=True, kw_only=True):
-    """What a machine is started with; `key` is root's there."""
+    """The files needed to boot a machine; `key` is root's ssh key."""
 
     disk: Path
     kernel: Path
@@ -84,12 +84,12 @@ class Image(Struct, frozen=True, kw_only=True):
 
 
 def sources() -> list[str]:
-    """What tests need of this checkout. The programs are left out: they are the package's."""
+    """List the files that tests need, without the programs: the package has those."""
     return checkout_files("tests", "scripts", "deploy/images", "pyproject.toml")
 
 
 def image(release: str, package: Path, preparation: str, directory: Path) -> Image:
-    """Make a disk with the package's file and the tests, after a script has run on it."""
+    """Build a disk with the package file and the tests, prepared by a script."""
     made = _kept(release, lambda place: _make_system(release, place))
     root, log, disk, key = (directory / name for name in ("root", "log", "disk", "key"))
     checkout = root / CHECKOUT.lstrip("/")
@@ -107,7 +107,7 @@ def image(release: str, package: Path, preparation: str, directory: Path) -> Ima
 
 
 def first_version_root() -> Path:
-    """A Debian 12 on which the first version's own installer has run, in a checkout."""
+    """Return a Debian 12 root on which the first release's installer has run."""
     return _kept("first", _make_first_version) / "root"
 
 
@@ -124,7 +124,7 @@ def _kept(name: str, make: Callable[[Path], None]) -> Path:
 
 
 def _bootstrap(log: Path, root: Path, release: str, packages: str) -> Path:
-    """Make a root directory, and return the empty place of the checkout in it."""
+    """Create a root directory and return the empty checkout directory in it."""
     flags = ("--variant=minbase", "--skip=cleanup/apt/lists", f"--include={packages}")
     _run(log, "mmdebstrap", *flags, release, str(root))
     _as_here(root)
@@ -156,20 +156,20 @@ def _make_system(release: str, directory: Path) -> None:
 
 
 def _as_here(root: Path) -> None:
-    """Packages are fetched there as they are on this machine."""
+    """Copy this machine's DNS, CA, pip and apt settings into the root."""
     kept = ("etc/resolv.conf", "etc/ssl/certs/ca-certificates.crt", "etc/pip.conf")
-    for each in (*kept, *(f"etc/apt/apt.conf.d/{p.name}" for p in _apt_settings())):
-        if Path("/", each).exists():
-            (root / each).parent.mkdir(parents=True, exist_ok=True)
-            (root / each).unlink(missing_ok=True)
-            shutil.copy(Path("/", each), root / each)
+    for name in (*kept, *(f"etc/apt/apt.conf.d/{p.name}" for p in _apt_settings())):
+        if Path("/", name).exists():
+            (root / name).parent.mkdir(parents=True, exist_ok=True)
+            (root / name).unlink(missing_ok=True)
+            shutil.copy(Path("/", name), root / name)
 
 
 def _apt_settings() -> list[Path]:
-    """Those of ways and signatures; others are about this machine's own packages."""
+    """List apt's download and signature settings; others are machine-specific."""
     places = Path("/etc/apt/apt.conf.d").glob("*")
     words = ("Acquire::", "APT::Get::AllowUnauthenticated")
-    return [each for each in places if any(word in each.read_text() for word in words)]
+    return [file for file in places if any(word in file.read_text() for word in words)]
 
 
 def _settle(root: Path, public_key: str) -> None:

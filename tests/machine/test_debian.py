@@ -1,6 +1,6 @@
 """Bare Debian 12 and 13 on their own kernels: the package, the unit, cgroup v2, a power cut.
 
-Each test goes on where the one before it left the machine.
+Each test continues with the machine as the previous one left it.
 """
 
 import base64
@@ -36,7 +36,7 @@ END
 systemctl daemon-reload
 """
 _LIVES = "docker inspect -f '{{.State.Pid}} {{.State.StartedAt}}' $(docker ps -q)"
-# Where crun differs from runc: it refuses the control groups of most machines with tests.
+# Tests where crun differs from runc. They run here as crun rejects most test machines' cgroups.
 _CRUN = "dockers_words or signals_and or test_exec or limits_can"
 _ADOPTED = "outlives_the_program or neither_running"
 _CHOSEN = {
@@ -51,7 +51,7 @@ _PYTEST = (
     f"PYTHONPATH={TEST_LIBRARIES} /usr/lib/shoal/versions/*/bin/python -m pytest -q"
     f" {' '.join(_CHOSEN)} -k '{' or '.join(_CHOSEN.values())}'"
 )
-# Emulated, this would take most of the time: Debian's own packages, unpacking, compiling.
+# Done before boot because it is slow to emulate: installing, unpacking, compiling.
 _AHEAD = f"""
 apt-get -qq satisfy --no-install-recommends "$(dpkg-deb -f shoal_*.deb Depends)" {TEST_PACKAGES}
 apt-get clean; rm -r /var/lib/apt/lists/*
@@ -99,7 +99,7 @@ def machine(
     pytestconfig: pytest.Config,
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[Machine]:
-    """A Debian with systemd and cgroup v2 alone. With `--full`, nothing is prepared on it."""
+    """Debian with systemd and only cgroup v2. With `--full`, nothing is prepared."""
     place = tmp_path_factory.mktemp("machine")
     preparation = "" if pytestconfig.getoption("full") else _AHEAD
     with running(image(release, package, preparation, place), place) as found:
@@ -107,13 +107,13 @@ def machine(
 
 
 def await_services(machine: Machine, count: int) -> None:
-    """Look for their processes first, which costs the machine next to nothing."""
+    """Wait for services, polling their processes first because that is cheap."""
     machine.until(f"test $(pgrep -xc sleep) = {count}")
     machine.until(f"test $(docker ps -q | wc -l) = {count}")
     machine.until(f"test $(docker service ls | grep -c 1/1) = {count}")
 
 
-def test_the_package_starts_a_host_that_answers_at_once(
+def test_package_install_starts_a_host_that_responds_immediately(
     machine: Machine, pytestconfig: pytest.Config
 ) -> None:
     is_bare = pytestconfig.getoption("full")
@@ -135,7 +135,7 @@ def test_the_package_starts_a_host_that_answers_at_once(
     assert "Default Runtime: crun" in told
 
 
-def test_volumes_are_where_backup_programs_look(machine: Machine) -> None:
+def test_volumes_appear_under_var_lib_docker(machine: Machine) -> None:
     machine.run("docker volume create kept")
     machine.run("ls -d /var/lib/docker/volumes/kept/_data")
     machine.run("docker volume rm kept")
@@ -153,7 +153,7 @@ def test_a_service_runs_within_its_limits_on_cgroup_v2(machine: Machine) -> None
     assert held.splitlines() == ["50000 100000", "67108864", "67108864", "50"]
 
 
-def test_a_container_has_what_it_asked_for_and_no_more(machine: Machine) -> None:
+def test_container_resource_limits_are_applied_and_enforced(machine: Machine) -> None:
     flags = (
         "--cpus 0.25 --cpu-shares 512 --cpuset-cpus 0 -m 32m --memory-swap 48m"
         " --memory-reservation 16m --pids-limit 20"
@@ -215,7 +215,7 @@ def test_default_apparmor_profile_confines_containers(machine: Machine) -> None:
         sleep 100 & kill $!; echo kill $?
         cp /bin/busybox /probe; ln -s /probe /tmp/cat; /tmp/cat /proc/self/attr/current
     """
-    # The agent loads the profile again if somebody has unloaded it.
+    # The agent reloads the profile if it was unloaded.
     machine.run("echo -n shoal-default >/sys/kernel/security/apparmor/.remove")
     flags = "--cap-add SYS_ADMIN --security-opt systempaths=unconfined"
     seen = machine.run(f"docker run --rm {flags} busybox sh -c '{script}'")
@@ -263,23 +263,23 @@ def test_macvlan_container_restarts_with_its_address(machine: Machine) -> None:
     assert seen.splitlines() == ["10.9.0.2", "lan", "10.9.0.2"]
 
 
-def test_containers_outlive_the_unit(machine: Machine) -> None:
+def test_containers_survive_restart_and_kill_of_the_systemd_unit(machine: Machine) -> None:
     before = machine.run(_LIVES)
     socket = machine.run("stat -Lc %i /run/docker.sock")
     machine.run(_WATCH_STOPS)
     assert machine.run(f"systemctl restart shoal && {_LIVES}") == before
     assert machine.run("cat /tmp/while-stopped") == "conmon\nsleep"
-    # The same file: a container that has it mounted goes on asking.
+    # The same inode, so a container that mounts the socket can still use it.
     assert machine.run("stat -Lc %i /run/docker.sock") == socket
     machine.run("kill -9 $(systemctl show -p MainPID --value shoal)")
     assert machine.until(_LIVES) == before
     assert machine.until("docker service ls | grep -o 1/1") == "1/1"
 
 
-def test_after_a_power_cut_the_service_runs_again_by_itself(machine: Machine) -> None:
+def test_services_restart_after_a_power_cut(machine: Machine) -> None:
     before = machine.run(_LIVES)
     machine.run(f"{_CREATE} --name late busybox sleep 100000")
-    machine.cut_power()  # what was acknowledged a moment ago is not lost
+    machine.cut_power()  # a write acknowledged just before is not lost
     await_services(machine, 2)
     after = machine.run(_LIVES)
     assert len(after.splitlines()) == 2
@@ -287,7 +287,7 @@ def test_after_a_power_cut_the_service_runs_again_by_itself(machine: Machine) ->
     machine.until("docker node ls --format '{{.Status}}' | grep -x Ready")
 
 
-def test_what_not_every_kernel_has_works_on_debians(machine: Machine) -> None:
+def test_optional_kernel_features_work_on_debians_kernel(machine: Machine) -> None:
     machine.run(f"dpkg -s {TEST_PACKAGES} || apt-get install -y {TEST_PACKAGES} </dev/null")
     machine.run("modprobe -a macvlan ipvlan 8021q wireguard sctp")
     said = machine.run(_PYTEST)
@@ -295,8 +295,8 @@ def test_what_not_every_kernel_has_works_on_debians(machine: Machine) -> None:
     assert "skipped" not in said
 
 
-def test_containers_end_in_order_with_the_machine(machine: Machine) -> None:
-    """Each by its stop signal and within its grace period, while there still is a disk."""
+def test_containers_stop_gracefully_at_shutdown(machine: Machine) -> None:
+    """Each gets its stop signal and grace period while the disk is still mounted."""
     ends = "sleep 2; echo ended >>/said/how; exit 0"
     waits = f"trap '{ends}' INT; : >/said/how; while :; do sleep 1 & wait; done"
     machine.run(f'docker run -d --stop-signal INT -v said:/said busybox sh -c "{waits}"')
@@ -312,7 +312,7 @@ def test_containers_run_without_apparmor_parser(machine: Machine) -> None:
     assert "install the package apparmor" in machine.run("docker info")
 
 
-def test_after_a_purge_only_what_it_names_is_left(machine: Machine) -> None:
+def test_purge_leaves_only_the_volumes_it_lists(machine: Machine) -> None:
     said = machine.run("dpkg --purge shoal </dev/null")
     assert "  /var/lib/shoal/volumes" in said
     left = machine.run("""
