@@ -1,4 +1,4 @@
-"""Runs `shoal` without what only Linux has: `python tests/as_on_macos.py VERB ...`."""
+"""Runs `shoal` with Linux-only names removed: `python tests/as_on_macos.py VERB ...`."""
 
 import ctypes
 import fcntl
@@ -28,7 +28,7 @@ if __name__ == "__main__":
     for module in (fcntl, os, select, signal, socket, time):
         for name in filter(_LINUX_ONLY.fullmatch, dir(module)):
             delattr(module, name)
-    vars(ctypes)["CDLL"] = lambda *_, **__: None  # it opens, but has other functions
+    vars(ctypes)["CDLL"] = lambda *_, **__: None  # on macOS libc loads, but has other functions
     sys.addaudithook(_refuse_kernel_files)
-    del sys.path[0]  # the folders of the tests are no modules
+    del sys.path[0]  # the test folders must not be importable as modules
     runpy.run_module("shoal.cli", run_name="__main__")

@@ -1,7 +1,7 @@
-"""Objects for tests: each field has a sane default, so that a test names only what it is about.
+"""Builders of test objects. Fields have defaults, so a test sets only the relevant ones.
 
-`Ids` and `at` give ids and instants that read well in a failure. `Cluster`-wide state is put
-together with `tables`, which is a `View` and takes changes through a `Draft` as the store does.
+`Ids` and `at` give IDs and times that are readable in a failure. `tables` builds the cluster
+state: a `View` that is changed through a `Draft`, like the store.
 """
 
 from collections.abc import Iterable, Mapping
@@ -60,12 +60,12 @@ S = TaskState
 
 
 def at(seconds: float) -> datetime:
-    """An instant, in seconds from the tests' beginning of time."""
+    """Return the time `seconds` after `START`."""
     return START + timedelta(seconds=seconds)
 
 
 class Ids:
-    """`new1`, `new2`, ...: an `IdSource`."""
+    """An `IdSource` that yields `new0001`, `new0002`, ..."""
 
     def __init__(self, prefix: str = "new") -> None:
         self._prefix = prefix
@@ -79,12 +79,14 @@ class Ids:
 def make_resources(
     cpus: float = 4, memory: int = 8 * GIB, generic: Mapping[str, int | tuple[str, ...]] = {}
 ) -> Resources:
-    """Amounts; a kind of generic resource has a number or names."""
+    """Return resources; a generic resource has a count or names."""
     return Resources(
         nano_cpus=int(cpus * CPU),
         memory_bytes=memory,
         generic_resources=tuple(
-            one for kind, value in generic.items() for one in make_generic(kind, value)
+            resource
+            for kind, value in generic.items()
+            for resource in make_generic(kind, value)
         ),
     )
 
@@ -112,7 +114,7 @@ def make_node(
     role: NodeRole = NodeRole.WORKER,
     **more: Any,
 ) -> Node:
-    """A worker that is ready, active and roomy; its session is there if it is ready."""
+    """Return a ready, active worker with ample resources; a ready node has a session."""
     connected = state is NodeState.READY if session is None else session
     fields: dict[str, Any] = {
         "id": NodeID(identity),
@@ -151,7 +153,7 @@ def make_spec(
     labels: Mapping[str, str] = {},
     **container: Any,
 ) -> ServiceSpec:
-    """A replicated service of one container; no restart delay unless `restart` says so."""
+    """Return the spec of a replicated service; no restart delay unless `restart` sets one."""
     published = tuple(ports)
     return ServiceSpec(
         name=name,
@@ -172,7 +174,7 @@ def make_spec(
 
 
 def make_service(identity: str = "s1", spec: ServiceSpec | None = None, **more: Any) -> Service:
-    """A service that has what its ports ask for, unless it says otherwise."""
+    """Return a service; keyword arguments override its fields."""
     fields: dict[str, Any] = {
         "id": ServiceID(identity),
         "guard": 1,
@@ -197,9 +199,9 @@ def make_task(
     addresses: tuple[str, ...] = (),
     **more: Any,
 ) -> Task:
-    """A running task of slot 1 on node n1, of the service's present spec.
+    """Return a running task in slot 1 on node n1, with the service's current spec.
 
-    `created` and `since` are the seconds at which it was made and reached its state.
+    `created` and `since` are the seconds at which it was created and reached its state.
     """
     owner = service if service is not None else make_service()
     fields: dict[str, Any] = {
@@ -235,7 +237,7 @@ def make_cluster(**more: Any) -> Cluster:
 
 
 def tables(*things: StoredObject) -> Tables:
-    """A bottom layer with those objects: a `View`."""
+    """Return a `View` that contains these objects."""
     made = Tables()
     for thing in things:
         made.put(thing)
@@ -243,7 +245,7 @@ def tables(*things: StoredObject) -> Tables:
 
 
 def settle(below: Tables, decision: Decision) -> Tables:
-    """The same tables after all that a decision writes; its own keys checked on the way."""
+    """Apply a decision to the tables, and check that each change is possible."""
     for group in decision.groups:
         for change in group.changes:
             there = below.find(change.object.id)
@@ -261,7 +263,7 @@ def settle(below: Tables, decision: Decision) -> Tables:
 
 
 def after(view: Tables, decision: Decision) -> Draft:
-    """A draft with a decision's changes, the tables left as they are."""
+    """Return a draft with a decision's changes; the tables stay unchanged."""
     draft = Draft(view)
     for group in decision.groups:
         draft.apply(group.changes)
@@ -269,7 +271,7 @@ def after(view: Tables, decision: Decision) -> Draft:
 
 
 def created(decision: Decision) -> list[Task]:
-    """The tasks that a decision makes."""
+    """Return the tasks that a decision creates."""
     return [
         change.object
         for group in decision.groups
@@ -289,7 +291,7 @@ def updated(decision: Decision, kind: type = Task) -> dict[str, Any]:
 
 
 def deleted(decision: Decision) -> list[str]:
-    """The ids of what a decision deletes."""
+    """Return the IDs of the objects that a decision deletes."""
     return [
         str(change.object.id)
         for group in decision.groups

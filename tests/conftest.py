@@ -1,4 +1,4 @@
-"""What every test run needs: descriptors enough, and no event loop that nobody closes."""
+"""Setup for all tests: the file descriptor limit, the event loop policy, and options."""
 
 import asyncio
 import gc
@@ -9,10 +9,10 @@ from shoal.supervisor.run import raise_descriptor_limit
 
 
 def pytest_configure() -> None:
-    """Keep asyncio from making an event loop of its own in the main thread.
+    """Keep asyncio from creating a default event loop in the main thread.
 
-    looptime asks the policy for its loop in synchronous tests too, and a policy nobody has told
-    otherwise makes one, which is then dropped unclosed at the first asynchronous test.
+    looptime requests the policy's loop in synchronous tests too. The default policy would
+    create one, which the first asynchronous test then drops unclosed.
     """
     asyncio.set_event_loop(None)
     raise_descriptor_limit()
@@ -24,7 +24,7 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """How much is run; given to every run of pytest by `./scripts/test`."""
+    """Add the options that `./scripts/test` passes to every pytest run."""
     group = parser.getgroup("simulation")
     group.addoption("--seeds", type=int, default=200, help="how many histories are simulated")
     group.addoption("--seed", type=int, default=None, help="the one history to simulate")

@@ -1,4 +1,4 @@
-"""Containers of an agent for tests: each field has a sane default, as in `tests.builders`."""
+"""Builders of an agent's containers for tests, with defaults as in `tests.builders`."""
 
 from datetime import UTC, datetime
 from pathlib import Path

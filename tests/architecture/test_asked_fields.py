@@ -1,4 +1,4 @@
-"""What users can ask for is honoured or refused: no field is read and forgotten."""
+"""Every field of a request model is used or rejected; none is silently ignored."""
 
 import ast
 from collections.abc import Iterator
@@ -19,23 +19,23 @@ WITHOUT_EFFECT = {
     "consistency": "a hint to Docker Desktop; on Linux all of it is consistent",
     "container_id_file": "the client writes it",
 }
-"""Fields that mean nothing to a server, and why."""
+"""Fields that have no effect on a server, with the reason."""
 
 
 def asked() -> Iterator[str]:
     for module in MODELS:
-        for each in vars(module).values():
-            if isinstance(each, type) and issubclass(each, msgspec.Struct):
-                yield from each.__struct_fields__
+        for model in vars(module).values():
+            if isinstance(model, type) and issubclass(model, msgspec.Struct):
+                yield from model.__struct_fields__
 
 
 @pytest.fixture(scope="module")
 def read() -> set[str]:
-    """The names that are looked up somewhere, as attributes or by `getattr`."""
+    """The names that the source reads, as attributes or with `getattr`."""
     found = set()
     models = {Path(str(module.__file__)) for module in MODELS}
-    models.add(ROOT / "shoal/model/formats/json_names.py")  # spells them
-    for package in ("manager/apps/compose", "shoal/cli/compose"):  # they only fill them in
+    models.add(ROOT / "shoal/model/formats/json_names.py")  # only defines their JSON names
+    for package in ("manager/apps/compose", "shoal/cli/compose"):  # these only set the fields
         models.update((ROOT / package).glob("*.py"))
     for package in ("agent", "manager", "shoal"):
         for file in (ROOT / package).rglob("*.py"):
@@ -49,5 +49,5 @@ def read() -> set[str]:
     return found
 
 
-def test_each_field_is_looked_at_or_means_nothing(read: set[str]) -> None:
+def test_each_request_field_is_read_or_listed_as_without_effect(read: set[str]) -> None:
     assert set(asked()) - read == WITHOUT_EFFECT.keys()

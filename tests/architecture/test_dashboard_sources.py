@@ -1,4 +1,4 @@
-"""The dashboard's page is typed, small in its parts, and builds anywhere."""
+"""The dashboard's sources pass the type check, are short, and build on any machine."""
 
 import json
 import re
@@ -18,17 +18,17 @@ def sources_with(pattern: str) -> list[str]:
     return [name for name, text in SOURCES.items() if re.search(pattern, text)]
 
 
-def test_types_are_right() -> None:
+def test_typescript_passes_the_type_check_without_escapes() -> None:
     run_script("types")
     assert sources_with(r"@ts-(ignore|nocheck)|(: |\bas |<)any[\[\])>;,]") == []
 
 
-def test_wire_types_are_those_of_the_structs() -> None:
+def test_generated_api_types_match_the_structs() -> None:
     stale = [file.name for file, text in dashboard_types.files() if file.read_text() != text]
     assert stale == [], "run `make dashboard`"
 
 
-def test_no_text_becomes_markup_or_code() -> None:
+def test_no_source_uses_inner_html_or_eval() -> None:
     assert sources_with(r"[iI]nnerHTML|outerHTML|AdjacentHTML|\beval\(|new Function") == []
 
 
@@ -36,11 +36,13 @@ def test_files_are_short() -> None:
     assert [n for n, text in SOURCES.items() if text.count("\n") > MOST_LINES_OF_MODULE] == []
 
 
-def test_libraries_are_locked_by_digest_and_come_from_the_users_registry() -> None:
+def test_lock_file_has_digests_and_no_registry_urls() -> None:
     locked = json.loads((WEB / "package-lock.json").read_text())["packages"]
     del locked[""]
     assert [
-        n for n, each in locked.items() if "resolved" in each or "integrity" not in each
+        n
+        for n, package in locked.items()
+        if "resolved" in package or "integrity" not in package
     ] == []
-    # npm leaves out the bundler's program for another processor if it cannot look it up.
+    # npm omits esbuild's binary for another architecture if it cannot look it up.
     assert {f"node_modules/@esbuild/linux-{cpu}" for cpu in ("x64", "arm64")} <= locked.keys()

@@ -1,4 +1,4 @@
-"""Verbs load without what only Linux has; those for hosts too, for `shoal completion`."""
+"""All commands import without Linux-only names; `shoal completion` loads host commands too."""
 
 import subprocess
 import sys
@@ -6,6 +6,6 @@ import sys
 from tests import as_on_macos
 
 
-def test_they_load_without_the_names_that_macos_lacks() -> None:
+def test_commands_import_on_macos() -> None:
     command = [sys.executable, as_on_macos.__file__, "completion", "zsh"]
     assert "--remove-orphans" in subprocess.check_output(command, text=True)

@@ -1,4 +1,4 @@
-"""The manual and the Grafana board name the metrics that there are."""
+"""The manual and the Grafana dashboard match the declared metrics."""
 
 import re
 from pathlib import Path
@@ -10,14 +10,14 @@ REFERENCE = (ROOT / "docs/reference/metrics.md").read_text()
 QUERY_FILES = ("docs/guides/metrics.md", "deploy/grafana.json")
 
 
-def test_the_manual_lists_each_metric_as_it_is_declared() -> None:
+def test_manual_lists_each_metric_as_declared() -> None:
     assert [line for line in REFERENCE.splitlines() if line.startswith(f"| `{PREFIX}")] == [
         f"| `{PREFIX}{name}` | {metric.type} | {', '.join(metric.labels)} | {metric.help} |"
         for name, metric in METRICS.items()
     ]
 
 
-def test_queries_use_no_other_metrics() -> None:
+def test_queries_use_only_declared_metrics() -> None:
     queries = "".join((ROOT / file).read_text() for file in QUERY_FILES)
     used = re.findall(rf"{PREFIX}(\w+)", REFERENCE + queries)
     assert {name.removesuffix("_bucket") for name in used} == METRICS.keys()

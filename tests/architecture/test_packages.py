@@ -1,4 +1,4 @@
-"""Every folder of modules is a package: wheels and the import rules leave out what is none."""
+"""Every folder with modules is a package; wheels and import contracts skip other folders."""
 
 from pathlib import Path
 
@@ -11,5 +11,5 @@ def test_folders_of_modules_are_packages() -> None:
         for package in ("shoal", "manager", "agent", "proto")
         for module in (ROOT / package).rglob("*.py")
     }
-    loose = [each for each in folders if not (each / "__init__.py").exists()]
+    loose = [folder for folder in folders if not (folder / "__init__.py").exists()]
     assert not loose

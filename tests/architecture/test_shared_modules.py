@@ -1,4 +1,4 @@
-"""Before it forks agent and manager, the supervisor imports exactly what both need."""
+"""The supervisor preloads exactly the modules that both agent and manager import."""
 
 import json
 import subprocess

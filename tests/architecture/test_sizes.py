@@ -24,7 +24,7 @@ def modules() -> list[Path]:
 
 
 def code_lines(text: str) -> set[int]:
-    """Numbers of the lines that hold code: no blank line, no comment, no docstring."""
+    """Return the numbers of the lines that are not blank, comments or docstrings."""
     lines: set[int] = set()
     for token in tokenize.generate_tokens(io.StringIO(text).readline):
         if token.type not in _NOT_CODE:
@@ -38,7 +38,7 @@ def code_lines(text: str) -> set[int]:
 
 
 @pytest.mark.parametrize("path", modules(), ids=lambda p: str(p.relative_to(ROOT)))
-def test_sizes(path: Path) -> None:
+def test_module_and_its_functions_are_within_the_line_limits(path: Path) -> None:
     text = path.read_text()
     name = path.relative_to(ROOT)
     length = len(code_lines(text))
@@ -54,12 +54,12 @@ def test_sizes(path: Path) -> None:
             )
 
 
-def test_tests_and_scripts_keep_to_the_length_of_modules() -> None:
+def test_tests_and_scripts_are_within_the_module_line_limit() -> None:
     files = [*(ROOT / "tests").rglob("*.py"), *(ROOT / "scripts").rglob("*.py")]
     assert [p for p in files if len(code_lines(p.read_text())) > MOST_LINES_OF_MODULE] == []
 
 
-def test_the_counting_sees_code_only() -> None:
+def test_line_count_ignores_docstrings_comments_and_blank_lines() -> None:
     text = (
         'def f():\n    """Doc.\n\n    More."""\n    # why\n\n    x = """a\nb"""\n    return x\n'
     )

@@ -1,7 +1,7 @@
-"""Each version keeps what the other stores when it writes a record again.
+"""A version that rewrites another version's stored record loses none of its fields.
 
-Managers of both rewrite the same objects while a cluster is upgraded, and a host that goes a
-step back reads its own files.
+During an upgrade, managers of both versions rewrite the same objects. A downgraded host reads
+the files of the newer version.
 """
 
 from collections import defaultdict
@@ -15,7 +15,7 @@ from tests.upgrade.versions import TODAY, Version
 
 
 def records(lines: bytes) -> dict[str, list[object]]:
-    """By their kind."""
+    """Decode the records and group them by kind."""
     found = defaultdict(list)
     for line in lines.splitlines():
         kind, _, record = line.partition(b" ")
@@ -24,7 +24,7 @@ def records(lines: bytes) -> dict[str, list[object]]:
 
 
 def rewritten(writer: Version, by: Version) -> Iterator[tuple[str, object, object]]:
-    """Kinds that both know: each record as one writes it, and as the other does after it."""
+    """Yield each record of a shared kind, as `writer` wrote it and `by` rewrote it."""
     written = writer.run("stored.py", "write")
     before, after = records(written), records(by.run("stored.py", "rewrite", told=written))
     assert writer is TODAY or after.keys() == before.keys(), "a stored kind is no longer read"
@@ -42,7 +42,7 @@ def test_a_release_keeps_the_records_of_this_version(release: Version) -> None:
     for kind, before, after in rewritten(TODAY, by=release):
         if kind.startswith(stored.STORE):
             gone |= where(kind, lost(before, after))
-        else:  # a host's file may have more than it knows, and nothing that it reads otherwise
+        else:  # a host's file may have unknown fields, but known ones must keep their values
             gone |= where(kind, lost(after, before))
     assert gone == set(), "new data needs a key of its own: docs/design/versions.md"
 

@@ -1,4 +1,4 @@
-"""Generated stubs equal what the contracts in proto/ generate now (`make proto`)."""
+"""The committed gRPC stubs match the files in proto/ (`make proto`)."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""What the repository keeps is text that somebody wrote: no download, no build's result."""
+"""The repository contains only small text files: no downloads or build outputs."""
 
 import pytest
 
@@ -8,7 +8,7 @@ MOST_BYTES = 200_000
 
 
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="not a clone")
-def test_only_text_is_kept() -> None:
+def test_repository_contains_only_small_text_files() -> None:
     kept = sources()
     assert kept
     for name in kept:

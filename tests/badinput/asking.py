@@ -1,4 +1,4 @@
-"""Requests to a unix socket byte by byte, as no client library would send them."""
+"""Sends raw HTTP requests to a unix socket, including ones that no library would send."""
 
 import contextlib
 import http.client
@@ -14,7 +14,7 @@ SECONDS = 20.0
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """What came back; status 0 is nothing at all."""
+    """A response; status 0 means that there was none."""
 
     status: int
     body: bytes
@@ -27,7 +27,7 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 def ask(path: Path, method: str, target: str, body: bytes | None = None) -> Answer:
-    """One request as it should be, but for what it says."""
+    """Send one well-formed HTTP request; its target and body may be invalid."""
     lines = [f"{method} {target} HTTP/1.1", "Host: docker", "Connection: close"]
     if body is not None:
         lines += ["Content-Type: application/json", f"Content-Length: {len(body)}"]
@@ -36,7 +36,7 @@ def ask(path: Path, method: str, target: str, body: bytes | None = None) -> Answ
 
 
 class KeptConnection(http.client.HTTPConnection):
-    """For thousands of requests: a new connection costs as much as a refusal."""
+    """A keep-alive connection: connecting costs as much as a rejected request."""
 
     def __init__(self, path: Path) -> None:
         super().__init__("docker")
@@ -53,16 +53,16 @@ class KeptConnection(http.client.HTTPConnection):
 
 
 def raw(path: Path, *pieces: bytes) -> Answer:
-    """Whatever those bytes make the server answer, until it closes or says no more."""
+    """Send the bytes unchanged, and return the server's response."""
     with connected(path) as line:
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-            for piece in pieces:  # the answer may come, and the end with it, before all is said
+            for piece in pieces:  # the server may respond and close before everything is sent
                 line.sendall(piece)
         return _read(line)
 
 
 def connected(path: Path) -> socket.socket:
-    """A connection on which nothing was said yet."""
+    """Return a new connection to the socket."""
     line = socket.socket(socket.AF_UNIX)
     line.settimeout(SECONDS)
     line.connect(str(path))

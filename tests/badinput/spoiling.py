@@ -1,8 +1,8 @@
-"""Bodies that are wrong or strange in one place, made from the type a route decodes.
+"""Generates request bodies with one invalid or unusual value, from a route's body type.
 
-Every field of the type at every depth is visited. *Wrong* values cannot be of the field's type,
-so a route must refuse them and name the place; *strange* ones can, and a route may take them or
-refuse them, but never break on them.
+Every field is visited, at every depth. *Wrong* values do not fit the field's type: a route must
+reject them and name the field. *Strange* values fit: a route may accept or reject them, but
+must not crash.
 """
 
 import copy
@@ -41,11 +41,11 @@ _NO_NUMBERS = (b"1e400", b"NaN", b"Infinity", b"-", b"0x10", b"01", b"1_000")
 
 
 class Spoiled(msgspec.Struct, frozen=True, kw_only=True):
-    """A body, and the one place in it that is not as it should be.
+    """A request body, and the path of its one bad value.
 
     Attributes:
-        wrong: no value of the place's type.
-        named: a refusal names the place: the whole of the body is JSON.
+        wrong: the value does not fit the field's type.
+        named: the error must name the field, because the body is valid JSON.
     """
 
     path: str
@@ -68,37 +68,39 @@ def spoil(model: type[msgspec.Struct], good: Any) -> Iterator[Spoiled]:
 
 
 def _places(kind: inspect.Type, steps: Steps) -> Iterator[tuple[Steps, inspect.Type]]:
-    for each in _kinds(kind):
-        match each:
+    for option in _kinds(kind):
+        match option:
             case inspect.StructType():
-                for field in each.fields:
+                for field in option.fields:
                     below = (*steps, field.encode_name)
                     yield below, field.type
                     yield from _places(field.type, below)
             case inspect.VarTupleType() | inspect.ListType():
-                yield (*steps, 0), each.item_type
-                yield from _places(each.item_type, (*steps, 0))
+                yield (*steps, 0), option.item_type
+                yield from _places(option.item_type, (*steps, 0))
             case inspect.DictType():
-                yield (*steps, _KEY), each.value_type
-                yield from _places(each.value_type, (*steps, _KEY))
+                yield (*steps, _KEY), option.value_type
+                yield from _places(option.value_type, (*steps, _KEY))
             case _:
                 continue
 
 
 def _kinds(kind: inspect.Type) -> list[inspect.Type]:
-    """What it may be beside null."""
+    """Return the alternatives of a type, except null."""
     options = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
-    return [each for each in options if not isinstance(each, inspect.NoneType)]
+    return [option for option in options if not isinstance(option, inspect.NoneType)]
 
 
 def _takes_numbers(kind: inspect.Type) -> bool:
-    return any(isinstance(each, inspect.IntType | inspect.FloatType) for each in _kinds(kind))
+    return any(
+        isinstance(option, inspect.IntType | inspect.FloatType) for option in _kinds(kind)
+    )
 
 
 def _wrong(kind: inspect.Type) -> list[Any]:
-    """JSON values that no kind of it takes."""
+    """Return JSON values that fit no alternative of the type."""
     kinds = _kinds(kind)
-    if any(isinstance(each, inspect.AnyType | inspect.CustomType) for each in kinds):
+    if any(isinstance(option, inspect.AnyType | inspect.CustomType) for option in kinds):
         return []
     samples: list[tuple[Any, tuple[type[inspect.Type], ...]]] = [
         ("true", (inspect.StrType, inspect.BytesType)),
@@ -109,14 +111,14 @@ def _wrong(kind: inspect.Type) -> list[Any]:
         ({}, (inspect.StructType, inspect.DictType)),
     ]
     wrong = [v for v, takers in samples if not any(isinstance(k, takers) for k in kinds)]
-    if all(isinstance(each, inspect.BytesType) for each in kinds):
+    if all(isinstance(option, inspect.BytesType) for option in kinds):
         wrong.append("not base64!")
     return wrong
 
 
 def _strange(kind: inspect.Type) -> Iterator[Any]:
-    for each in _kinds(kind):
-        match each:
+    for option in _kinds(kind):
+        match option:
             case inspect.StrType():
                 yield from _STRANGE_TEXTS
                 yield Raw(b'"\\ud800"')
@@ -130,9 +132,9 @@ def _strange(kind: inspect.Type) -> Iterator[Any]:
             case inspect.BytesType():
                 yield from ("", "AA==", "A" * 80_000)
             case inspect.VarTupleType():
-                yield from ([], [_sample(each.item_type)] * 2_000, [None])
+                yield from ([], [_sample(option.item_type)] * 2_000, [None])
             case inspect.DictType():
-                sample = _sample(each.value_type)
+                sample = _sample(option.value_type)
                 yield from ({}, {"": sample}, {"\0": sample}, {_LONG: sample}, {"a": None})
                 yield {str(number): sample for number in range(2_000)}
             case inspect.StructType():
@@ -191,7 +193,7 @@ def _plant(body: Any, steps: Steps, value: Raw) -> None:
 
 
 def path_of(steps: Steps) -> str:
-    """As refusals write it: `Mounts[0].Target`, `Labels[...]`."""
+    """Format a path as error messages do: `Mounts[0].Target`, `Labels[...]`."""
     path = ""
     for step in steps:
         if isinstance(step, int):

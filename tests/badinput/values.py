@@ -1,4 +1,4 @@
-"""Texts that are no good for anything, and what a refusal must be."""
+"""Invalid input strings, and the checks that an error response must pass."""
 
 from typing import Any
 
@@ -26,11 +26,11 @@ BAD_FILTERS = (
 
 
 def refusal_fault(status: int, answer: Any) -> str:
-    """What is wrong with a refusal; nothing where it is a sentence for a person."""
+    """Describe the defect of an error response; empty if it is a readable message."""
     if not isinstance(answer, dict) or set(answer) - {"refusals"} != {"message"}:
         return f"{status} without a message: {answer!r:.200}"
     sentences = (answer["message"], *answer.get("refusals", ()))
-    return next(filter(None, (_sentence_fault(status, each) for each in sentences)), "")
+    return next(filter(None, (_sentence_fault(status, sentence) for sentence in sentences)), "")
 
 
 def _sentence_fault(status: int, sentence: object) -> str:

@@ -1,6 +1,4 @@
-"""What the contract tests run against: a real etcd in a temporary directory, or the simulated
-one.
-"""
+"""Fixtures for the contract tests: a real etcd, and the simulated one."""
 
 import asyncio
 import os
@@ -93,7 +91,7 @@ def etcd_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 async def _answering(store: KV, directory: Path) -> None:
-    """Wait until an etcd that was just started answers. Its socket appears before that."""
+    """Wait until a new etcd responds; its socket appears earlier."""
     async with asyncio.timeout(20):
         while not (directory / SOCKET_NAME).exists() or not (await store.status()).leader:  # noqa: ASYNC110
             await asyncio.sleep(0.02)

@@ -1,4 +1,4 @@
-"""The OCI runtimes with which the tests run, each in turn."""
+"""A fixture that runs a test with each OCI runtime."""
 
 import os
 import shutil
@@ -44,4 +44,4 @@ def program(
 
 def states(root: Path) -> list[Path]:
     """The directories with the runtimes' state; crun also caches compiled filters there."""
-    return [each for name in MIN_VERSIONS for each in (root / name).glob("[!.]*")]
+    return [directory for name in MIN_VERSIONS for directory in (root / name).glob("[!.]*")]

@@ -21,7 +21,9 @@ async def fill(store: kv.KV, lease: int, size: int = 500_000) -> None:
         await put(store, b"large/%d" % number, b"x" * size, lease)
 
 
-async def test_a_full_store_takes_what_deletes(small_store: kv.KV) -> None:
+async def test_full_store_accepts_deletes_and_recovers_after_maintenance(
+    small_store: kv.KV,
+) -> None:
     """It accepts writes after compaction, defragmentation and clearing the alarm."""
     lease = (await small_store.lease_grant(60)).id
     with pytest.raises(kv.NoSpace):
@@ -44,7 +46,7 @@ async def test_a_full_store_takes_what_deletes(small_store: kv.KV) -> None:
     assert (await small_store.status()).full == ()
 
 
-async def test_compaction_frees_pages_though_nothing_else_is_written(
+async def test_compaction_frees_pages_without_further_writes(
     small_store: kv.KV,
 ) -> None:
     for number in range(10):
@@ -58,7 +60,7 @@ async def test_compaction_frees_pages_though_nothing_else_is_written(
 
 @pytest.mark.parametrize("size", [50_000, 500_000])
 @pytest.mark.parametrize("removed_first", [True, False])
-async def test_it_opens_again_by_itself(
+async def test_maintenance_makes_a_full_store_writable_again(
     small_store: kv.KV, *, removed_first: bool, size: int
 ) -> None:
     """A manager's maintenance is enough, whether data is removed before or after its check.

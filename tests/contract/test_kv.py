@@ -1,4 +1,4 @@
-"""What `kv.KV` promises, checked with a real etcd and with the simulated one."""
+"""The contract of `kv.KV`, checked with a real etcd and with the simulated one."""
 
 import asyncio
 
@@ -14,17 +14,17 @@ async def put(store: kv.KV, key: bytes, value: bytes = b"x", lease: int = 0) -> 
 
 
 async def following(watch: kv.Watch, wanted: int) -> list[kv.WatchResponse]:
-    """Return the responses until `wanted` events have come."""
+    """Collect watch responses until `wanted` events have arrived."""
     responses: list[kv.WatchResponse] = []
     async with asyncio.timeout(10):
         async for response in watch:
             responses.append(response)
-            if sum(len(each.events) for each in responses) >= wanted:
+            if sum(len(received.events) for received in responses) >= wanted:
                 break
     return responses
 
 
-async def test_put_and_read(store: kv.KV, root: bytes) -> None:
+async def test_put_is_readable_at_current_and_past_revisions(store: kv.KV, root: bytes) -> None:
     first = await put(store, root + b"a", b"1")
     second = await put(store, root + b"a", b"2")
     assert second == first + 1
@@ -36,7 +36,7 @@ async def test_put_and_read(store: kv.KV, root: bytes) -> None:
     assert past.revision == second
 
 
-async def test_key_made_again_has_a_new_create_revision(store: kv.KV, root: bytes) -> None:
+async def test_recreated_key_has_a_new_create_revision(store: kv.KV, root: bytes) -> None:
     key = root + b"a"
     await put(store, key)
     gone = await store.txn((), (kv.DeleteRange(key),))
@@ -45,7 +45,7 @@ async def test_key_made_again_has_a_new_create_revision(store: kv.KV, root: byte
     assert (await store.range(key)).kvs == (kv.KeyValue(key, b"x", again, again, 1),)
 
 
-async def test_reading_ranges(store: kv.KV, root: bytes) -> None:
+async def test_range_supports_prefix_span_limit_and_count(store: kv.KV, root: bytes) -> None:
     for name in (b"c", b"a", b"b"):
         await put(store, root + name)
     whole = await store.range(kv.Prefix(root))
@@ -63,7 +63,7 @@ async def test_reading_ranges(store: kv.KV, root: bytes) -> None:
     assert everything.count >= 3
 
 
-async def test_pages_show_one_revision(store: kv.KV, root: bytes) -> None:
+async def test_all_pages_are_read_at_one_revision(store: kv.KV, root: bytes) -> None:
     for number in range(5):
         await put(store, root + b"%d" % number)
     seen: list[bytes] = []
@@ -76,7 +76,7 @@ async def test_pages_show_one_revision(store: kv.KV, root: bytes) -> None:
     assert revisions[0] == revisions[-1] - 2
 
 
-async def test_compares_on_missing_keys(store: kv.KV, root: bytes) -> None:
+async def test_missing_key_compares_as_revision_zero(store: kv.KV, root: bytes) -> None:
     missing = root + b"missing"
     for compare, contains in (
         (kv.ModRevisionIs(missing, 0), True),
@@ -90,7 +90,7 @@ async def test_compares_on_missing_keys(store: kv.KV, root: bytes) -> None:
         assert (await store.txn((compare,), ())).succeeded is contains, compare
 
 
-async def test_compares_on_keys(store: kv.KV, root: bytes) -> None:
+async def test_txn_compares_revisions_and_values(store: kv.KV, root: bytes) -> None:
     key = root + b"a"
     created = await put(store, key, b"1")
     changed = await put(store, key, b"2")
@@ -105,7 +105,7 @@ async def test_compares_on_keys(store: kv.KV, root: bytes) -> None:
         assert (await store.txn((compare,), ())).succeeded is contains, compare
 
 
-async def test_prefix_compared_as_empty(store: kv.KV, root: bytes) -> None:
+async def test_txn_can_require_an_empty_prefix(store: kv.KV, root: bytes) -> None:
     empty = kv.CreateRevisionIs(kv.Prefix(root + b"ref/"), 0)
     await put(store, root + b"ref0")
     assert (await store.txn((empty,), ())).succeeded
@@ -120,7 +120,7 @@ async def test_prefix_compared_as_empty(store: kv.KV, root: bytes) -> None:
     assert (await store.range(root + b"won")).count == 0
 
 
-async def test_txn_is_one_revision_and_sees_itself(store: kv.KV, root: bytes) -> None:
+async def test_txn_has_one_revision_and_reads_its_own_writes(store: kv.KV, root: bytes) -> None:
     before = await put(store, root + b"old")
     result = await store.txn(
         (),
@@ -136,7 +136,7 @@ async def test_txn_is_one_revision_and_sees_itself(store: kv.KV, root: bytes) ->
     assert (nothing.revision, nothing.responses) == (result.revision, (kv.Deleted(0),))
 
 
-async def test_refused_transactions(store: kv.KV, root: bytes) -> None:
+async def test_invalid_txn_is_rejected_and_writes_nothing(store: kv.KV, root: bytes) -> None:
     a, b = root + b"a", root + b"b"
     before = (await store.range(a)).revision
     many = tuple(kv.Put(root + b"%d" % number, b"") for number in range(kv.MAX_TXN_OPS + 1))
@@ -168,7 +168,9 @@ async def test_future_revision_is_refused(store: kv.KV, root: bytes) -> None:
         await store.range(root, revision=present + 100)
 
 
-async def test_watch_from_the_past_sees_whole_txns(store: kv.KV, root: bytes) -> None:
+async def test_watch_from_a_past_revision_delivers_whole_txns(
+    store: kv.KV, root: bytes
+) -> None:
     start = await put(store, root + b"a", b"1")
     both = await store.txn(
         (), (kv.Put(root + b"b", b""), kv.DeleteRange(root + b"a"), kv.Put(b"else", b""))
@@ -180,7 +182,7 @@ async def test_watch_from_the_past_sees_whole_txns(store: kv.KV, root: bytes) ->
             (), tuple(kv.Put(root + b"l%d" % number, b"") for number in range(3))
         )
         (response,) = await following(watch, 3)
-    events = [event for each in responses for event in each.events]
+    events = [event for earlier in responses for event in earlier.events]
     assert [(event.kv.key, event.deleted) for event in events] == [
         (root + b"a", False),
         (root + b"b", False),
@@ -194,7 +196,7 @@ async def test_watch_from_the_past_sees_whole_txns(store: kv.KV, root: bytes) ->
     assert len(response.events) == 3
 
 
-async def test_watch_that_catches_up_never_claims_more_than_it_sent(
+async def test_catching_up_watch_reports_only_delivered_revisions(
     store: kv.KV, root: bytes
 ) -> None:
     start = await put(store, root)
@@ -238,7 +240,7 @@ async def test_watch_of_the_whole_keyspace_sees_every_revision(
     assert responses[-1].revision == start + 2
 
 
-async def test_compaction(store: kv.KV, root: bytes) -> None:
+async def test_compacted_revisions_cannot_be_read_or_watched(store: kv.KV, root: bytes) -> None:
     first = await put(store, root + b"a", b"1")
     await put(store, root + b"a", b"2")
     present = await put(store, root + b"b")
@@ -261,7 +263,7 @@ async def test_compaction(store: kv.KV, root: bytes) -> None:
         await store.compact(present + 1000)
 
 
-async def test_usage(store: kv.KV, root: bytes) -> None:
+async def test_usage_reports_data_size_file_size_and_quota(store: kv.KV, root: bytes) -> None:
     await put(store, root + b"large", b"x" * 1_000_000)
     async with asyncio.timeout(10):
         while (usage := await store.usage()).data < 1_000_000:  # noqa: ASYNC110 - committed soon
@@ -271,7 +273,7 @@ async def test_usage(store: kv.KV, root: bytes) -> None:
     await store.txn((), (kv.DeleteRange(root + b"large"),))
 
 
-async def test_only_a_member_can_lead_or_be_disarmed(store: kv.KV, root: bytes) -> None:
+async def test_leadership_moves_only_to_a_member(store: kv.KV, root: bytes) -> None:
     me = (await store.status()).member
     await store.move_leader(me)
     await store.disarm(me)
@@ -298,7 +300,9 @@ async def test_lease_expiry_deletes_its_keys_at_once(store: kv.KV, root: bytes) 
             await gone
 
 
-async def test_lease_kept_alive_and_revoked(store: kv.KV, root: bytes) -> None:
+async def test_keepalive_extends_a_lease_and_revoke_deletes_its_keys(
+    store: kv.KV, root: bytes
+) -> None:
     lease = await store.lease_grant(1)
     await put(store, root + b"a", lease=lease.id)
     await put(store, root + b"let go", lease=lease.id)
@@ -314,7 +318,7 @@ async def test_lease_kept_alive_and_revoked(store: kv.KV, root: bytes) -> None:
         await store.lease_time_to_live(lease.id)
 
 
-async def test_status_and_members(store: kv.KV) -> None:
+async def test_status_and_member_list_describe_the_single_member(store: kv.KV) -> None:
     status = await store.status()
     assert status.leader == status.member
     assert status.db_size >= status.db_size_in_use >= 0
@@ -327,7 +331,7 @@ async def test_status_and_members(store: kv.KV) -> None:
     await store.defragment()
 
 
-async def test_barrier(store: kv.KV, root: bytes) -> None:
+async def test_read_barrier_waits_for_the_latest_revision(store: kv.KV, root: bytes) -> None:
     waited: list[int] = []
 
     async def wait_for(revision: int) -> None:
@@ -338,22 +342,20 @@ async def test_barrier(store: kv.KV, root: bytes) -> None:
     assert waited[0] >= written
 
 
-async def test_pages_of_large_values_are_short(store: kv.KV, root: bytes) -> None:
+async def test_page_size_shrinks_for_large_values(store: kv.KV, root: bytes) -> None:
     for number in range(30):
         await put(store, root + b"%02d" % number, b"x" * 1_000_000)
     sizes = [len(page.kvs) async for page in kv.pages(store, kv.Prefix(root))]
     assert sizes == [20, 2, 2, 2, 2, 2]
 
 
-async def test_calls_given_up_halfway_leave_the_client_usable(
-    store: kv.KV, root: bytes
-) -> None:
+async def test_cancelled_calls_leave_the_client_usable(store: kv.KV, root: bytes) -> None:
     value = bytes(300_000)
     await put(store, root + b"kept", value)
     for turns in range(30):
         async with asyncio.TaskGroup() as group:
             calls = put(store, root + b"other", value), store.range(root + b"kept")
-            tasks = [group.create_task(each) for each in calls]
+            tasks = [group.create_task(call) for call in calls]
             for _ in range(1 + turns):
                 await asyncio.sleep(0)
             for task in tasks:
