@@ -87,4 +87,4 @@ async def mount_deadline(
             async with asyncio.timeout(seconds):
                 yield
     except TimeoutError as error:
-        raise Unavailable(f"{what} does not answer within {seconds:g} s") from error
+        raise Unavailable(f"{what} did not respond within {seconds:g} s") from error

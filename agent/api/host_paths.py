@@ -59,7 +59,7 @@ async def _state(plugins: HostPlugins, remote: RemoteMounts, path: str) -> PathS
                 ),
             )
     except (TimeoutError, Unavailable):
-        return PathState(kind=PathKind.UNKNOWN, error="its file system does not answer")
+        return PathState(kind=PathKind.UNKNOWN, error="its file system does not respond")
     except OSError as error:
         return PathState(kind=PathKind.UNKNOWN, error=error.strerror or str(error))
 

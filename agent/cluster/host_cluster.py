@@ -244,7 +244,8 @@ class HostCluster:
                     await self.next_assignments.wait()
         except TimeoutError as error:
             raise Unavailable(
-                f"no manager has told this node of its place on network {wanted.network} yet",
+                f"this node has not received its attachment to network {wanted.network} from"
+                " a manager yet",
                 retry_after=1.0,
             ) from error
         return endpoint

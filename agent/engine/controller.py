@@ -249,7 +249,7 @@ class EngineController:
                 raise OwnerEnded(reason) from failure
             # A container that crashes kills its hook, so its exit code may be the real cause.
             code = container.state.exit_code
-            raise RuntimeFailure(f"{failure}; the container ended with {code}") from failure
+            raise RuntimeFailure(f"{failure}; the container exited with {code}") from failure
 
     async def _stop_failed(self, container: Container) -> None:
         self._count_end(failed=True)

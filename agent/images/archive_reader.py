@@ -128,7 +128,9 @@ class DecompressingWriter:
         if not self._is_detected:
             self._decompress(self._detect_compression())
         if self._decoder is not None and not self._decoder.eof:
-            raise InvalidArgument("the archive ends early: its compressed stream is incomplete")
+            raise InvalidArgument(
+                "the archive is truncated: its compressed stream is incomplete"
+            )
         self._target.truncate()
         self._target.flush()
 
@@ -392,7 +394,7 @@ class _ArchiveReader:
         for _ in range(_MAX_LINKS):
             member = self._members.get(posixpath.normpath(path))
             if member is None:
-                raise InvalidArgument(f"the archive lacks {path}, which it refers to")
+                raise InvalidArgument(f"the archive refers to {path}, but does not contain it")
             if member.isreg():
                 return member
             if not (member.issym() or member.islnk()):

@@ -71,9 +71,9 @@ def vni_conflict(names: KernelNames, plan: LinkPlan, links: dict[str, rt.Link]) 
             same = (link.vni, link.port) == (wanted.vni, wanted.port)
             if same and wanted.name not in links and not names.owns(link.name, link.alias):
                 return (
-                    f"VXLAN device {link.name} of this host, which is not ours, has number"
-                    f" {link.vni} on UDP port {link.port}: remove it (ip link del"
-                    f" {link.name}), or recreate the network to give it another number"
+                    f"another program's VXLAN device {link.name} uses VNI {link.vni} on UDP"
+                    f" port {link.port}: remove it (ip link del {link.name}), or recreate"
+                    " the network to give it another VNI"
                 )
     return ""
 

@@ -108,13 +108,13 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
                 async with asyncio.timeout(limit):
                     status, content = await self._post(method, request)
         except TimeoutError as error:
-            raise Unanswered(f"{what}: no answer within {limit:g} s") from error
+            raise Unanswered(f"{what}: no response within {limit:g} s") from error
         except ResourceExhausted as error:
-            raise InvalidAnswer(f"{what}: the answer is larger than 4 MiB") from error
+            raise InvalidAnswer(f"{what}: the response is larger than 4 MiB") from error
         except aiohttp.ClientConnectorError as error:
             raise self._unreachable(error) from error
         except aiohttp.ClientError as error:
-            raise Unanswered(f"{what}: the connection ended without an answer") from error
+            raise Unanswered(f"{what}: the connection closed without a response") from error
         except OSError as error:
             raise self._unreachable(error) from error
         if len(content) <= _SMALL_ANSWER_BYTES:  # busy threads must not make a plugin seem slow

@@ -48,7 +48,7 @@ class MountChildren(TaskOwner):
             async with asyncio.timeout(LONG_SECONDS):
                 failure = await self._run(f"volume {request.volume}", _command(request))
         except TimeoutError as error:
-            raise Unavailable(f"{what} does not answer within {LONG_SECONDS:g} s") from error
+            raise Unavailable(f"{what} did not respond within {LONG_SECONDS:g} s") from error
         if failure:
             raise InvalidAnswer(f"{what} cannot be used: {one_line(failure)}")
 

@@ -251,4 +251,4 @@ class VolumeSurvey(TaskOwner):
             asyncio.get_running_loop().call_later(MAX_WAIT_SECONDS, task.cancel)
         else:
             history.overdue[call] = task
-        return Reply(dict(history.volumes), f"plugin {plugin} does not answer in time")
+        return Reply(dict(history.volumes), f"plugin {plugin} did not respond in time")

@@ -321,7 +321,7 @@ class PluginVolumes:
             async with asyncio.timeout(MAX_WAIT_SECONDS):
                 return await question(await self.survey.driver(plugin))
         except TimeoutError as error:
-            message = f"plugin {plugin} does not answer within {MAX_WAIT_SECONDS:g} s"
+            message = f"plugin {plugin} did not respond within {MAX_WAIT_SECONDS:g} s"
             raise Unanswered(message) from error
 
 

@@ -32,22 +32,24 @@ def parse_option(name: str, text: str) -> str:
         mac = text.lower().replace("-", ":")
         if not _MAC.fullmatch(mac) or mac == "00:00:00:00:00:00":
             raise ValueError(
-                f"give a unicast MAC address such as 02:42:ac:14:00:35, not {text!r}"
+                f"expected a unicast MAC address such as 02:42:ac:14:00:35, not {text!r}"
             )
         return mac
     if name == INTERFACE_NAME:
         if not _INTERFACE.fullmatch(text) or text in ("lo", "all", "default"):
-            raise ValueError(f"give up to 15 letters and digits, such as lan0, not {text!r}")
+            raise ValueError(
+                f"expected up to 15 letters and digits, such as lan0, not {text!r}"
+            )
         return text
     if name == LINK_LOCAL_IPS:
         addresses = [_parse_address(word, "a link-local") for word in text.split()]
         if not all(ip_address(address).is_link_local for address in addresses):
-            raise ValueError(f"give addresses of 169.254.0.0/16 or fe80::/10, not {text!r}")
+            raise ValueError(f"expected addresses in 169.254.0.0/16 or fe80::/10, not {text!r}")
         return " ".join(dict.fromkeys(addresses))
     version = 4 if name == IPV4_ADDRESS else 6
     address = _parse_address(text, f"an IPv{version}")
     if ip_address(address).version != version:
-        raise ValueError(f"give an IPv{version} address, not {text!r}")
+        raise ValueError(f"expected an IPv{version} address, not {text!r}")
     return address
 
 
@@ -55,7 +57,9 @@ def _parse_address(text: str, kind: str) -> str:
     try:
         return str(ip_address(text.strip().replace("%", " ")))  # a zone is refused
     except ValueError:
-        raise ValueError(f"give {kind} address without a prefix length, not {text!r}") from None
+        raise ValueError(
+            f"expected {kind} address without a prefix length, not {text!r}"
+        ) from None
 
 
 def option_of(options: Mapping[str, str], name: str) -> str:

@@ -112,9 +112,9 @@ def check_step(present: str, wanted: str) -> None:
         return
     major, minor = series(present)
     advice = (
-        f"install {major}.{minor + 1} on all hosts first"
+        f"install {major}.{minor + 1} on all nodes first"
         if series(wanted) > (major, minor)
-        else "a host goes back one minor version at a time"
+        else "a node can be downgraded only one minor version at a time"
     )
     raise FailedPrecondition(
         f"Shoal {wanted} is too far from {present}, which this host ran last: {advice}"
@@ -127,8 +127,8 @@ def check_peer(present: str, wanted: str, peer: str, peer_version: str) -> None:
     comes_closer = low <= series(wanted) <= high
     if not comes_closer and not are_adjacent(wanted, peer_version):
         raise FailedPrecondition(
-            f"Shoal {wanted} is too far from {peer_version}, which {peer} runs:"
-            f" install {present} on all hosts first"
+            f"Shoal {wanted} is too far from {peer_version}, which {peer} runs: install"
+            f" {present} on all nodes first"
         )
 
 
@@ -176,7 +176,7 @@ def upgrade_status(nodes: Sequence[NodeRelease], risen: Format) -> UpgradeStatus
 
 def _obstacle(manager: NodeRelease, latest: str, risen: Format) -> str:
     if not manager.version:
-        return f"manager {manager.hostname} does not answer: start it, or demote it"
+        return f"manager {manager.hostname} does not respond: start it, or demote it"
     if series(manager.version) < series(latest):
         return f"manager {manager.hostname} runs {manager.version}: install {latest} there"
     if manager.member is None or not manager.member.newest.etcd:

@@ -100,7 +100,7 @@ def _split_values(value: str) -> list[str]:
     try:
         return msgspec.json.decode(value, type=list[str])
     except msgspec.DecodeError as error:
-        raise InvalidArgument(f"give a JSON list of strings: {error}") from error
+        raise InvalidArgument(f"expected a JSON list of strings: {error}") from error
 
 
 def _outside_host_config(check: Callable[[str], object]) -> Change:
@@ -116,7 +116,7 @@ def _outside_host_config(check: Callable[[str], object]) -> Change:
 def _bool_flag(name: str) -> Change:
     def change(host: HostConfig, value: str) -> HostConfig:
         if value not in ("true", "false"):
-            raise InvalidArgument(f"give true or false, not {value!r}")
+            raise InvalidArgument(f"expected true or false, not {value!r}")
         return replace(host, **{name: value == "true"})
 
     return change
@@ -212,7 +212,7 @@ def _device(text: str) -> DeviceMapping:
 def _gpus(host: HostConfig, value: str) -> HostConfig:
     count = -1 if value == "all" else parse_integer_in_range(value, 1, _MAX_GPUS)
     if count is None:
-        raise InvalidArgument(f"give all or a number from 1 to {_MAX_GPUS}, not {value!r}")
+        raise InvalidArgument(f"expected all or a number from 1 to {_MAX_GPUS}, not {value!r}")
     request = DeviceRequest(count=count, capabilities=(("gpu",),))
     return replace(host, device_requests=(*(host.device_requests or ()), request))
 
@@ -263,7 +263,7 @@ def _weight(text: str) -> WeightDevice:
 
 def _check_domain(text: str) -> None:
     if not _DOMAIN.fullmatch(text):
-        raise InvalidArgument(f"give a domain name of at most 64 characters, not {text!r}")
+        raise InvalidArgument(f"expected a domain name of at most 64 characters, not {text!r}")
 
 
 def _non_empty(text: str) -> str:

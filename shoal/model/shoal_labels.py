@@ -81,13 +81,15 @@ def abandoned_hosts(labels: Mapping[str, str]) -> list[str]:
 def _hosts_correction(name: str, text: str) -> str:
     if set(abandoned_hosts({name: text})) - {"true", "false"}:
         return ""
-    return "give the names of the hosts whose volumes may be left behind, such as w1 or w1,w2"
+    return (
+        "expected the names of the nodes whose volumes may be left behind, such as w1 or w1,w2"
+    )
 
 
 def _deadline_correction(name: str, text: str) -> str:
     if update_deadline({name: text}) is not None:
         return ""
-    return "give a length of time of at most 292 years, such as 90s or 10m"
+    return "expected a duration of at most 292 years, such as 90s or 10m"
 
 
 def _aliases_correction(name: str, text: str) -> str:
@@ -98,11 +100,11 @@ def _aliases_correction(name: str, text: str) -> str:
 
 
 def _bool_correction(_: str, text: str) -> str:
-    return "" if text.strip().lower() in ("true", "false") else "give true or false"
+    return "" if text.strip().lower() in ("true", "false") else "expected true or false"
 
 
 def _schedule_correction(_: str, text: str) -> str:
-    return "" if text.strip() else "give a schedule, such as '0 3 * * *'"
+    return "" if text.strip() else "expected a schedule, such as '0 3 * * *'"
 
 
 def _run_option_correction(name: str, value: str) -> str:

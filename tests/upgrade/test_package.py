@@ -53,7 +53,9 @@ def check_directories_of_plugins(system: ScratchSystem) -> None:
     }
     system.run(f"""rm -rf {" ".join(made)}; mkdir -p plugin/rootfs; touch plugin/rootfs/plugin
         echo '{json.dumps(config)}' >plugin/config.json; docker plugin create nas plugin""")
-    assert "/../other, which this host lacks" in system.run("! docker plugin enable nas")
+    assert "/../other, which does not exist on this host" in system.run(
+        "! docker plugin enable nas"
+    )
     assert system.run(f"stat -c %A {' '.join(made)}").split() == ["drwx------"] * 2
     system.run("docker plugin rm nas")
 

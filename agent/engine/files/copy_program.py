@@ -249,7 +249,7 @@ def _extract(
         member.name = posixpath.normpath("/" + member.name)
     name = posixpath.normpath(member.name.lstrip("/"))
     if name == ".." or name.startswith("../"):
-        raise Failure("InvalidArgument", f"{member.name!r} in the archive leads out of it")
+        raise Failure("InvalidArgument", f"{member.name!r} in the archive points outside it")
     member.name = name
     if member.islnk():
         member.linkname = posixpath.normpath(member.linkname.lstrip("/"))

@@ -56,7 +56,7 @@ class RegistryError(Exception):
         self._token_reason = _token_reason(body) if is_from_token_service else ""
         if is_from_token_service and not self.code:
             reason = f": {self._token_reason}" if self._token_reason else ""
-            self.text = f"token service answered {status}{reason}"
+            self.text = f"token service returned {status}{reason}"
         self.retry_after = retry_after
         self.is_login_wrong = is_login_wrong
         super().__init__(self.text)

@@ -205,7 +205,7 @@ class ImageTrust:
 def _accepting_rule(rule: Rule, name: Reference | None, evidence: Evidence) -> str:
     """Return an error hint with a rule that would accept the unsigned image."""
     if name is None:
-        return ". It has no name that a rule could be for: docker tag gives it one"
+        return ". It has no name for a rule to match: add one with docker tag"
     if evidence.signatures or not (
         needs_signatures(rule) or any(isinstance(item, Reject) for item in rule.requirements)
     ):

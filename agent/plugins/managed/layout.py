@@ -133,8 +133,8 @@ def _provide_source(source: str) -> None:
         os.makedirs(source, mode=0o700, exist_ok=True)
     if not (source.startswith("/") and os.path.exists(source)):
         raise InvalidArgument(
-            f"it mounts {source}, which this host lacks: create it, or choose another source"
-            " with `docker plugin set`"
+            f"it mounts {source}, which does not exist on this host: create it, or choose"
+            " another source with `docker plugin set`"
         )
 
 

@@ -284,7 +284,7 @@ class ManagedPlugins:
                 _log.warning(
                     "plugin failed, will restart", plugin=record.name, reason=str(error)
                 )
-                self.host.set_problem(record.name, "it does not start; the host's log says why")
+                self.host.set_problem(record.name, "it does not start; see the host's log")
             if monotonic() - began > _STABLE_SECONDS:
                 delays = _RESTARTS.without_jitter()
             is_running = False

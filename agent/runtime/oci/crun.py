@@ -57,7 +57,7 @@ class Crun(OciProgram):
             await _wait_until_closed(fd)
         except BrokenPipeError as error:
             raise RuntimeFailure(
-                f"container {container} ended before it could start"
+                f"container {container} exited before it could start"
             ) from error
         finally:
             os.close(fd)

@@ -47,7 +47,7 @@ class Runc(OciProgram):
         try:
             await wait_until_readable(fd)
             if not os.read(fd, 1):
-                raise RuntimeFailure(f"container {container} ended before it could start")
+                raise RuntimeFailure(f"container {container} exited before it could start")
             released.set()
             fifo.unlink(missing_ok=True)  # without the fifo, `runc state` reports "running"
             await wait_until_readable(fd)

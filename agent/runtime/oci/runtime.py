@@ -176,7 +176,7 @@ class OciRuntime(TaskOwner):
             if not starting.done() and not released.is_set():
                 starting.cancel()
         if starting.cancelled():
-            raise Conflict(f"container {container} ended before it was started")
+            raise Conflict(f"container {container} exited before it was started")
         tracked.started = True
         await wait_for_exec(tracked.init.identity.pid, tracked.program.init)
         return started
@@ -473,7 +473,9 @@ def _write_bundle(bundle: Bundle, program: OciProgram) -> None:
 
 def _write_state(tracked: _Container) -> None:
     if tracked.init is None or tracked.conmon is None:
-        raise tracked.program.create_failure("the container ended while it was created", {})
+        raise tracked.program.create_failure(
+            "the container exited while it was being created", {}
+        )
     state = _State(boot=boot_id(), init=tracked.init.identity, conmon=tracked.conmon.identity)
     replace_file(tracked.directory / conmon.STATE, msgspec.json.encode(state), sync="none")
 

@@ -63,7 +63,7 @@ def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble
         id=f"host/{node.id}",
         kind=ProblemKind.HOST_LOST,
         severity=worst(own, *(trouble.severity for trouble in troubles)),
-        title=f"Host {name} {state}{at_risk}",
+        title=f"Node {name} {state}{at_risk}",
         reason=sentences(cause, risk, _effects(troubles), outlook),
         since=node.lost_since or node.down_since,
         services=tuple(trouble.name for trouble in troubles),

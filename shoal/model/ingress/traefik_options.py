@@ -31,13 +31,13 @@ _SWITCHES = frozenset({"tls", "sticky", "cookie", "compress", "contentType"})
 def boolean(text: str) -> bool:
     value = parse_bool(text.strip().lower())
     if value is None:
-        raise ValueError(f"give true or false, not {text!r}")
+        raise ValueError(f"expected true or false, not {text!r}")
     return value
 
 
 def integer(text: str) -> int:
     if not re.fullmatch(r"-?[0-9]{1,15}", text.strip()):
-        raise ValueError(f"give a whole number of at most 15 digits, not {text!r}")
+        raise ValueError(f"expected a whole number of at most 15 digits, not {text!r}")
     return int(text)
 
 

@@ -119,7 +119,7 @@ def volume_warnings(spec: ServiceSpec) -> list[str]:
         return []
     orders = [config.order for config in (spec.update_config, spec.rollback_config) if config]
     overlaps = shoal_labels.is_on(spec.labels, shoal_labels.OVERLAP)
-    cause = f"has no effect: tasks with the local volume {volumes[0]} stay on their host"
+    cause = f"has no effect: tasks with the local volume {volumes[0]} stay on their node"
     unpin = f"if its data may be lost, set the label {shoal_labels.PIN_VOLUMES}=false"
     warnings = []
     if UpdateOrder.START_FIRST in orders and not overlaps:

@@ -164,7 +164,7 @@ def test_down_node_is_reported_until_it_returns(
     screen.await_healthy("bound")
     cluster.sandbox(*fault.split())
     try:
-        problem = screen.await_problem("Host w1")
+        problem = screen.await_problem("Node w1")
         expect(problem).to_contain_text(re.compile("bound is down.*Switch w1 on"))
         expect(screen.problems("bound")).to_have_count(0)
     finally:
@@ -193,6 +193,6 @@ def test_full_disk_is_cleaned_up_and_dead_node_is_removed(
         hosts.sandbox("kill", "w1")
         hosts.leave_free((25 << 20) * managers)
         screen.press(screen.await_problem("The disk of m1 is"), "Remove unused images")
-        screen.press(screen.await_problem("Host w1 is down"), "Remove the node")
+        screen.press(screen.await_problem("Node w1 is down"), "Remove the node")
         expect(dashboard.main).to_contain_text("No problems")
         dashboard.page.close()

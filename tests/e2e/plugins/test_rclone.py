@@ -147,7 +147,7 @@ def test_container_survives_hung_and_crashed_mount(cluster: Cluster, rclone: Rcl
         flags = (f"--name={name}", "--network=none", f"--volume={mounted}/sub:/v")
         docker("create", *flags, "busybox", "/v/program")
     rclone.processes["w1"].send_signal(signal.SIGSTOP)
-    assert "plugin rclone does not answer" in cluster.call("w1", "/volumes")["Warnings"][0]
+    assert "plugin rclone did not respond" in cluster.call("w1", "/volumes")["Warnings"][0]
     with ThreadPoolExecutor(len(BINDERS)) as pool, ExitStack() as stack:
         stack.callback(rclone.kill, "w1")
         starts = [pool.submit(cluster.run, "w1", "start", name) for name in BINDERS]

@@ -147,7 +147,7 @@ async def test_concurrent_loads_of_same_image_store_it_once(store: ImageStore) -
         (b"rubbish" * 200, "not a valid tar"),
         (tar(entry("x")), "holds no images"),
         (docker_archive(BASE)[:3000], ""),
-        (gzip.compress(docker_archive(BASE))[:-20], "ends early"),
+        (gzip.compress(docker_archive(BASE))[:-20], "is truncated"),
         (docker_archive(BASE, config=config_of(TOP)), "configuration says"),
         (docker_archive(BASE, config=config_of(TOP, BASE)), "length mismatch"),
         (docker_archive(BASE, config=b"{"), "invalid image configuration"),

@@ -201,7 +201,7 @@ async def test_untagged_image_is_rejected_with_tag_hint(
     write_policy(policy)
     await store.load(pieces(docker_archive(LAYER, tags=())))
     [image] = store.list()
-    with pytest.raises(PermissionDenied, match=r"It has no name .* docker tag gives it one"):
+    with pytest.raises(PermissionDenied, match=r"It has no name .* add one with docker tag"):
         await store.trust.check(image.id)
 
 

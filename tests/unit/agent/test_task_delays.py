@@ -19,7 +19,7 @@ async def test_only_a_remote_mount_has_a_reason_and_a_deadline() -> None:
     reasons: list[str] = []
     with reporting_delays(reasons.append):
         await touch(1000)
-        with pytest.raises(Unavailable, match="the mount of /nas does not answer within 120 s"):
+        with pytest.raises(Unavailable, match="the mount of /nas did not respond within 120 s"):
             await touch(1000, "/nas")
     assert reasons == ["waits for the mount of /nas", ""]
 

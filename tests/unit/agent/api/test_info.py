@@ -24,7 +24,7 @@ async def test_info_includes_manager_data_or_its_error(tmp_path: Path) -> None:
     socket = tmp_path / "manager.sock"
     gateway = ClusterGateway(socket, Node(manager=True), Node(manager=True))
     gateway.stop_waiting()
-    assert "does not answer" in (await gateway.info()).swarm["Error"]
+    assert "does not respond" in (await gateway.info()).swarm["Error"]
     for handler, expected in (
         (told, ("", 5, ["two managers"])),
         (failing, ("no leader", 0, [])),

@@ -74,7 +74,7 @@ async def test_hung_plugin_does_not_block_other_volumes(
             async with asyncio.timeout(limit):
                 rows, warnings = await volumes.list_all(lambda _: ())
             assert [volume.name for volume, _ in rows] == ["photos"] * was_used
-            assert warnings == ["plugin nas does not answer in time"]
+            assert warnings == ["plugin nas did not respond in time"]
         nas.seconds, nas.names = {}, {"films"}
         assert await volumes.find("films") is not None
 

@@ -131,7 +131,7 @@ async def test_dry_run_refuses_impossible_addresses(cluster: AppCluster) -> None
         "deploy.replicas: a fixed IP": app(dns=on_lan(DNS) | {"scale": 2}),
         "belongs to one task": app(dns=on_lan(DNS) | {"deploy": {"mode": "global"}}),
         "ipv4_address: give an IPv4 address": app(dns=on_lan(f"{DNS}/24")),
-        "give a unicast MAC address": app(dns=on_lan(mac_address="01:00:00:00:00:01")),
+        "expected a unicast MAC address": app(dns=on_lan(mac_address="01:00:00:00:00:01")),
         f"MAC address {MAC}": app(a=on_lan(mac_address=MAC), b=on_lan() | {"mac_address": MAC}),
         "a subnet under ipam.config": project(dns=on_lan(DNS)) | {"networks": {"lan": {}}},
     }.items():

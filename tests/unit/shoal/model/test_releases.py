@@ -28,7 +28,7 @@ def test_versions_one_minor_apart_work_together(other: str) -> None:
 
 @pytest.mark.parametrize(
     ("wanted", "advice"),
-    [("0.11.0", "install 0.10"), ("1.9.0", "0.10"), ("0.7.9", "goes back")],
+    [("0.11.0", "install 0.10"), ("1.9.0", "0.10"), ("0.7.9", "downgraded")],
 )
 def test_skipping_a_minor_version_is_rejected(wanted: str, advice: str) -> None:
     with pytest.raises(FailedPrecondition, match=advice):
@@ -52,7 +52,7 @@ def test_format_rises_to_the_newest_that_all_managers_support() -> None:
 
 @pytest.mark.parametrize(
     ("version", "obstacle"),
-    [("", "not answer"), ("0.1.0", "runs 0.1.0"), ("0.2.0", "not ready")],
+    [("", "not respond"), ("0.1.0", "runs 0.1.0"), ("0.2.0", "not ready")],
 )
 def test_one_manager_can_block_the_format_upgrade(version: str, obstacle: str) -> None:
     status = upgrade_status([manager("a"), manager("b", version, None)], Format())

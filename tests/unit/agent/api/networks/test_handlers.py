@@ -211,7 +211,7 @@ async def test_local_networks_are_listed_while_manager_is_down(
         assert sorted(await found.names()) == ["back", "bridge", "host", "none"]
         assert (await found.get(f"/networks/{text}"))["Name"] == "back"
         status, sentence = await found.refused("GET", "/networks/other")
-        assert (status, "does not answer" in sentence) == (503, True)
+        assert (status, "does not respond" in sentence) == (503, True)
         assert (await found.get("/networks/bridge"))["Name"] == "bridge"
 
 
