@@ -1,6 +1,6 @@
 """Debian packages of this checkout for this machine's architecture.
 
-`python -m tests.packages` builds ahead what several layers of tests share.
+`python -m tests.packages` prebuilds the files that several test layers share.
 """
 
 import fcntl
@@ -19,14 +19,14 @@ _KEPT = ROOT / "build" / "package"
 
 
 def checkout_files(*paths: str) -> list[str]:
-    """List the files that git has or would add."""
+    """List the tracked and untracked files that git does not ignore."""
     command = [*GIT, "ls-files", "-z", "--cached", "--others", "--exclude-standard", *paths]
     listed = subprocess.check_output(command, text=True)
     return sorted(name for name in listed.split("\0") if (ROOT / name).is_file())
 
 
 def native_package() -> Path:
-    """Build wheel and package as `make dist` does; they are kept until a source changes."""
+    """Build wheel and package as `make dist` does, cached until a source changes."""
     digest = hashlib.sha256()
     for name in checkout_files(":!tests"):
         digest.update(name.encode() + (ROOT / name).read_bytes())
@@ -43,7 +43,7 @@ def native_package() -> Path:
 
 
 def as_version(package: Path, version: str, directory: Path) -> Path:
-    """Build the same programs once more, under another version."""
+    """Rebuild the package with another version number."""
     wheel = next(package.parent.glob(f"shoal-{__version__}-*.whl"))
     renamed = directory / wheel.name.replace(__version__, version)
     with ZipFile(wheel) as source, ZipFile(renamed, "w") as target:

@@ -1,4 +1,4 @@
-"""A throw-away system in namespaces: an overlay on a root directory, with systemd if wanted.
+"""A disposable system in namespaces: an overlay on a root directory, optionally systemd.
 
 It has its own processes, control groups and network, and cannot change the kernel's settings.
 """
@@ -59,13 +59,13 @@ class Shell(ABC):
     """Seconds after which a script counts as stuck."""
 
     def run(self, script: str) -> str:
-        """Return what the script prints; an AssertionError has all of it if it fails."""
+        """Run a script and return its output; on failure, raise AssertionError with it."""
         done = self._shell(script, self.patience)
         assert done.returncode == 0, f"{script}\n{done.stdout}"
         return done.stdout.strip()
 
     def until(self, script: str, seconds: float = 300) -> str:
-        """Repeat the script until it succeeds; return what it printed then."""
+        """Retry the script until it succeeds, and return its output."""
         done = eventually(
             lambda: self._shell(script, seconds), lambda one: one.returncode == 0, seconds, 0.5
         )
@@ -76,7 +76,7 @@ class Shell(ABC):
 
 
 class ScratchSystem(Shell):
-    """A running system; `pid` is its first process."""
+    """A running system; `pid` is its init process."""
 
     def __init__(self, pid: int, group: Path) -> None:
         self.pid = pid
@@ -104,11 +104,11 @@ class ScratchSystem(Shell):
 
 @contextlib.contextmanager
 def scratch_system(root: Path, place: Path, *, systemd: bool) -> Iterator[ScratchSystem]:
-    """Start a system that is named as the new directory `place`."""
+    """Start a system named after the new directory `place`."""
     place.mkdir()
     name = f"scratch-{os.getpid()}-{place.name}"
     group = cgroups.hierarchies()[0] / name
-    # A group with processes cannot hand controllers down.
+    # A cgroup with processes cannot delegate controllers.
     leave = "mkdir /sys/fs/cgroup/init.scope; echo 1 >/sys/fs/cgroup/init.scope/cgroup.procs\n"
     script = _SET_UP + leave + (_WITH_SYSTEMD if systemd else _WITHOUT_INIT)
     unshare = ("unshare", "--net", *_NAMESPACES, "--fork", "--kill-child")

@@ -1,7 +1,7 @@
-"""Three managers of the first version get the package, and the next one, under systemd.
+"""Upgrade three managers of the first release to this package and the next, with systemd.
 
 They run in namespaces: three emulated machines would be too slow to keep a leader. Each test
-goes on where the one before it left them.
+continues with the hosts as the previous one left them.
 """
 
 import os
@@ -40,7 +40,7 @@ ETCD = "readlink /proc/$(pgrep -x etcd)/exe"
 @pytest.fixture(scope="module")
 def hosts(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     root, place = first_version_root(), tmp_path_factory.mktemp("hosts")
-    packages = [package, *(as_version(package, each, place) for each in (NEXT, TOO_FAR))]
+    packages = [package, *(as_version(package, version, place) for version in (NEXT, TOO_FAR))]
     with ExitStack() as stack:
         found = [
             stack.enter_context(scratch_system(root, place / name, systemd=True))
@@ -84,7 +84,7 @@ def test_the_package_takes_over_the_unit_and_keeps_the_old_etcd(hosts: Hosts) ->
     host.until("shoal upgrade finish 2>&1 | grep 'manager m2 runs 0.1.0'")
 
 
-def test_a_host_goes_back_to_its_checkout(hosts: Hosts) -> None:
+def test_host_can_downgrade_to_its_checkout(hosts: Hosts) -> None:
     host = hosts[1]
     host.run(install(__version__))
     said = host.run(f"{CHECKOUT}/scripts/install; shoal restart; apt-get purge -y shoal")
@@ -94,7 +94,7 @@ def test_a_host_goes_back_to_its_checkout(hosts: Hosts) -> None:
     host.until("docker node ls")
 
 
-def test_etcd_rises_when_every_manager_has_the_package(hosts: Hosts) -> None:
+def test_etcd_is_upgraded_once_every_manager_has_the_package(hosts: Hosts) -> None:
     for host in hosts[1:]:
         host.run(install(__version__))
     hosts[0].until("shoal upgrade | grep 'raises it to 1, etcd 3.5'")
@@ -104,7 +104,7 @@ def test_etcd_rises_when_every_manager_has_the_package(hosts: Hosts) -> None:
     assert "etcd 3.5" in hosts[0].run(f"! shoal upgrade check {__version__} --etcd 3.4")
 
 
-def test_a_version_that_is_too_far_changes_nothing(hosts: Hosts) -> None:
+def test_install_that_skips_a_version_is_refused(hosts: Hosts) -> None:
     look = "systemctl show -p MainPID shoal; shoal --version; dpkg -s shoal"
     before = hosts[0].run(look)
     assert "is too far" in hosts[0].run(f"! {install(TOO_FAR)}")
@@ -113,7 +113,7 @@ def test_a_version_that_is_too_far_changes_nothing(hosts: Hosts) -> None:
 
 def test_managers_restart_one_at_a_time_and_stay_unlocked(hosts: Hosts) -> None:
     hosts[0].until("docker swarm update --autolock=true")
-    # A process of the present version, which waits for its settings.
+    # A process of the current version, blocked on reading its config.
     hosts[0].run("mkfifo pipe; shoal host --config pipe >/dev/null 2>&1 & echo $! >client")
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda host: host.run(install(NEXT)), hosts))
@@ -122,13 +122,13 @@ def test_managers_restart_one_at_a_time_and_stay_unlocked(hosts: Hosts) -> None:
         sorted(map(int, host.run(f"systemctl show --value {times} shoal").split()))
         for host in hosts
     )
-    assert all(one[1] < following[0] for one, following in pairwise(away))
+    assert all(earlier[1] < following[0] for earlier, following in pairwise(away))
     for host in hosts:
         assert host.run(RUNNING) == f"Shoal {NEXT}"
         host.until("docker node ls")
 
 
-def test_a_version_stays_while_a_process_runs_it(hosts: Hosts) -> None:
+def test_old_version_is_kept_while_a_process_uses_it(hosts: Hosts) -> None:
     versions = "ls /usr/lib/shoal/versions | cut -d- -f1"
     assert hosts[1].run(versions) == NEXT
     assert hosts[0].run(versions).split() == [__version__, NEXT]
@@ -137,7 +137,7 @@ def test_a_version_stays_while_a_process_runs_it(hosts: Hosts) -> None:
     )
 
 
-def test_a_host_goes_back_one_version_and_keeps_the_others_near(hosts: Hosts) -> None:
+def test_downgraded_host_limits_how_far_others_can_upgrade(hosts: Hosts) -> None:
     hosts[2].run(install(__version__))
     assert hosts[2].run(RUNNING) == f"Shoal {__version__}"
     assert "which m3 runs" in hosts[0].run(f"! {install(TOO_FAR)}")

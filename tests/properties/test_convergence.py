@@ -1,4 +1,4 @@
-"""The deciders together: whatever happens before, a fair world brings the cluster to rest."""
+"""After any sequence of events, the deciders converge once the faults stop."""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -91,7 +91,7 @@ specs = st.builds(
 
 
 class Story:
-    """One cluster with one service, and what happens to it."""
+    """One cluster with one service, and the events applied to it."""
 
     def __init__(self, spec: ServiceSpec) -> None:
         self.world = World(self._fails)
@@ -122,7 +122,7 @@ class Story:
         never(self.world.tables)
 
     def go_on(self, rounds: int) -> None:
-        """The cluster does its work for a while."""
+        """Run some rounds of deciders and agents."""
         for _ in range(rounds):
             self.world.decide()
             never(self.world.tables)
@@ -131,7 +131,7 @@ class Story:
             never(self.world.tables)
 
     def surplus(self) -> None:
-        """After a pass: no more slots than replicas, two tasks in one only to replace one."""
+        """Check: no more slots than replicas, and at most two tasks in a slot."""
         wanted = [t for t in self.world.tables.tasks() if t.wanted and t.service_id == "s1"]
         slots = Counter((task.slot, "" if task.slot else task.node_id) for task in wanted)
         replicated = self.service.spec.mode.replicated
@@ -158,7 +158,7 @@ class Story:
         return found
 
     def _change(self, replicas: int | None = None, image: str = "") -> None:
-        """As `manager.control` writes a change of the spec."""
+        """Change the spec as `manager.control` would."""
         before = self.service
         spec = before.spec
         if replicas is not None and spec.mode.global_ is None:
@@ -189,7 +189,7 @@ class Story:
             self.world.report(tasks[which % len(tasks)], TaskState.FAILED)
 
     def heal(self) -> None:
-        """From now on the world is fair: every node is there and takes tasks."""
+        """End all faults: every node is ready and accepts tasks."""
         for number in range(1, NODES + 1):
             self._node(number, **up(f"n{number}"))
             self._spec_of(number, availability="active", labels={"disk": "ssd"})
@@ -208,7 +208,7 @@ def up(identity: str) -> dict[str, Any]:
 
 @PROFILE
 @given(spec=specs, script=st.lists(st.tuples(actions, st.integers(0, 4)), max_size=12))
-def test_a_fair_world_comes_to_rest(
+def test_cluster_converges_after_faults_stop(
     spec: ServiceSpec, script: Sequence[tuple[tuple[str, int], int]]
 ) -> None:
     story = Story(spec)
@@ -222,7 +222,7 @@ def test_a_fair_world_comes_to_rest(
 
 
 def settled(story: Story) -> None:
-    """As many tasks run as are wanted, or as there is room for."""
+    """Check that the desired number of tasks run, or as many as fit."""
     service, world = story.service, story.world
     wanted = NODES
     if service.spec.mode.replicated is not None:
@@ -240,8 +240,8 @@ ROLLOUT = UpdateConfig(parallelism=2, order="start-first", failure_action="rollb
 
 @pytest.mark.parametrize("rounds", range(6))
 @pytest.mark.parametrize("image", [2, 3])
-def test_every_prefix_of_every_decision_goes_on_from_there(rounds: int, image: int) -> None:
-    """The store takes the first groups of a pass and no more, at each step of a rollout."""
+def test_rollout_converges_after_any_partially_written_pass(rounds: int, image: int) -> None:
+    """The store accepts only a pass's first groups, at each step of a rollout."""
     length = kept = 0
     while kept <= length:
         story = Story(make_spec(replicas=3, update=ROLLOUT))

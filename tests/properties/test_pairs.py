@@ -1,8 +1,7 @@
-"""A slot that holds an old task and a new one: whatever they do and whatever comes between.
+"""A slot with an old and a new task, in all states and under all interruptions.
 
-Every old state beside every new one, through every way on. At the end the slot is at its
-service's spec, what was right all the while was never touched, and what served did so until
-another did.
+In the end the slot has its service's spec, a task that was already correct was never touched,
+and a serving task was stopped only after another took over.
 """
 
 from collections.abc import Callable
@@ -57,7 +56,7 @@ NEW_SPECS = {
 
 
 class Hosts(World):
-    """Some containers never get healthy, others end."""
+    """Containers of `STUCK` never become healthy; those of `SICK` fail."""
 
     def __init__(self) -> None:
         super().__init__(lambda task: image_of(task) == SICK)
@@ -143,7 +142,7 @@ class Slot:
         self.world.report(task, TaskState.FAILED)
 
     def ask(self, spec: ServiceSpec, status: UpdateStatus | None = None) -> None:
-        """As `manager.control` writes another spec."""
+        """Write a new spec as `manager.control` would."""
         service = self.service
         self.world.put(
             replace(
@@ -168,7 +167,7 @@ class Slot:
         self.world.put(replace(node, **fields))
 
     def rest(self, *, serves: bool) -> None:
-        """To the end; `serves`: there is a running task at each moment."""
+        """Run until settled; with `serves`, a task must be running at all times."""
         for _ in range(12):
             self.world.decide()
             never(self.world.tables)
@@ -181,7 +180,7 @@ class Slot:
         return [task for task in self.world.tables.tasks() if task.wanted]
 
     def one(self) -> Task:
-        """The one task that is left wanted."""
+        """Return the only task that is still desired."""
         found = self.wanted()
         assert len(found) == 1, self.world.story()
         return found[0]
@@ -219,7 +218,7 @@ def test_the_new_task_takes_over_once_it_runs(old: str, new: str, *, paused: boo
 
 @every_pair
 @pytest.mark.parametrize("how", ["by hand", "by itself", "while paused"])
-def test_what_is_taken_back_leaves_what_was_right(old: str, new: str, how: str) -> None:
+def test_rollback_keeps_an_old_task_that_is_still_running(old: str, new: str, how: str) -> None:
     slot = Slot(old, new, "rollback" if how == "by itself" else "pause")
     if how == "while paused":
         slot.rest(serves="running" in (old, new))
@@ -237,7 +236,7 @@ def test_what_is_taken_back_leaves_what_was_right(old: str, new: str, how: str) 
 
 
 @every_pair
-def test_a_third_spec_overtakes_both(old: str, new: str) -> None:
+def test_third_spec_replaces_both_tasks(old: str, new: str) -> None:
     slot = Slot(old, new)
     slot.ask(spec_of(THIRD))
     slot.world.decide()
@@ -250,7 +249,7 @@ def test_a_third_spec_overtakes_both(old: str, new: str) -> None:
 
 
 @every_pair
-def test_an_order_that_is_changed_to_stop_first_stops_the_old_one(old: str, new: str) -> None:
+def test_changing_the_order_to_stop_first_stops_the_old_task(old: str, new: str) -> None:
     slot = Slot(old, new)
     slot.ask(replace(slot.service.spec, update_config=replace(START_FIRST, order="stop-first")))
     slot.rest(serves=new == "running")
@@ -260,14 +259,14 @@ def test_an_order_that_is_changed_to_stop_first_stops_the_old_one(old: str, new:
 
 
 @every_pair
-def test_a_slot_that_is_given_up_and_one_that_is_kept(old: str, new: str) -> None:
+def test_scaling_during_an_update_removes_or_keeps_the_slot(old: str, new: str) -> None:
     for replicas in (0, 2):
         slot = Slot(old, new)
         mode = ServiceMode(replicated=Replicated(replicas=replicas))
         slot.ask(replace(slot.service.spec, mode=mode))
         slot.rest(serves=replicas > 0 and "running" in (old, new))
         first = [task for task in slot.wanted() if task.slot == 1]
-        over = new == "unhealthy" and old != "running"  # it was tried as often as it may be
+        over = new == "unhealthy" and old != "running"  # its restart attempts are used up
         assert bool(first) is (replicas > 0 and not over)
         if replicas and new == "running":
             assert [task.id for task in first] == ["new"]
@@ -277,8 +276,10 @@ def test_a_slot_that_is_given_up_and_one_that_is_kept(old: str, new: str) -> Non
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @pytest.mark.parametrize("back", [False, True])
 @pytest.mark.parametrize("lost", [False, True])
-def test_nodes_that_go(old: str, new: str, node: str, *, back: bool, lost: bool) -> None:
-    """With a rollback at the same time, and without."""
+def test_slot_recovers_when_a_node_is_lost_or_drained(
+    old: str, new: str, node: str, *, back: bool, lost: bool
+) -> None:
+    """With and without a simultaneous rollback."""
     slot = Slot(old, new)
     if back:
         roll_back(slot)

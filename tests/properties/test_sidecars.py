@@ -1,4 +1,4 @@
-"""Whatever happens, each sidecar ends up in a running task of its owner."""
+"""After any sequence of events, each sidecar joins a running task of its owner."""
 
 from collections.abc import Sequence
 
@@ -32,7 +32,7 @@ def force_update(world: World, name: str) -> None:
     placement=placements,
     script=st.lists(st.tuples(actions | new_clients, st.integers(0, 4)), max_size=12),
 )
-def test_sidecars_come_to_rest_with_their_owners(
+def test_sidecars_converge_with_their_owners(
     configs: tuple[UpdateConfig, UpdateConfig, UpdateConfig],
     placement: Placement | None,
     script: Sequence[tuple[tuple[str, int], int]],

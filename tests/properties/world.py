@@ -1,8 +1,8 @@
-"""A small cluster without a store: the table's deciders, and agents that do as they are told.
+"""A small cluster without a store: the real deciders, and agents that always comply.
 
-A pass is the control loop's: rows in order over one draft, woken by the events before them.
-`settle` repeats decide and obey until neither has anything to do, and moves time on to the next
-wake where both wait. Every step checks what must never be (`never`).
+As in the control loop, a pass runs the rows in order over one draft, woken by earlier events.
+`settle` runs deciders and agents until both are idle, then advances time to the next timer.
+Every step checks the invariants (`never`).
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -29,7 +29,7 @@ MOST_ROUNDS = 400
 
 
 class World:
-    """State, time, and what is dirty. `fails` tells which tasks end instead of running."""
+    """State, time and dirty keys. `fails` selects the tasks that fail instead of running."""
 
     def __init__(self, fails: Callable[[Task], bool] = lambda _: False) -> None:
         self.tables = Tables()
@@ -42,7 +42,7 @@ class World:
     # -- changes -------------------------------------------------------------------------------
 
     def put(self, thing: StoredObject) -> None:
-        """Write an object, as another writer than the leader would."""
+        """Write an object, as a writer other than the leader would."""
         if isinstance(thing, Service):
             version = f"{thing.id}/{thing.spec_version}"
             if self.tables.find(version) is None:
@@ -74,10 +74,10 @@ class World:
     # -- deciding ------------------------------------------------------------------------------
 
     def decide(self, written: Callable[[int], bool] = lambda _: True) -> int:
-        """One pass; `written` says of each group by position whether it reaches the store.
+        """Run one pass; `written` selects by position the groups that are stored.
 
-        What follows a group that does not is lost too, and all that the pass looked at is
-        looked at again, as the loop does. Returns the number of groups.
+        Groups after a lost one are lost too, and all keys of the pass are requeued, as in the
+        control loop. Returns the number of groups.
         """
         while self._timers and self._timers[0][0] <= self.now:
             _, position, key = heappop(self._timers)
@@ -134,7 +134,7 @@ class World:
     # -- agents --------------------------------------------------------------------------------
 
     def obey(self, only: Callable[[Task], bool] = lambda _: True) -> int:
-        """Agents of ready nodes bring their tasks to where they are told, one move each."""
+        """Advance each task of a ready node one step toward its desired state."""
         moved = 0
         for task in tuple(self.tables.tasks()):
             node = self.tables.node(task.node_id) if task.node_id is not None else None
@@ -169,7 +169,7 @@ class World:
     # -- the end -------------------------------------------------------------------------------
 
     def settle(self, until: timedelta = timedelta(hours=1)) -> None:
-        """Decide and obey until a fixed point: nothing to write, to do, nobody to wake."""
+        """Run deciders and agents until nothing changes and no timer is due."""
         end = self.now + until
         for _ in range(MOST_ROUNDS):
             busy = self.decide()
@@ -185,7 +185,7 @@ class World:
         raise AssertionError(f"no fixed point after {MOST_ROUNDS} rounds: {self.story()}")
 
     def check_quiet(self) -> None:
-        """At a fixed point no decider has anything to say about any key, woken or not."""
+        """Check that no decider would change anything, for any key."""
         for row in TABLE:
             for key in row.all_keys(self.tables):
                 decision = row.decide(self.tables, key, self.now, self.ids)
@@ -210,7 +210,7 @@ class World:
 
 
 def check_move(before: Task, after: Task) -> None:
-    """A task is never lowered, never moved, never made anything else."""
+    """Check that a task's state never regresses and its node and slot stay fixed."""
     assert after.status.state >= before.status.state, (before, after)
     if before.status.state > TaskState.READY or before.desired_state > TaskState.READY:
         assert after.desired_state >= before.desired_state, (before, after)
@@ -220,7 +220,7 @@ def check_move(before: Task, after: Task) -> None:
 
 
 def check_place(tables: Tables, before: Task, after: Task) -> None:
-    """A node is given a task only if, by plain counting, the task may run there."""
+    """Check independently of the scheduler that an assigned task fits its node."""
     if before.status.state >= TaskState.ASSIGNED or after.status.state < TaskState.ASSIGNED:
         return
     node = tables.node(after.node_id) if after.node_id is not None else None
@@ -244,7 +244,7 @@ def check_place(tables: Tables, before: Task, after: Task) -> None:
 
 
 def never(tables: Tables) -> None:
-    """What no state of the cluster may show, whatever happened before it."""
+    """Check the invariants that must hold in every state of the cluster."""
     check_sidecars(tables)
     held: dict[tuple[str, str, int], Task] = {}
     totals: dict[str, NodeTotals] = {}
@@ -282,18 +282,18 @@ def check_sidecars(tables: Tables) -> None:
 
 
 def recount(totals: NodeTotals, task: Task) -> None:
-    """What a task on a node takes, worked out from its words alone."""
+    """Add a task's resource usage to its node's totals, computed from its spec."""
     for port in endpoint_of(task.service_spec).ports:
         if is_host_port(port) and port.published_port:
             at = (protocol_of(port), port.published_port)
             totals.host_ports[at] = totals.host_ports.get(at, 0) + 1
-    for one in task.generic_resources:
-        if one.discrete_resource_spec is not None:
-            kind = one.discrete_resource_spec.kind
-            count = totals.discrete.get(kind, 0) + one.discrete_resource_spec.value
+    for resource in task.generic_resources:
+        if resource.discrete_resource_spec is not None:
+            kind = resource.discrete_resource_spec.kind
+            count = totals.discrete.get(kind, 0) + resource.discrete_resource_spec.value
             totals.discrete[kind] = count
-        if one.named_resource_spec is not None:
-            name = (one.named_resource_spec.kind, one.named_resource_spec.value)
+        if resource.named_resource_spec is not None:
+            name = (resource.named_resource_spec.kind, resource.named_resource_spec.value)
             totals.named[name] = totals.named.get(name, 0) + 1
     if not task.wanted:
         return

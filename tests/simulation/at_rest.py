@@ -1,4 +1,4 @@
-"""Whether the cluster is at rest: everything wanted runs, and nothing is left to decide."""
+"""Whether the cluster has converged: all desired tasks run, and no decider has work."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import zip_longest
@@ -42,7 +42,7 @@ class Scene(Protocol):
 
 
 def reasons_not_at_rest(scene: Scene) -> list[str]:
-    """Return messages about everything that still changes or is wrong."""
+    """Return a message for each object that is still changing or is wrong."""
     return [
         *_services(scene.truth),
         *_nodes(scene),
@@ -117,7 +117,7 @@ def _nodes(scene: Scene) -> Iterable[str]:
 
 
 def _left_behind(host: Host) -> Iterable[str]:
-    """Return messages about what a removed host still has of the cluster."""
+    """Return messages about cluster state left on a removed host."""
     if host.containers.containers:
         yield f"{host.node} was removed and has containers"
     if not host.host_network.is_empty:
@@ -152,13 +152,13 @@ def _differences(mine: View, true: View) -> Iterator[str]:
         (mine.configs(), true.configs()),
     )
     for remembered, there in pairs:
-        for one, other in zip_longest(remembered, there):
-            if one != other:
-                yield f"{one} and not {other}"
+        for item, other in zip_longest(remembered, there):
+            if item != other:
+                yield f"{item} and not {other}"
 
 
 def _nodes_of(view: View) -> Iterator[Node]:
-    """Return the nodes without the field that depends on how long a memory has existed."""
+    """Return the nodes without the field that depends on the cache's age."""
     return (msgspec.structs.replace(node, spec_since=0) for node in view.nodes())
 
 

@@ -25,7 +25,7 @@ from tests.simulation.truth import Revision, Truth
 
 
 class AcknowledgedWrites:
-    """No acknowledged write is lost, and nothing is written that nobody has requested.
+    """No acknowledged write is lost, and nothing is written without a request.
 
     A spec may only change because a user requested that spec (now or, if the outcome of a
     request was unknown, earlier), or because an update rolls back to the previous spec.
@@ -60,7 +60,9 @@ class AcknowledgedWrites:
         if service in self._removals:
             return
         taken = self._taken.get(service, [])
-        if not any(at > revision and one == canonical_service(spec) for at, one in taken):
+        if not any(
+            at > revision and written == canonical_service(spec) for at, written in taken
+        ):
             self._truth.report(f"an acknowledged update of {spec.name} was never written")
 
     def wants_rollback(self, service: ServiceID) -> None:
@@ -127,7 +129,7 @@ class AcknowledgedWrites:
 
 
 class LeaderWrites:
-    """What only a leader may write is written by the manager that holds the leader key."""
+    """Leader-only writes come from the manager that holds the leader key."""
 
     def __init__(self, truth: Truth) -> None:
         self._truth = truth
@@ -162,7 +164,7 @@ def _leaders_own(event: Event) -> str:
 
 
 class TaskStates:
-    """States of tasks never go back, tasks never move, and none is deleted that may run."""
+    """Task states never regress, tasks never move, and no live task is deleted."""
 
     def __init__(self, truth: Truth) -> None:
         self._truth = truth
@@ -353,7 +355,7 @@ class Containers:
 
     def _check_other_tasks(self, node: NodeID, task: Task, name: str) -> None:
         if self._truth.recently_down(node) or task.desired_state is TaskState.REMOVE:
-            return  # the cluster has given it up, and its agent does not know that yet
+            return  # the cluster has written it off, but its agent does not know yet
         start_first = self._start_first(task)
         beside = [
             (where, other)

@@ -1,4 +1,4 @@
-"""The classes of which managers and agents are made. Tests replace some to add a fault."""
+"""The classes that make up managers and agents. Tests replace some to add a fault."""
 
 from collections.abc import Sequence
 

@@ -1,4 +1,4 @@
-"""Selects the seeds, turns logs off, and has less garbage collected."""
+"""Selects the seeds, turns logs off, and reduces garbage collection."""
 
 import gc
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture(autouse=True, scope="session")
 def _collect_less_garbage() -> Iterator[None]:
-    """Save a sixth of the time: a history makes many objects, and few of them are garbage."""
+    """Save a sixth of the time: a run creates many objects, few of them garbage."""
     before = gc.get_threshold()
     gc.set_threshold(50_000, 20, 20)
     yield

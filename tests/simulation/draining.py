@@ -1,7 +1,7 @@
 """Checks that a task stops only when no host sends it requests, or after the deadline.
 
-It looks at the state of the hosts' kernels, not at what anybody reports. A host counts if it
-sent requests to the task when the task was to stop, and has had the same session since.
+It reads the state of the hosts' kernels, not their reports. A host counts if it sent requests
+to the task when the stop was requested, and has had the same session since.
 """
 
 from collections.abc import Callable, Mapping
@@ -19,7 +19,7 @@ SLACK = 1e-3
 
 
 class _Stop(Struct, frozen=True):
-    """When a task was to stop, its address, and the sessions of hosts that sent it requests."""
+    """A stop request's time, the task's address, and the sessions of its client hosts."""
 
     at: float
     address: str
@@ -59,13 +59,13 @@ class ConnectionDraining:
     def _sends_requests(self, host: Host, task: TaskID, address: str) -> bool:
         """Whether a container on the host can reach the task, according to its kernel."""
         located = {
-            one.id
-            for one in self._truth.view.tasks_of_node(host.node)
-            if one.status.state >= TaskState.ASSIGNED and not one.ended
+            local.id
+            for local in self._truth.view.tasks_of_node(host.node)
+            if local.status.state >= TaskState.ASSIGNED and not local.ended
         }
         another = any(
-            one.id != task and one.wanted and address in one.status.addresses
-            for one in self._truth.view.tasks()
+            other.id != task and other.wanted and address in other.status.addresses
+            for other in self._truth.view.tasks()
         )
         return host.host_network.sends_requests_to(task, "" if another else address, located)
 

@@ -16,7 +16,7 @@ from tests.simulation.truth import Truth
 
 
 class Target(Protocol):
-    """The parts of a simulated cluster in which faults are caused."""
+    """The parts of a simulated cluster that faults are injected into."""
 
     truth: Truth
     etcd: WitnessedEtcd
@@ -72,7 +72,7 @@ async def unplug(target: Target, host: NodeID, seconds: float) -> None:
 
 
 class FaultInjector:
-    """Causes one fault after another, of the kinds in the run's profile."""
+    """Injects one fault after another, of the kinds in the run's profile."""
 
     def __init__(self, target: Target, rng: random.Random, profile: Sequence[str]) -> None:
         self._target = target
@@ -97,7 +97,7 @@ class FaultInjector:
         }
 
     async def run(self) -> None:
-        """Cause faults until cancelled; `World` then ends those that are left."""
+        """Inject faults until cancelled; `World` then ends the remaining ones."""
         if not self._profile:
             return
         while True:
@@ -141,7 +141,7 @@ class FaultInjector:
             self._target.etcd.compact(to)
 
     async def _lease(self) -> None:
-        """End a lease early, while its holder still relies on it (clocks differ)."""
+        """Expire a lease early, while its holder still relies on it (clock skew)."""
         leases = self._target.etcd.leases()
         leader = self._target.etcd.lease_of(LEADER_KEY)
         if leases:
@@ -152,7 +152,7 @@ class FaultInjector:
             self._target.etcd.expire(lease)
 
     async def _slow_watch(self) -> None:
-        """Let one manager see changes late, perhaps the leader, which is then replaced.
+        """Delay one manager's watch; if it is the leader, it is then replaced.
 
         A host that knows newer assignments can only reach this manager.
         """
@@ -183,7 +183,7 @@ class FaultInjector:
         self._say(f"{manager.node} sees in time")
 
     def _best_informed(self, but: Manager) -> NodeID:
-        """Return the host with the newest assignments of those with another manager."""
+        """Return the host with the newest assignments, excluding this manager's."""
         agents = {
             name: host.agent.worker.stamp
             for name, host in self._target.hosts.items()
@@ -241,7 +241,7 @@ class FaultInjector:
         self._say("links mended")
 
     async def _short_outage(self) -> None:
-        """Unplug a host for about as long as it takes until its node is down."""
+        """Unplug a host for about as long as the node-down timeout."""
         host = self._rng.choice(tuple(self._target.hosts))
         await unplug(self._target, host, self._rng.uniform(4.0, 9.0))
 

@@ -1,8 +1,8 @@
 """Checks that after an update every task has its service's spec.
 
-No wanted task may have another one, whether its version was rolled back or replaced by a later
-update. There is one exception: if a slot's new task failed and the user allows failures, the
-old task goes on. `updates` checks that tasks with the right spec are never touched.
+No desired task may have another spec, whether rolled back or superseded. One exception: if a
+slot's new task failed and the user allows failures, the old task keeps running. `updates`
+checks that tasks with the right spec are never touched.
 """
 
 from collections.abc import Iterable, Sequence
@@ -44,7 +44,7 @@ def outdated_tasks(truth: Truth, service: Service) -> Iterable[str]:
                 continue
             if task.node_id is not None and _left_out(truth, task.node_id):
                 continue
-            if not _serves_on(task, [one for one in tasks if not outdated.includes(one)]):
+            if not _serves_on(task, [other for other in tasks if not outdated.includes(other)]):
                 yield f"{truth.name(task)} is wanted, and its version is not the service's"
 
 
@@ -60,8 +60,8 @@ def _over(service: Service) -> bool:
 
 
 def _serves_on(task: Task, new: Sequence[Task]) -> bool:
-    """Whether a task rightly goes on because the slot's new task has ended or is late."""
-    late = any(one.wanted and one.status.state < TaskState.RUNNING for one in new)
+    """Whether a task may keep running because its replacement ended or is late."""
+    late = any(other.wanted and other.status.state < TaskState.RUNNING for other in new)
     return task.status.state is TaskState.RUNNING and (
-        late or any(ended_by_itself(one) for one in new)
+        late or any(ended_by_itself(other) for other in new)
     )

@@ -98,7 +98,7 @@ class _HostNetwork:
         self.ingress = ingress
 
     def lose_power(self) -> None:
-        """Forget everything, as a kernel does."""
+        """Drop all network state, as a reboot does."""
         self.subnet, self.ingress, self.networks = "", IngressSet(), NOTHING
 
     async def _moment(self) -> None:
@@ -106,7 +106,7 @@ class _HostNetwork:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing of a cluster is left on the host."""
+        """Whether the host has no cluster network state left."""
         assignments = self.networks
         left = (
             assignments.networks,
@@ -125,7 +125,7 @@ class _HostNetwork:
         for endpoint in self.networks.endpoints.values():
             if endpoint.task_id == task and endpoint.serving:
                 others = self._here(endpoint.network_id, task)
-                if any(one.task_id in located for one in others):
+                if any(other.task_id in located for other in others):
                     return True
         return False
 
@@ -133,14 +133,16 @@ class _HostNetwork:
         """Return the other running containers on this host that could send requests."""
         running = self._containers.running()
         return [
-            one
-            for one in self.networks.endpoints.values()
-            if one.network_id == network and one.task_id in running and one.task_id != but
+            endpoint
+            for endpoint in self.networks.endpoints.values()
+            if endpoint.network_id == network
+            and endpoint.task_id in running
+            and endpoint.task_id != but
         ]
 
 
 class HostWitness(Protocol):
-    """Gets what happens on hosts. It must not raise."""
+    """Receives the events of hosts. It must not raise."""
 
     def container_event(self, node: NodeID, task: TaskID, event: ContainerEvent) -> None:
         """Something happened to a container."""
@@ -215,7 +217,7 @@ class Host:
         self._witness.applied(self.node, before, after)
 
     def begin(self, managers: tuple[ManagerAddress, ...] = ()) -> None:
-        """Start the agent. The managers by which the host joined are kept on its disk."""
+        """Start the agent. The manager addresses from the join are kept on its disk."""
         self._known = managers or self._known
         if self._running is None and self.member:
             self._network.gain_power(self.node)
@@ -224,7 +226,7 @@ class Host:
             )
 
     def kill(self) -> None:
-        """Kill the agent. Its containers go on running."""
+        """Kill the agent. Its containers keep running."""
         if self._running is not None:
             self._running.cancel()
         self._running, self.agent = None, None
