@@ -12,7 +12,7 @@ from tests.simulation.truth import Revision, Truth
 
 
 class Jobs:
-    """Checks each revision."""
+    """Checks the limits of replicated jobs at each revision."""
 
     def __init__(self, truth: Truth) -> None:
         self._truth = truth
@@ -57,7 +57,7 @@ def completed(service: Service, tasks: Iterable[Task]) -> set[SlotKey]:
 
 
 def unfinished(truth: Truth, service: Service) -> str:
-    """Return what a job still lacks when the cluster is at rest, or ""."""
+    """Describe a job's missing completions once the cluster is idle, or return ""."""
     container = service.spec.task_template.container_spec
     if mode_of(service.spec) is not Mode.REPLICATED_JOB:
         return ""

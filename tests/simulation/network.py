@@ -51,7 +51,7 @@ class LinkFaults(Struct):
 
 
 class _End(Struct, frozen=True):
-    """The end of a stream, sent like a message."""
+    """An end-of-stream marker, queued like a message."""
 
     why: ClusterError
 
@@ -73,7 +73,7 @@ class Pipe(Generic[M]):
         self._moved.set()
 
     def cut_short(self, why: ClusterError) -> None:
-        """End the stream now. Messages on the way are lost."""
+        """End the stream now. Messages in flight are lost."""
         self._sent.clear()
         self._arrived.clear()
         self._arrive(_End(why))
@@ -186,7 +186,7 @@ class Stream:
     # -- both sides
 
     def break_off(self) -> None:
-        """Break the connection for both sides. Messages on the way are lost."""
+        """Break the connection for both sides. Messages in flight are lost."""
         self.down.cut_short(Unavailable("the connection broke"))
         self.up.cut_short(Unavailable("the connection broke"))
 
@@ -214,7 +214,7 @@ class Network:
         self.on_assignments: Callable[[str, NodeID, Stamp, Stamp], None] = lambda *_: None
 
     def earlier_assignments(self, target: str, item: object) -> ManagerMessage | None:
-        """Return complete assignments that a node got some time ago; seldom, otherwise None."""
+        """Occasionally return complete assignments that the node received earlier."""
         if not isinstance(item, ManagerMessage) or item.WhichOneof("said") != "assignments":
             return None
         said = self._recent_assignments.setdefault(target, deque(maxlen=4))
@@ -267,7 +267,7 @@ class Network:
         return bool(self.faults.loss) and self.rng.random() < self.faults.loss
 
     async def _handshake(self, origin: str, address: str) -> None:
-        """Wait until a SYN and its answer get through."""
+        """Wait until the SYN and the SYN-ACK get through."""
         if origin != address:
             await self.retransmit(RETRANSMIT_SYN_SECONDS)
             await self.retransmit(RETRANSMIT_SYN_SECONDS)
@@ -285,13 +285,13 @@ class Network:
                 served.cancel()
 
     def break_off(self, host: str) -> None:
-        """Break all connections of a host's agent. Messages on the way are lost."""
+        """Break all connections of a host's agent. Messages in flight are lost."""
         for stream in self._streams:
             if stream.node == host:
                 stream.break_off()
 
     def lose_power(self, host: str) -> None:
-        """Drop everything that the host had sent. The other side of its streams gets no end."""
+        """Drop the host's messages in flight. Its peers see no end of stream."""
         self._without_power[host] = None
         for stream, tasks in tuple(self._streams.items()):
             if stream.node == host:
@@ -302,7 +302,7 @@ class Network:
                     task.cancel()
 
     def gain_power(self, host: str) -> None:
-        """Let the host's kernel answer again, whatever runs there."""
+        """Let the host's kernel respond to connections again."""
         self._without_power.pop(host, None)
 
     async def send_syn(self, origin: str, address: str) -> None:

@@ -58,7 +58,7 @@ def planted(name: str, decide: Decide) -> tuple[Row, ...]:
 
 
 class _ChangedView:
-    """A view in which something is different."""
+    """Base class of views that misreport part of the state."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -68,7 +68,7 @@ class _ChangedView:
 
 
 class _OtherSpec(_ChangedView):
-    """Services seem to have another spec."""
+    """A view that returns services with a modified spec."""
 
     def __init__(self, view: View, change: Callable[[ServiceSpec], ServiceSpec]) -> None:
         super().__init__(view)
@@ -82,14 +82,14 @@ class _OtherSpec(_ChangedView):
 
 
 class _NoHostPorts(_ChangedView):
-    """All host ports seem to be free."""
+    """A view in which all host ports are free."""
 
     def totals(self, node: NodeID) -> NodeTotals:
         return msgspec.structs.replace(self._view.totals(node), host_ports={})
 
 
 class _NoRoutes(_ChangedView):
-    """Hosts seem to have no routes of their own."""
+    """A view in which hosts have no routes of their own."""
 
     def nodes(self) -> Iterable[Node]:
         return [msgspec.structs.replace(node, routes=()) for node in self._view.nodes()]
@@ -173,7 +173,7 @@ def _start(
 
 
 def reap_what_lives(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Delete tasks that are to stop without waiting until they have."""
+    """Delete unwanted tasks without waiting until they have stopped."""
     doomed = tuple(
         Group((Delete(task),), "not wanted")
         for task in view.tasks_of_service(ServiceID(key))
@@ -214,7 +214,7 @@ def stop_what_fits(view: View, key: str, now: datetime, ids: IdSource) -> Decisi
 
 
 def wait_in_silence(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Never say why a task waits."""
+    """Never report why a task is pending."""
     decision = schedule.decide(view, key, now, ids)
     groups = tuple(
         group
@@ -250,7 +250,7 @@ def raising(name: str, raised: list[str]) -> tuple[Row, ...]:
 
 
 def _with_jobs(row: str, change: Callable[[ReplicatedJob], ReplicatedJob]) -> Decide:
-    decide = next(one.decide for one in TABLE if one.name == row)
+    decide = next(candidate.decide for candidate in TABLE if candidate.name == row)
 
     def other(spec: ServiceSpec) -> ServiceSpec:
         job = spec.mode.replicated_job
@@ -287,7 +287,7 @@ too_many_completions = _with_jobs("jobs", _more_completions)
 
 
 class TakesAnyStamp(Worker):
-    """An agent that does not remember what it has applied."""
+    """An agent that accepts assignments with any stamp, even outdated ones."""
 
     @property
     @override
@@ -321,7 +321,7 @@ class _NoBarrier(ReadBarrier):
 
 
 def hasty_sessions(kv: KV, memory: Memory, barrier: ReadBarrier, *more: Any) -> Sessions:
-    """Register agents at a manager that may not know yet what they have applied."""
+    """Register agents without waiting until the manager has their applied revision."""
     return Sessions(kv, _NeverWaits(memory), _NoBarrier(kv, memory.wait_for), *more)  # type: ignore[arg-type]
 
 

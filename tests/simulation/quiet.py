@@ -1,4 +1,4 @@
-"""Turns logs off: the trace of a simulation says what happened."""
+"""Turns logs off; a simulation's trace records the events instead."""
 
 import logging
 

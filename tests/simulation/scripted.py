@@ -55,7 +55,7 @@ def running(world: World, service: ServiceID) -> list[NodeID]:
 async def start_service(
     world: World, spec: ServiceSpec | None = None, tasks: int = REPLICAS
 ) -> ServiceID:
-    """Create a service, and wait until so many tasks run."""
+    """Create a service, and wait until `tasks` tasks are running."""
     spec = spec or make_spec(image="web", replicas=tasks)
     world.expected.wants_service(spec)
     service = await next(iter(world.managers.values())).operations.services.create(spec)
@@ -72,5 +72,5 @@ async def update_service(world: World, service: ServiceID, spec: ServiceSpec) ->
 
 
 def containers(world: World) -> set[TaskID]:
-    """Return the tasks whose containers run, whatever the managers know."""
+    """Return the tasks whose containers really run, regardless of their stored status."""
     return {task for host in world.hosts.values() for task in host.containers.running()}

@@ -1,4 +1,4 @@
-"""Checks the assignments of nodes: none older than the last, and no needless secrets."""
+"""Checks that a node's assignments never go back in time and have no unneeded secrets."""
 
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.ids import NodeID
@@ -28,12 +28,12 @@ class SentAssignments:
             )
 
     def received(self, node: NodeID, assignments: Assignments) -> None:
-        """Check that a task here needs each secret, and that all tasks are the node's."""
+        """Check that each task belongs to the node, and each secret to one of its tasks."""
         needed = {
-            one.secret_id
+            reference.secret_id
             for task in assignments.tasks.values()
             if task.desired_state <= TaskState.COMPLETE
-            for one in task.container.secrets
+            for reference in task.container.secrets
         }
         for identity in assignments.secrets:
             if identity not in needed:

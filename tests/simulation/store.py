@@ -1,4 +1,4 @@
-"""The simulated etcd, which also reports every write: who made it, and what it changed."""
+"""A simulated etcd that reports the writer and the changes of every write."""
 
 import random
 from collections.abc import Awaitable, Callable
@@ -43,7 +43,7 @@ class WitnessedEtcd(SimulatedEtcd):
 
 
 class ManagersKV(SimulatedKV):
-    """The store's client of one manager, from its start until it is killed."""
+    """One manager's store client, from the manager's start until it is killed."""
 
     def __init__(self, server: WitnessedEtcd, manager: str) -> None:
         super().__init__(server)
@@ -53,7 +53,7 @@ class ManagersKV(SimulatedKV):
 
     @override
     async def _send_request(self, *, linearizable: bool) -> None:
-        """With packet loss, a request waits for the way to etcd's leader and back."""
+        """With packet loss, delay the request for the round trip to etcd's leader."""
         if self.retransmit is not None and len(self._witnessed.members) > 1:
             await self.retransmit()
             await self.retransmit()

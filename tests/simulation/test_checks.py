@@ -1,4 +1,4 @@
-"""Tests the checks: a fault in a decider or another part must be found soon."""
+"""Tests the invariant checks: each planted fault must be detected within a few seeds."""
 
 from collections.abc import Callable
 from functools import partial
@@ -40,7 +40,7 @@ SOON = 20
         ("jobs", planted_faults.too_many_completions, "completions of", 3),
     ],
 )
-def test_a_fault_in_a_decider_is_objected_to(
+def test_planted_fault_in_a_decider_is_detected(
     row: str, fault: Decide, sentence: str, first: int
 ) -> None:
     table = planted(row, fault)
@@ -55,7 +55,7 @@ def test_a_fault_in_a_decider_is_objected_to(
         (Components(worker=planted_faults.KeepsItsNetwork), "has a part in the network", 10),
     ],
 )
-def test_a_fault_in_a_part_is_objected_to(
+def test_planted_fault_in_a_component_is_detected(
     components: Components, sentence: str, first: int
 ) -> None:
     _is_objected_to(sentence, first, lambda seed: simulate(seed, components=components))
@@ -71,7 +71,7 @@ def test_stopping_tasks_of_down_nodes_is_found_in_short_outages() -> None:
         play(3, script, table=table)
 
 
-def test_session_of_a_manager_that_lags_is_found_with_slow_watches() -> None:
+def test_session_on_a_lagging_manager_is_detected_with_slow_watches() -> None:
     components = Components(sessions=planted_faults.hasty_sessions)
     run = partial(simulate, components=components, faults=("slow watch",))
     _is_objected_to("and it has applied", 1, run)
@@ -82,22 +82,22 @@ def _is_objected_to(sentence: str, first: int, history: Callable[[int], History]
     seen: list[str] = []
     for seed in (first, *range(SOON)):
         violations = history(seed).violations
-        if any(sentence in one for one in violations):
+        if any(sentence in violation for violation in violations):
             return
         seen.extend(violations)
     raise AssertionError(f"nothing said {sentence!r} in {SOON} seeds, but: {seen[:5]}")
 
 
 @pytest.mark.parametrize("row", ["replicated", "update", "allocate"])
-def test_a_decider_that_raises_for_one_service_keeps_no_other_waiting(row: str) -> None:
-    """Only that service does not come to rest, and the run goes on."""
+def test_decider_error_for_one_service_does_not_block_others(row: str) -> None:
+    """Only that service fails to converge, and the run continues."""
     raised: list[str] = []
     for seed in range(4):
         history = simulate(seed, planted_faults.raising(row, raised))
         for violation in history.violations:
             assert violation.startswith("no rest: "), history.report()
-            told = violation.replace("; it is tried again", "")  # the sentence of the failure
+            told = violation.replace("; it is tried again", "")  # part of the failure's message
             said = told.removeprefix("no rest: ").split("; ")
-            foreign = [one for one in said if planted_faults.POISONED not in one]
+            foreign = [reason for reason in said if planted_faults.POISONED not in reason]
             assert not foreign, foreign
     assert raised, "no history had the service"

@@ -1,4 +1,4 @@
-"""How long a failure lasts, in virtual time. `scripts/bench failover` measures real hosts."""
+"""Failover times, in virtual time. `scripts/bench failover` measures real hosts."""
 
 import asyncio
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.parametrize("number", [3, 4])
 
 
 @pytest.mark.parametrize("role", ["leader", "follower", "worker"])
-def test_a_lost_host_is_replaced_within_eight_seconds(number: int, role: str) -> None:
+def test_tasks_of_a_lost_node_are_replaced_within_eight_seconds(number: int, role: str) -> None:
     async def script(world: World) -> None:
         service = await start_service(world)
         roles = dict.fromkeys(world.manager_nodes, "follower")
@@ -36,16 +36,18 @@ def test_a_lost_leader_delays_a_service_by_less_than_five_seconds(number: int) -
 
 
 @pytest.mark.parametrize(("fault", "seconds"), [("session", 0.5), ("manager", 1), ("store", 2)])
-def test_an_agent_has_a_new_session_soon(number: int, fault: str, seconds: float) -> None:
+def test_agent_reconnects_within_the_deadline(number: int, fault: str, seconds: float) -> None:
     async def script(world: World) -> None:
         worker, managers = max(world.hosts), world.managers.values()
-        [(manager, old)] = [(one, own) for one in managers if (own := one.sessions.of(worker))]
+        [(manager, old)] = [
+            (candidate, own) for candidate in managers if (own := candidate.sessions.of(worker))
+        ]
         if fault == "manager":
             world.kill_manager(manager.node)
         else:
             old.end()
-        if fault == "store":  # such a manager lets agents wait
-            next(one for one in managers if one is not manager).kv.reachable = False
+        if fault == "store":  # a manager without its store makes agents wait
+            next(other for other in managers if other is not manager).kv.reachable = False
 
         def is_back() -> bool:
             node = world.truth.view.node(worker)

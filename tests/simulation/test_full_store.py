@@ -1,4 +1,4 @@
-"""The store becomes full during a run; the cluster must come to rest all the same."""
+"""The store becomes full during a run; the cluster must still converge."""
 
 import asyncio
 from functools import partial
@@ -49,7 +49,7 @@ class FilledWorld(World):
 
 
 @pytest.mark.parametrize("number", range(4))
-def test_a_store_that_was_full_costs_no_invariant(number: int) -> None:
+def test_temporarily_full_store_violates_no_invariant(number: int) -> None:
     world = run_world(partial(FilledWorld, number, TABLE, REAL))
     assert not world.truth.violations, "\n".join([*world.trace[-60:], *world.truth.violations])
     assert world.was_full

@@ -1,4 +1,4 @@
-"""A power cut that ends before its node is down is no failure of the node's tasks."""
+"""A power cut that ends before the node is marked down does not count as a task failure."""
 
 import asyncio
 

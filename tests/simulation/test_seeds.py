@@ -1,4 +1,4 @@
-"""Many runs, each checked after every step, which must come to rest in the end."""
+"""Runs many seeds: invariants hold after every step, and the cluster converges."""
 
 import os
 import subprocess
@@ -18,7 +18,7 @@ def test_no_invariant_is_violated(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seeds", [(3, 4), (13, 22), (31, 45)])
-def test_a_history_is_the_same_in_every_process(seeds: tuple[int, ...]) -> None:
+def test_seed_produces_the_same_trace_in_every_process(seeds: tuple[int, ...]) -> None:
     """The order of a set, which depends on the hash seed, must not matter."""
     traces = [_traces(seeds, hash_seed) for hash_seed in ("1", "77")]
     assert len(traces[0]) == len(seeds)

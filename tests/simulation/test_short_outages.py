@@ -58,7 +58,7 @@ def down_nodes(world: World) -> list[NodeID]:
 
 
 @pytest.mark.parametrize("kind", IMMOVABLE)
-def test_task_without_successor_survives_outages_of_its_node(kind: str) -> None:
+def test_task_without_replacement_survives_outages_of_its_node(kind: str) -> None:
     async def script(world: World) -> None:
         service = await start_service(world, *IMMOVABLE[kind](world))
         node, before = max(running(world, service)), containers(world)
@@ -126,7 +126,7 @@ def test_tasks_move_after_a_minute_if_most_nodes_are_really_lost() -> None:
     play(ONE_MANAGER, script, managers=1)
 
 
-def test_node_that_stays_lost_after_a_manager_outage_is_down_soon() -> None:
+def test_node_still_lost_after_a_manager_outage_is_marked_down() -> None:
     async def script(world: World) -> None:
         world.lose_power(max(world.hosts))
         await unplug(world, world.manager_nodes[0], 6)

@@ -23,7 +23,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState, UpdateState
 
 MOST_REVISIONS = 400
-"""The limit for one second. More means that something is undone and repeated all the time."""
+"""The limit for one second. More means that deciders keep undoing each other's changes."""
 
 STALE = 8.0
 """How many seconds a manager may be behind the store, whatever the faults."""
@@ -81,7 +81,7 @@ class Truth:
         self._unfit_until: dict[NodeID, float] = {}
         self._down_until: dict[NodeID, float] = {}
 
-    # -- what happens
+    # -- recording events
 
     def say(self, line: str) -> None:
         """Add a line to the trace."""
@@ -106,9 +106,9 @@ class Truth:
                 value = None if event.deleted else event.kv.value
                 entries.append(Entry(event.kv.key.decode(), value, event.kv.mod_revision))
         events = self.view.apply(entries, number)
-        for one in events:
-            self._remember(one)
-            self._describe(one, writer, number)
+        for change in events:
+            self._remember(change)
+            self._describe(change, writer, number)
         revision = Revision(writer, number, self.now(), events)
         for check in self.checks:
             check(revision)
@@ -140,10 +140,10 @@ class Truth:
                     while held and held[0][0] < self.now() - STALE:
                         held.pop(0)
             case Node():
-                known = [one for one in (event.before, event.after) if isinstance(one, Node)]
-                if event.after is None or not all(fit(one) for one in known):
+                known = [node for node in (event.before, event.after) if isinstance(node, Node)]
+                if event.after is None or not all(fit(node) for node in known):
                     self._unfit_until[event.object.id] = self.now() + STALE
-                if event.after is None or any(_lost(one) for one in known):
+                if event.after is None or any(_lost(node) for node in known):
                     self._down_until[event.object.id] = self.now() + STALE
             case _:
                 return
@@ -151,7 +151,7 @@ class Truth:
     def recent_states(self, service: Service) -> list[ServiceState]:
         """Return the current state of a service and those of the last seconds."""
         since = self.now() - STALE
-        earlier = [one for until, one in self._specs.get(service.id, ()) if until >= since]
+        earlier = [state for until, state in self._specs.get(service.id, ()) if until >= since]
         return [_held(service), *earlier]
 
     def recently_unfit(self, node: NodeID | None) -> bool:

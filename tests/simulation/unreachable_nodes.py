@@ -1,7 +1,7 @@
 """Checks that no healthy task is stopped merely because its node was unreachable.
 
-It may be stopped once a successor has taken its place, and for every reason that would also
-stop it on a reachable node.
+It may be stopped once a replacement has taken over, and for every reason that would also stop
+it on a reachable node.
 """
 
 from manager.orchestration.orchestrator.slots import (
@@ -18,7 +18,7 @@ from tests.simulation.updates import is_misplaced, makes_same_tasks
 
 
 class UnreachableNodes:
-    """Checks each revision."""
+    """Checks the tasks that each revision stops."""
 
     def __init__(self, truth: Truth) -> None:
         self._truth = truth

@@ -43,7 +43,9 @@ SlotID = tuple[ServiceID, SlotKey]
 
 
 class _Down(Struct):
-    """A slot that an update to `version` has taken down: since when, and when it was done."""
+    """A slot that an update to `version` took down, with the times of the stop and the
+    recovery.
+    """
 
     version: int
     since: float
@@ -51,7 +53,7 @@ class _Down(Struct):
 
 
 class Readiness:
-    """Checks each revision."""
+    """Checks the task stops, starts and restarts of each revision."""
 
     def __init__(self, truth: Truth) -> None:
         self._truth = truth
@@ -99,8 +101,10 @@ class Readiness:
         ):
             return
         name = self._truth.name(task)
-        beside = [one for one in self._tasks_of_slot(task) if one.wanted and one.id != task.id]
-        replaced = any(one.status.state is TaskState.RUNNING for one in beside)
+        beside = [
+            other for other in self._tasks_of_slot(task) if other.wanted and other.id != task.id
+        ]
+        replaced = any(other.status.state is TaskState.RUNNING for other in beside)
         if all(makes_same_tasks(held.spec, task.service_spec) for held in recent_states):
             why = "for another, and was right all the while" if replaced else _NO_REASON
             self._truth.report(f"{name} was stopped {why}")
@@ -116,11 +120,11 @@ class Readiness:
         slot_id = (task.service_id, slot_key_of(task))
         self._down[slot_id] = _Down(service.spec_version, self._truth.now())
         busy = [
-            (key[1], one)
-            for key, one in self._down.items()
+            (key[1], down)
+            for key, down in self._down.items()
             if key[0] == service.id
-            and not self._passed_over(key[1], one, service)
-            and self._busy(one, service, rules)
+            and not self._passed_over(key[1], down, service)
+            and self._busy(down, service, rules)
         ]
         limit = max((rule.parallelism or 1 << 30) for rule in rules)
         if len(busy) > limit:
@@ -132,7 +136,7 @@ class Readiness:
     def _passed_over(self, slot_key: SlotKey, down: _Down, service: Service) -> bool:
         """Whether an update leaves a slot out because its node is lost or accepts no new tasks.
 
-        What an earlier update has begun on such a node goes on by itself.
+        Changes that an earlier update started on such a node continue independently.
         """
         if not slot_key[1]:
             return False
@@ -160,16 +164,16 @@ class Readiness:
             down = self._down.get((task.service_id, slot_key_of(task)))
             if down is None or down.settled is not None:
                 continue
-            wanted = [one for one in self._tasks_of_slot(task) if one.wanted]
-            if not wanted or any(one.status.state >= TaskState.RUNNING for one in wanted):
+            wanted = [other for other in self._tasks_of_slot(task) if other.wanted]
+            if not wanted or any(other.status.state >= TaskState.RUNNING for other in wanted):
                 down.settled = self._truth.now()
 
     def _tasks_of_slot(self, task: Task) -> list[Task]:
         slot_key = slot_key_of(task)
         return [
-            one
-            for one in self._truth.view.tasks_of_service(task.service_id)
-            if slot_key_of(one) == slot_key
+            other
+            for other in self._truth.view.tasks_of_service(task.service_id)
+            if slot_key_of(other) == slot_key
         ]
 
     def _surplus(
@@ -179,9 +183,9 @@ class Readiness:
         if mode_of(service.spec) is not Mode.REPLICATED:
             return False
         occupied = {
-            slot_key_of(one)
-            for one in self._truth.view.tasks_of_service(service.id)
-            if one.wanted
+            slot_key_of(other)
+            for other in self._truth.view.tasks_of_service(service.id)
+            if other.wanted
         }
         occupied.add(slot_key_of(task))
         return len(occupied) > min(replicas_of(held.spec) for held in recent_states)
@@ -201,15 +205,17 @@ class Readiness:
         recent_states = self._truth.recent_states(service)
         if mode_of(service.spec) is Mode.REPLICATED:
             wanted = [t for t in self._truth.view.tasks_of_service(service.id) if t.wanted]
-            slots = len({slot_key_of(one) for one in wanted})
+            slots = len({slot_key_of(other) for other in wanted})
             most = max(replicas_of(held.spec) for held in recent_states)
             if slots > most:
                 self._truth.report(f"{service.spec.name} has {slots} slots for {most} replicas")
-        mine = [one for one in self._tasks_of_slot(task) if one.wanted and not one.ended]
+        mine = [
+            other for other in self._tasks_of_slot(task) if other.wanted and not other.ended
+        ]
         starting = [
-            one
-            for one in mine
-            if not self._truth.recently_unfit(one.node_id) or one.node_id is None
+            other
+            for other in mine
+            if not self._truth.recently_unfit(other.node_id) or other.node_id is None
         ]
         if len(starting) > 2:
             self._truth.report(
@@ -220,15 +226,15 @@ class Readiness:
     def _restarted(self, task: Task, revision: Revision) -> None:
         """Check that a task that replaces a failed one waits as the restart policy says.
 
-        A slot whose node gives it up at the same moment is not checked.
+        The check is skipped if the slot is moved off its node in the same revision.
         """
         gives_up = [event.before for event in revision.events if isinstance(event.before, Task)]
         if any(
-            slot_key_of(one) == slot_key_of(task)
-            and one.service_id == task.service_id
-            and not one.ended
-            and self._truth.recently_unfit(one.node_id)
-            for one in gives_up
+            slot_key_of(previous) == slot_key_of(task)
+            and previous.service_id == task.service_id
+            and not previous.ended
+            and self._truth.recently_unfit(previous.node_id)
+            for previous in gives_up
         ):
             return
         for event in revision.events:
@@ -259,7 +265,7 @@ class Readiness:
 
 
 def is_misplaced(truth: Truth, task: Task, recent_states: Sequence[ServiceState]) -> bool:
-    """Whether the task's node is gone or misses a constraint of a recent spec."""
+    """Whether the task's node was removed, or fails a constraint of a recent spec."""
     node = truth.view.node(task.node_id) if task.node_id is not None else None
     if node is None:
         return True
