@@ -1,4 +1,4 @@
-"""Certificates as people make them for Docker's API on TCP."""
+"""Certificates as users create them for Docker's API on TCP."""
 
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
@@ -13,7 +13,7 @@ DAY = timedelta(days=1)
 
 
 class TlsAuthority:
-    """Signs for a server on the loopback and for its clients; all files are below `place`."""
+    """A CA for a loopback server and its clients; all files are under `place`."""
 
     def __init__(self, place: Path) -> None:
         place.mkdir(parents=True, exist_ok=True)
@@ -28,7 +28,7 @@ class TlsAuthority:
     def sign(
         self, name: str, *, days: float = 1, address: str = "127.0.0.1"
     ) -> tuple[Path, Path]:
-        """Files of a certificate and its key; it ends in so many days, which may be past."""
+        """Write a certificate and key that expire in `days`, which may be negative."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         names = x509.SubjectAlternativeName([x509.IPAddress(ip_address(address))])

@@ -1,4 +1,4 @@
-"""Programs of other projects that Debian 12 lacks; `scripts/install` gets them for tests."""
+"""Third-party programs that Debian 12 lacks; `scripts/install` fetches them for tests."""
 
 import shutil
 from pathlib import Path

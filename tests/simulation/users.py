@@ -1,4 +1,4 @@
-"""Simulated users: they create, change and remove services, nodes and more, all the time."""
+"""Simulated users who keep creating, updating and removing services, nodes and more."""
 
 import asyncio
 import random
@@ -59,7 +59,7 @@ SERVICES = 6
 
 
 def plan(task: AssignedTask) -> Behaviour:
-    """Return how a task's container behaves: as its image says, with random times."""
+    """Return a container's behaviour: set by its image name, with random timing."""
     rng = random.Random(task.id)
     usual = Behaviour(prepare=rng.uniform(0.01, 0.3), start=0.02, stop=rng.uniform(0.01, 0.5))
     again = msgspec.structs.replace
@@ -83,7 +83,7 @@ def plan(task: AssignedTask) -> Behaviour:
 
 
 class User:
-    """Sends one request after another, and knows only what managers answer."""
+    """Sends one request after another, and sees only the managers' responses."""
 
     def __init__(
         self,
@@ -103,7 +103,7 @@ class User:
             await asyncio.sleep(self._rng.choice((0.1, 0.5, 2.0, 5.0)) * self._rng.random())
 
     async def act(self) -> None:
-        """Send one request to some manager."""
+        """Send one request to a random manager."""
         managers = self._managers()
         if not managers:
             return
@@ -181,7 +181,6 @@ class User:
         await self.remove(manager, service)
 
     async def remove(self, manager: Manager, service: Service) -> None:
-        """Remove a service."""
         self._expected.wants_removal(service.id)
         what = f"remove {service.spec.name} at {manager.node}"
         if await self._asked(what, manager.operations.services.remove(service.id)):
@@ -263,7 +262,7 @@ class User:
         await self._asked(what, call)
 
     async def settle(self, manager: Manager, *, patient: bool) -> None:
-        """Change or remove services that never come to rest because their tasks keep ending."""
+        """Fix or remove services that never converge because their tasks keep exiting."""
         for service in list(manager.memory.services()):
             container = service.spec.task_template.container_spec
             if container is None or container.image in GOOD:
@@ -287,7 +286,7 @@ class User:
     # -- specs
 
     def service_spec(self, memory: View) -> ServiceSpec:
-        """A new service of some kind."""
+        """Return a random service spec."""
         rng = self._rng
         if rng.random() < 0.15:
             return self._job(memory)
@@ -361,7 +360,7 @@ class User:
         return spec
 
     def _some(self, items: Iterable[T], share: float) -> list[T]:
-        """Return one of them, or none."""
+        """Return one random item with probability `share`, otherwise none."""
         found = list(items)
         return [self._rng.choice(found)] if found and self._rng.random() < share else []
 
@@ -380,20 +379,20 @@ class User:
                 mounts=_mounts(version),
                 secrets=tuple(
                     SecretReference(
-                        secret_id=one.id, secret_name=one.name, file=_file(one.name)
+                        secret_id=secret.id, secret_name=secret.name, file=_file(secret.name)
                     )
-                    for one in self._some(memory.secrets(), 0.4)
+                    for secret in self._some(memory.secrets(), 0.4)
                 ),
                 configs=tuple(
                     ConfigReference(
-                        config_id=one.id, config_name=one.name, file=_file(one.name)
+                        config_id=config.id, config_name=config.name, file=_file(config.name)
                     )
-                    for one in self._some(memory.configs(), 0.3)
+                    for config in self._some(memory.configs(), 0.3)
                 ),
             ),
             networks=tuple(
-                NetworkAttachmentConfig(target=one.id)
-                for one in self._some(filter(_attachable, memory.networks()), 0.6)
+                NetworkAttachmentConfig(target=network.id)
+                for network in self._some(filter(_attachable, memory.networks()), 0.6)
             ),
             resources=resources,
             restart_policy=self._restart(),
@@ -481,7 +480,7 @@ def _short(spec: ServiceSpec) -> str:
 
 
 def initial_node_spec(rng: random.Random, role: NodeRole) -> NodeSpec:
-    """Return a node's spec at the beginning."""
+    """Return a node's initial spec."""
     return NodeSpec(role=role.value, labels={"zone": rng.choice("ab")})
 
 

@@ -22,8 +22,7 @@ BEGIN = EPOCH + timedelta(days=20000)
 
 
 MOST_TURNS = 30_000
-"""So many turns of the loop without any time passing call `on_still`, which must stop the
-cause."""
+"""After this many loop iterations without time passing, `on_still` must stop the cause."""
 
 
 class _Selector:
@@ -101,7 +100,7 @@ def _make_task(
 
 
 def run_virtually(main: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine to its end in virtual time."""
+    """Run a coroutine to completion in virtual time."""
     _NumberedTask.numbers = itertools.count()
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         return runner.run(main)

@@ -1,7 +1,7 @@
 """A whole cluster in one process: real managers and agents on a simulated store and network.
 
 `simulate(seed)` does one run: first users and faults at the same time, then no faults until the
-cluster is at rest. The same seed gives the same trace in every process.
+cluster converges. The same seed gives the same trace in every process.
 """
 
 import asyncio
@@ -181,7 +181,7 @@ class World:
         if found is not None and found.manager is not None:
             return
         self.truth.say(f"manager {node} ends: it is demoted")
-        self.manager_nodes = tuple(one for one in self.manager_nodes if one != node)
+        self.manager_nodes = tuple(manager for manager in self.manager_nodes if manager != node)
         self.kill_manager(node)
         self._count_members()
 
@@ -221,7 +221,7 @@ class World:
         async with asyncio.TaskGroup() as group:
             acting = [group.create_task(user.run()) for user in users]
             acting.append(group.create_task(self._join()))
-            acting += [group.create_task(one.run()) for one in injectors]
+            acting += [group.create_task(injector.run()) for injector in injectors]
             if self._seed % ADMINISTERED_EVERY == 0:
                 acting.append(group.create_task(administer(self._new_rng(), self.managers)))
             try:
@@ -238,8 +238,8 @@ class World:
         name = NodeID(f"n{len(self.hosts) + 1}")
         self.truth.say(f"{name} joins")
         await self._create([self._node(name)], "joined")
-        # A host gets the answer to its join once a manager's memory has its node.
-        while not any(one.memory.node(name) for one in self.managers.values()):  # noqa: ASYNC110
+        # A join returns once a manager's cache has the node.
+        while not any(manager.memory.node(name) for manager in self.managers.values()):  # noqa: ASYNC110
             await asyncio.sleep(0.02)
         self._make_host(name).begin(self._addresses())
 
@@ -380,7 +380,7 @@ def simulate(
     components: Components = REAL,
     faults: tuple[str, ...] = (),
 ) -> History:
-    """Do one run with a seed; with `faults`, only of these kinds."""
+    """Run one simulation; with `faults`, inject only those kinds."""
 
     class ProfiledWorld(World):
         profiles = (faults,) if faults else PROFILES
@@ -390,7 +390,7 @@ def simulate(
 
 
 def run_world(make: Callable[[asyncio.TaskGroup], W]) -> W:
-    """Create a world and do its run, in virtual time."""
+    """Create a world and run it in virtual time."""
     return run_virtually(_run_world(make))
 
 

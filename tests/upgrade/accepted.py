@@ -143,7 +143,7 @@ def refusal(kind: str, spec: bytes) -> str:
 
 
 def variants(kind: inspect.Type, valid: Any, path: str) -> Iterator[tuple[str, Any]]:
-    """Values like `valid` that differ in one field, each with that field's path."""
+    """Yield variants of `valid` that differ in one field, with that field's path."""
     match kind:
         case inspect.StructType():
             for field in kind.fields:

@@ -100,11 +100,11 @@ class AppsAndSettings:
     def inventory(self) -> Inventory:
         found = {path: self._cluster.call("m1", f"/shoal/v1/{path}") for path in _PATHS}
         assert [path for path in _PATHS if found[path] is None] == []
-        del found["alerts"]["Alerts"]  # a host that restarts may cause one
+        del found["alerts"]["Alerts"]  # a restarting host may trigger an alert
         return found
 
     def check_usable(self) -> None:
-        """Each kind of data still does its job."""
+        """Check that each kind of data still works."""
         self._await_served("demo/web:2")
         assert self._pebble.count(ORDERS) == 1
         self._check_app()
@@ -141,7 +141,7 @@ class AppsAndSettings:
         assert b"shop_web" in subprocess.check_output([*curl, f"{url}/services"])
 
     def _await_served(self, text: str) -> None:
-        """Wait until each domain answers a client that trusts only its own CA."""
+        """Wait until each domain serves a client that trusts only that domain's CA."""
         address = self._cluster.hosts["w1"]["address"]
         for domain, root in self._roots.items():
             command = ["curl", "-sS", "-m", "30", "--noproxy", "*", "--cacert", "/dev/stdin"]

@@ -1,4 +1,4 @@
-"""What people have on a cluster that is to be upgraded: some of every kind that is stored."""
+"""User data for a cluster that will be upgraded: objects of every stored kind."""
 
 import shlex
 from collections import Counter
@@ -18,7 +18,7 @@ secret create --label shoal.replace=true password -
 node update --label-add rack=7 w1
 swarm update --task-history-limit 3
 """
-# `front` is rebalanced: a host that was upgraded is none that came back, so nothing moves.
+# `front` has rebalancing on: an upgraded node must not count as recovered, so nothing moves.
 _SERVICES = """
 service create -d --name front --replicas 4 -p 8095:80 --network plain --network sealed \
   --secret source=password,target=key,mode=0400 --config source=settings,target=/settings \
@@ -45,7 +45,7 @@ OWNERS = ("m3", "w2")
 
 
 def bring(cluster: Cluster) -> None:
-    """Put it there through the first manager; returns once all of it is as it shall be."""
+    """Create the data through the first manager and wait until it has converged."""
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda host: _load(cluster, host), cluster.hosts))
         list(pool.map(lambda line: _do(cluster, "m1", line), _lines(_OBJECTS)))

@@ -1,4 +1,4 @@
-"""The released versions, for every test here."""
+"""Fixtures for the released versions."""
 
 from tests.upgrade.versions import first, release, second
 

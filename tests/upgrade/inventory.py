@@ -1,4 +1,4 @@
-"""What the API says of everything on a cluster."""
+"""A snapshot of all objects of a cluster, as the API shows them."""
 
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -12,16 +12,16 @@ Inventory = Mapping[str, Any]
 _OF_CLUSTER = ("services", "tasks", "networks", "secrets", "configs", "nodes")
 _INSPECTED = {"containers": "/json", "images": "/json"}
 _MADE_ANEW = ("bridge", "host", "none", "docker_gwbridge")
-"""Networks that a daemon makes as it starts, as Docker's does."""
+"""Networks that a daemon recreates at startup, as Docker's does."""
 
 
 def inventory(cluster: Cluster) -> Inventory:
-    """Everything, of the cluster through the first manager and of each host."""
+    """Fetch the cluster's objects through the first manager, and each host's own."""
     found: dict[str, Any] = {"m1/swarm": cluster.call("m1", "/swarm")}
     for kind in _OF_CLUSTER:
-        for each in cluster.call("m1", f"/{kind}"):
-            if each.get("Name") not in _MADE_ANEW:
-                found[f"m1/{kind}/{each.get('ID') or each['Id']}"] = _lasting(kind, each)
+        for item in cluster.call("m1", f"/{kind}"):
+            if item.get("Name") not in _MADE_ANEW:
+                found[f"m1/{kind}/{item.get('ID') or item['Id']}"] = _lasting(kind, item)
     with ThreadPoolExecutor(4) as pool:
         for of_host in pool.map(lambda host: _of_host(cluster, host), cluster.hosts):
             found |= of_host
@@ -29,7 +29,7 @@ def inventory(cluster: Cluster) -> Inventory:
 
 
 def _lasting(kind: str, thing: dict[str, Any]) -> dict[str, Any]:
-    """Without what a restart of daemons changes by right."""
+    """Drop the fields that a daemon restart is allowed to change."""
     if kind != "nodes":
         return thing
     manager = {k: v for k, v in thing.get("ManagerStatus", {}).items() if k != "Leader"}
@@ -58,7 +58,7 @@ def _of_host(cluster: Cluster, host: str) -> dict[str, Any]:
 
 
 def _names(answer: Any) -> Any:
-    """The fields of what says something else each time."""
+    """Keep only the field names of a response whose values vary."""
     if isinstance(answer, dict):
         return {name: _names(value) for name, value in answer.items()}
     return None

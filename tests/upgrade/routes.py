@@ -1,7 +1,7 @@
-"""The API's routes and what each reads of a request, run by a version's Python: prints JSON.
+"""Print the API's routes and their request inputs as JSON; run with a version's Python.
 
-The programs' own route tables are made over stand-ins. What a handler asks its `Call` for is
-read from its source, and from that of the functions that it names and that take a call too.
+The real route tables are built with stand-in dependencies. A handler's inputs are found by
+parsing its source and that of the functions it references that also take a `Call`.
 """
 
 import ast
@@ -31,7 +31,7 @@ _PLAIN = (ast.Attribute, ast.Constant, ast.Name, ast.Set, ast.expr_context)
 
 
 def routes() -> dict[str, dict[str, None]]:
-    """`GET /path/{}` -> the names of its query and filters, the fields of its body."""
+    """Map `GET /path/{}` to its query parameters, filters and body fields."""
     found: dict[str, dict[str, None]] = {}
     for make in (of_host.build, of_cluster.cluster_api):
         hints = typing.get_type_hints(make)
@@ -42,7 +42,7 @@ def routes() -> dict[str, dict[str, None]]:
             read |= dict.fromkeys(_names(inputs_of(handler)))
             found.setdefault(
                 f"{route.method} {path.replace('{*', '{')}", read
-            )  # one segment too
+            )  # also matches a single segment
     return found
 
 
@@ -65,7 +65,7 @@ def _names(inputs: Iterable[Input]) -> Iterator[str]:
 
 
 class _StandIn:
-    """Whatever a route table is made over: it has every attribute, and is a number too."""
+    """A placeholder dependency: it has every attribute and compares like a number."""
 
     def __getattr__(self, name: str) -> "_StandIn":
         return _StandIn()
@@ -95,7 +95,7 @@ async def _load_builder(classic: object) -> tuple[object, ...]:
 
 
 def inputs_of(handler: object, above: Collection[object] = ()) -> Iterator[Input]:
-    """What a function reads of the call, and what those do that it names and that take one."""
+    """Yield the request inputs of a function and of those it passes the call to."""
     if isinstance(handler, partial):
         for part in (handler.func, *handler.args):
             yield from inputs_of(part, above)
@@ -104,7 +104,8 @@ def inputs_of(handler: object, above: Collection[object] = ()) -> Iterator[Input
         return
     if "call" not in inspect.signature(function).parameters:
         return
-    inner = inspect.getclosurevars(function).nonlocals  # what a wrapper wraps is among them
+    # includes the function that a wrapper wraps
+    inner = inspect.getclosurevars(function).nonlocals
     known = {**function.__globals__, **inner, "self": getattr(handler, "__self__", None)}
     for node in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(function)))):
         if isinstance(node, ast.Call):
@@ -114,7 +115,7 @@ def inputs_of(handler: object, above: Collection[object] = ()) -> Iterator[Input
 
 
 def _said(node: ast.Call, known: dict[str, Any]) -> Iterator[Input]:
-    """What one expression reads, if it is a question to the call."""
+    """Yield the inputs that one expression reads, if it is a `Call` accessor."""
     if not isinstance(node.func, ast.Attribute) or not node.args:
         return
     name, wanted = node.func.attr, _value(node.args[-1], known)
@@ -127,7 +128,7 @@ def _said(node: ast.Call, known: dict[str, Any]) -> Iterator[Input]:
 
 
 def _value(node: ast.expr, known: dict[str, Any]) -> Any:
-    """What an expression is where it is written; None where only a request can say."""
+    """Evaluate an expression statically; None if it depends on the request."""
     if not all(isinstance(part, _PLAIN) for part in ast.walk(node)):
         return None
     try:
@@ -137,15 +138,15 @@ def _value(node: ast.expr, known: dict[str, Any]) -> Any:
 
 
 def _fields(kind: types.Type, path: str, inside: tuple[type, ...] = ()) -> Iterator[str]:
-    """Paths of all fields below a type."""
+    """Yield the paths of all fields nested in a type."""
     match kind:
         case types.StructType() if kind.cls not in inside:
             for field in kind.fields:
                 yield (within := f"{path}.{field.encode_name}")
                 yield from _fields(field.type, within, (*inside, kind.cls))
         case types.UnionType():
-            for one in kind.types:
-                yield from _fields(one, path, inside)
+            for member in kind.types:
+                yield from _fields(member, path, inside)
         case types.DictType():
             yield from _fields(kind.value_type, f"{path}.*", inside)
         case types.CollectionType():

@@ -1,8 +1,8 @@
-"""What a version stores, run by that version's Python: `stored.py write`, or `rewrite`.
+"""A version's stored records; run with its Python: `stored.py write`, or `rewrite`.
 
-`write` prints records of every kind with a value in each field, several of a kind, so that each
-member of an enumeration and each kind of value occurs. `rewrite` reads such records as that
-version would, and prints what it would write in their place. Lines of both are `KIND RECORD`.
+`write` prints fully populated records of every kind, in enough variants to cover each enum
+member and value type. `rewrite` decodes such records as that version would, and prints them
+encoded again. Lines of both are `KIND RECORD`.
 """
 
 import importlib
@@ -35,7 +35,7 @@ FILES = (
     "shoal.common.cluster.advertise:Advertised",
     "shoal.supervisor.desired_processes:DesiredProcesses",
 )
-"""What lies on a host's disk, is sealed, or names the leader: the structs it is read as."""
+"""The structs of files on a host's disk, of encrypted values and of the leader key."""
 
 SINCE_SECOND = (
     "agent.build.builder.cache_mounts:_Record",
@@ -80,11 +80,11 @@ FORMER_NAMES = {
 
 
 STORE = "shoal/"
-"""Begins the kinds that are in the cluster's store; the others are of `FILES`."""
+"""The prefix of kinds in the cluster's store; the other kinds are from `FILES`."""
 
 
 def kinds() -> Mapping[str, Any]:
-    """Everything that is stored, by a name for it."""
+    """Return every stored type by name."""
     found = {f"{STORE}{table}": kind for table, kind in _PARTS.items()}
     files = FILES if shoal.__version__ == "0.1.0" else (*FILES, *SINCE_SECOND)
     return found | {name: _struct(name) for name in files}
@@ -123,15 +123,19 @@ def _record(value: Any) -> bytes:
 
 
 def _filled(kind: inspect.Type, variant: int, inside: tuple[type, ...] = ()) -> Any:
-    """A value of the kind, as JSON has it; None for a struct in itself."""
+    """Return a sample JSON value of this type; None for a recursive struct."""
     match kind:
         case inspect.StructType():
             if kind.cls in inside:
                 return None
             within = (*inside, kind.cls)
-            return {one.encode_name: _filled(one.type, variant, within) for one in kind.fields}
+            return {
+                field.encode_name: _filled(field.type, variant, within) for field in kind.fields
+            }
         case inspect.UnionType():
-            kinds = [one for one in kind.types if not isinstance(one, inspect.NoneType)]
+            kinds = [
+                member for member in kind.types if not isinstance(member, inspect.NoneType)
+            ]
             return _filled(kinds[variant % len(kinds)], variant, inside)
         case inspect.DictType():
             key = _filled(kind.key_type, variant, inside)
@@ -139,7 +143,7 @@ def _filled(kind: inspect.Type, variant: int, inside: tuple[type, ...] = ()) -> 
         case inspect.CollectionType():
             return [_filled(kind.item_type, variant, inside)]
         case inspect.TupleType():
-            return [_filled(one, variant, inside) for one in kind.item_types]
+            return [_filled(item, variant, inside) for item in kind.item_types]
         case inspect.EnumType():
             members = list(kind.cls)
             return members[variant % len(members)].value

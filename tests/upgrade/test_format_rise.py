@@ -1,4 +1,4 @@
-"""What a rise of the format writes stops the managers that do not know the format."""
+"""Raising the store format stops managers that do not know the new format."""
 
 import subprocess
 
@@ -24,7 +24,7 @@ async def record() -> bytes:
         return (await store.kv.range(keys.FORMAT.encode())).kvs[0].value
 
 
-def test_the_first_version_cannot_read_the_store_and_says_why(
+def test_first_release_refuses_a_raised_format_with_a_clear_error(
     first: Version, record: bytes
 ) -> None:
     command = [str(first.python), "-I", "-c", _READ, keys.FORMAT]

@@ -1,4 +1,4 @@
-"""The Debian package, on a throw-away copy of this machine's system without a network."""
+"""The Debian package, on a disposable copy of this machine's system without a network."""
 
 import json
 import os
@@ -41,14 +41,14 @@ def check_manuals(system: ScratchSystem) -> None:
 
 
 def check_directories_of_plugins(system: ScratchSystem) -> None:
-    """The customary ones are created, and no others. This needs a /var/lib to throw away."""
+    """Only the conventional ones are created. This needs a disposable /var/lib."""
     made = ["/var/lib/docker-plugins/rclone/config", "/var/lib/docker/plugins"]
     config = {
         "entrypoint": ["/plugin"],
         "interface": {"socket": "p.sock", "types": ["docker.volumedriver/1.0"]},
         "mounts": [
-            {"source": each, "destination": f"/{number}", "type": "bind"}
-            for number, each in enumerate([*made, "/var/lib/docker-plugins/../other"])
+            {"source": source, "destination": f"/{number}", "type": "bind"}
+            for number, source in enumerate([*made, "/var/lib/docker-plugins/../other"])
         ],
     }
     system.run(f"""rm -rf {" ".join(made)}; mkdir -p plugin/rootfs; touch plugin/rootfs/plugin
@@ -60,7 +60,7 @@ def check_directories_of_plugins(system: ScratchSystem) -> None:
     system.run("docker plugin rm nas")
 
 
-def test_it_is_installed_runs_a_service_and_is_purged(tmp_path: Path) -> None:
+def test_package_installs_runs_a_service_and_purges_cleanly(tmp_path: Path) -> None:
     build_images()
     package = native_package()
     with scratch_system(Path("/"), tmp_path / "host", systemd=False) as system:

@@ -1,4 +1,4 @@
-"""A cluster of each release is upgraded to this version, host by host, while it is used."""
+"""A cluster of each release is upgraded to this version, host by host, under load."""
 
 import os
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ from tests.upgrade.versions import FIRST, TODAY, Version
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 PAUSE = 0.05
-"""Of each thread that asks, so that most of the machine's time is left to the daemons."""
+"""Each load thread's pause, which leaves most of the CPU time to the daemons."""
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def added_data(
 
 
 def take(cluster: Cluster, host: str, version: Version) -> None:
-    """Have a host's daemons run that version from now on."""
+    """Restart a host's daemons with this version."""
     cluster.sandbox("stop", host)
     cluster.shoal = (str(version.shoal),)
     cluster.sandbox("start", host)
@@ -59,7 +59,7 @@ def take(cluster: Cluster, host: str, version: Version) -> None:
 
 
 def use(cluster: Cluster, one: str, other: str) -> None:
-    """A service on every host is made through one manager, changed by another, and removed."""
+    """Create a global service on one manager, update it on another, remove it."""
     cluster.docker(one, "secret", "create", "one", "-", stdin="the first")
     cluster.docker(one, "service", "create", "-d", "--name", "passing", "--mode", "global",
                    "--secret", "source=one,target=word", "--secret", "password",
@@ -74,7 +74,7 @@ def use(cluster: Cluster, one: str, other: str) -> None:
                    "passing")  # fmt: skip
     labels = cluster.docker(one, "service", "inspect", "-f", "{{.Spec.Labels}}", "passing")
     assert labels == "map[changed:by-two made:by-one]"
-    for host in cluster.hosts:  # each is asked by a manager
+    for host in cluster.hosts:  # a manager forwards the exec to each node
         words = ("cat", "/run/secrets/word", "/run/secrets/password", "/settings")
         told = cluster.docker(one, "exec", container_of(cluster, host, "passing"), *words)
         assert told == "the second" + "a secret, or settings" * 2
@@ -87,7 +87,7 @@ def use(cluster: Cluster, one: str, other: str) -> None:
 
 
 def change_role(cluster: Cluster, host: str) -> None:
-    """A worker becomes a manager and, once it answers as one, a worker again."""
+    """Promote a worker, wait until it serves as a manager, and demote it."""
     cluster.docker("m2", "node", "promote", host)
     form = "{{.Hostname}} {{.ManagerStatus}}"
     eventually(
@@ -102,7 +102,7 @@ def change_role(cluster: Cluster, host: str) -> None:
 
 
 def begin_slow_update(cluster: Cluster) -> None:
-    """An update that takes longer than two managers' turns."""
+    """Start an update that outlasts the upgrades of two managers."""
     cluster.docker("m1", "service", "create", "--name", "slow", "--replicas", "4",
                    "--update-delay", "2s", "--update-monitor", "1ms",
                    "--stop-grace-period", "1s", "demo/web:1")  # fmt: skip
@@ -118,7 +118,7 @@ def end_slow_update(cluster: Cluster) -> None:
 
 
 def step_back(cluster: Cluster, host: str, version: Version) -> None:
-    """What this version has begun there, the earlier one finds and goes on with."""
+    """Downgrade a host; a container started by this version must keep working."""
     cluster.docker(host, "run", "-d", "--name", "young", "--network", "own", "-p", "8099:80",
                    "-v", "young:/young", "--log-opt", "max-size=1m", "demo/web:1")  # fmt: skip
     state = ("inspect", "-f", "{{json .State}}", "young")
@@ -130,7 +130,7 @@ def step_back(cluster: Cluster, host: str, version: Version) -> None:
 
 
 def check_that_it_starts_anew(cluster: Cluster) -> None:
-    """The objects that the release stored serve new containers."""
+    """Check that new containers can use the objects that the release stored."""
     cluster.docker("m1", "service", "update", "--force", "front")
     host = cluster.tasks("m1", "front")[0][0]
     front = container_of(cluster, host, "front")
@@ -145,7 +145,7 @@ def check_that_it_starts_anew(cluster: Cluster) -> None:
 
 
 def logged(cluster: Cluster, text: str) -> list[str]:
-    """Lines with a text in them, of all hosts' daemons."""
+    """Return the log lines of all hosts' daemons that contain this text."""
     logs = (
         cluster.run_directory(host).with_name("state") / "host.log" for host in cluster.hosts
     )
@@ -182,7 +182,7 @@ def test_rolling_upgrade_loses_no_data_and_no_request(
         take(cluster, "m3", TODAY)
         take(cluster, "w2", TODAY)
     gone = list(lost(before, everything()))
-    # a host whose daemons are away for more than 15 s is down, and its tasks go elsewhere
+    # if a host's daemons are stopped for over 15 s, its node is down and its tasks move
     assert not gone, "\n".join([*gone, *logged(cluster, '"reason": "node down"')])
     for load in loads:
         assert load.failures == {}
@@ -191,6 +191,6 @@ def test_rolling_upgrade_loses_no_data_and_no_request(
     if added_data:
         added_data.check_usable()
     failures = logged(cluster, '"exception"') + logged(cluster, '"cause": "exit status 1"')
-    # of a session that is cancelled as its manager ends gRPC may tell so, too
+    # gRPC may also log a session that is cancelled when its manager stops
     unexpected = [line for line in failures if "CancelledError" not in line]
     assert not unexpected, "\n".join(unexpected)

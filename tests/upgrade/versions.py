@@ -1,4 +1,4 @@
-"""Versions of Shoal's programs: this checkout's, and an earlier commit's made ready to run."""
+"""Runnable versions of Shoal: this checkout and earlier commits."""
 
 import os
 import subprocess
@@ -15,11 +15,11 @@ import pytest
 from tests.e2e.cluster import ROOT
 
 FIRST = "5faa628"
-"""The oldest commit whose clusters are taken over: its state format is 1."""
+"""The oldest commit whose clusters can be upgraded; its state format is 1."""
 SECOND = "1d9d592f"
 """Version 0.2.0, which adds keys to that format."""
 RELEASES = (FIRST, SECOND)
-"""The commits that users have."""
+"""The released commits."""
 
 _PACKAGES = ("shoal", "manager", "agent", "proto")
 _COMMAND = """#!{python}
@@ -40,7 +40,7 @@ class Version(NamedTuple):
         return self.python.with_name("shoal")
 
     def run(self, script: str, *words: str, told: bytes = b"") -> bytes:
-        """Run a script of this folder with these packages; what it prints."""
+        """Run a script of this folder with this version and return its output."""
         command = [str(self.python), str(Path(__file__).with_name(script)), *words]
         done = subprocess.run(command, input=told, capture_output=True, check=False)
         assert done.returncode == 0, done.stderr.decode()
@@ -66,16 +66,16 @@ def second() -> Iterator[Version]:
 
 @pytest.fixture(params=["first", "second"], ids=RELEASES)
 def release(request: pytest.FixtureRequest) -> Version:
-    """Each version that users have."""
+    """Each released version."""
     version: Version = request.getfixturevalue(request.param)
     return version
 
 
 @contextmanager
 def earlier(commit: str) -> Iterator[Version]:
-    """The programs of an earlier commit, with the libraries that this Python has.
+    """Unpack an earlier commit, to run with this Python's libraries.
 
-    Skips where the clone has no such commit.
+    Skips the test if the clone lacks the commit.
     """
     git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]
     known = subprocess.run(
@@ -98,13 +98,13 @@ def earlier(commit: str) -> Iterator[Version]:
 
 
 def _environment(root: Path) -> Path:
-    """A Python that finds the packages below `root` and the libraries of this one."""
+    """Create a venv with the packages under `root` and this Python's libraries."""
     home = root / ".venv"
     venv.create(home, symlinks=True)
     python = home / "bin" / "python"
     library = Path("lib", f"python{sys.version_info[0]}.{sys.version_info[1]}", "site-packages")
-    # Lines of such a file are only paths: what this checkout's own .pth files say is not read,
-    # so that its packages stay out.
+    # A .pth file only adds paths: this checkout's own .pth files are not read, so its packages
+    # stay out.
     lines = [str(root), *(entry for entry in sys.path if entry.endswith("site-packages"))]
     (home / library / "earlier.pth").write_text("\n".join(lines) + "\n")
     command = home / "bin" / "shoal"

@@ -1,7 +1,7 @@
-"""What can be said to a version, run by that version's Python: prints it as one JSON object.
+"""Print a version's flags, keys, labels and messages as JSON; run with its Python.
 
-It is read from the tables and parsers that the programs themselves use, as `routes.py` does for
-the API.
+They are read from the tables and parsers that the programs use, as `routes.py` does for the
+API.
 """
 
 import argparse
@@ -44,7 +44,7 @@ labels = _module("shoal.model.shoal_labels", "shoal.model.own_labels")
 
 
 def flags() -> Words:
-    """`shoal VERB ...` -> its flags and arguments."""
+    """Map `shoal VERB ...` to its flags and arguments."""
     found: Words = {}
     for verb in VERBS:
         parser = argparse.ArgumentParser(prog=f"shoal {verb.name}")
@@ -58,8 +58,8 @@ def _flags(parser: argparse.ArgumentParser) -> Words:
     found = {parser.prog: own}
     for action in parser._actions:
         if isinstance(action, argparse._SubParsersAction):
-            for one in action.choices.values():
-                found |= _flags(one)
+            for subparser in action.choices.values():
+                found |= _flags(subparser)
         else:
             choices = dict.fromkeys(map(str, action.choices or ()))
             own |= dict.fromkeys(action.option_strings or [action.dest], choices)
@@ -67,7 +67,7 @@ def _flags(parser: argparse.ArgumentParser) -> Words:
 
 
 def scripts() -> Words:
-    """Programs of `scripts` -> the options that their shell takes; and `make`'s words."""
+    """Map each script to its options, and `make` to its targets."""
     found: Words = {"make": dict.fromkeys(re.findall(r"(?m)^([\w-]+):", _text("Makefile")))}
     for script in sorted((ROOT / "scripts").iterdir()):
         if script.is_file():
@@ -81,7 +81,7 @@ def _text(name: str) -> str:
 
 
 def _measures() -> list[str]:
-    """What `scripts/bench --help` lists."""
+    """Return the benchmarks that `scripts/bench --help` lists."""
     sys.path.insert(0, str(ROOT))
     sys.argv = ["bench", "--help"]
     with contextlib.redirect_stdout(io.StringIO()) as told, contextlib.suppress(SystemExit):
@@ -90,7 +90,7 @@ def _measures() -> list[str]:
 
 
 def messages() -> Words:
-    """Protobuf messages -> their fields by number; services -> their calls."""
+    """Map protobuf messages to their fields by number, and services to their RPCs."""
     found: Words = {}
     for module in pkgutil.iter_modules(proto.__path__, "proto."):
         if not module.name.endswith("_pb2"):
@@ -107,7 +107,7 @@ def messages() -> Words:
 
 
 def _message(message: Any) -> Words:
-    found = {message.full_name: {str(each.number): _field(each) for each in message.fields}}
+    found = {message.full_name: {str(field.number): _field(field) for field in message.fields}}
     for inner in message.nested_types:
         found |= _message(inner)
     return found
@@ -119,8 +119,8 @@ def _field(field: FieldDescriptor) -> list[Any]:
 
 
 def joining() -> Words:
-    """What newcomers and managers say to each other."""
-    kinds = (each for each in vars(join_wire).values() if isinstance(each, type))
+    """Map the messages of the join protocol to their fields."""
+    kinds = (value for value in vars(join_wire).values() if isinstance(value, type))
     return {
         kind.__name__: dict.fromkeys(kind.__struct_fields__)
         for kind in kinds
