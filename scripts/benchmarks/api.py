@@ -1,9 +1,9 @@
-"""Measure the Engine API's cluster half: service creates per second, and the time of lists.
+"""Measure the Engine API's cluster routes: service creates per second, list latency.
 
-The client is a separate process. A bare aiohttp server gives the same answers in the same run,
-alternating with Shoal, so that a busy machine slows down both. With `--swarm` a real Docker
-Swarm takes its turns too, and with `--commit` an earlier Shoal. Creates are also compared with
-a bare server that puts each body into an etcd.
+The client is a separate process. A bare aiohttp server sends the same responses in the same
+run, alternating with Shoal, so that a busy machine slows down both. `--swarm` adds a real
+Docker Swarm, and `--commit` an earlier Shoal. Creates are also compared with a bare server that
+writes each body to etcd.
 """
 
 import json
@@ -76,7 +76,7 @@ def api(
 def _swarm_host() -> Iterator[Host]:
     """Run the tests' Docker Engine as a Swarm of one host."""
     if not UNPACKED.is_dir():
-        raise SystemExit("there is no Docker Engine; ./scripts/install --tests unpacks one")
+        raise SystemExit("Docker Engine not found; run ./scripts/install --tests to unpack it")
     cluster = Cluster(f"d{os.getpid() % 100000}")
     try:
         cluster.up(1, 0, "--bare")
@@ -106,15 +106,15 @@ def _compare(
         for _ in range(ROUNDS)
     ]
     rate, p50 = (
-        {name: median(each[name][figure] for each in rounds) for name in sockets}
+        {name: median(sample[name][figure] for sample in rounds) for name in sockets}
         for figure in ("a_second", "p50_ms")
     )
 
     def ratio(to: str) -> float:
         if asked[0] == "POST":
-            ratios = [one[to]["a_second"] / one["shoal"]["a_second"] for one in rounds]
+            ratios = [sample[to]["a_second"] / sample["shoal"]["a_second"] for sample in rounds]
         else:
-            ratios = [one["shoal"]["p50_ms"] / one[to]["p50_ms"] for one in rounds]
+            ratios = [sample["shoal"]["p50_ms"] / sample[to]["p50_ms"] for sample in rounds]
         return round(median(ratios), 2)
 
     return {
@@ -135,7 +135,7 @@ def _measure(socket: str, seconds: float, clients: int, *asked: str) -> dict[str
 
 @contextmanager
 def _bare_server(answer: object, *etcd: str) -> Iterator[str]:
-    """Run a bare server that always gives this answer; yields the path of its socket."""
+    """Run a bare server with a fixed response, and yield its socket path."""
     with tempfile.TemporaryDirectory() as directory:
         path, data = f"{directory}/socket", Path(directory, "answer")
         data.write_text(json.dumps(answer, separators=(",", ":")) + "\n")

@@ -2,8 +2,8 @@
 
 `bare_http_server.py SOCKET FILE [DIRECTORY OF AN ETCD]`
 
-Answers every request with the content of the file. With an etcd it first stores the request's
-body there: the least that any create costs. Prints a line as soon as it listens.
+Responds to every request with the file's content. With an etcd it first stores the request body
+there, the minimum cost of any create. Prints a line once it listens.
 """
 
 import itertools

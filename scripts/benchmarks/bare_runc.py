@@ -35,12 +35,12 @@ def bare_start_seconds(config: dict[str, Any], root: Path, count: int) -> float:
         finally:
             for _, name in bundles:
                 _runc(place, "delete", "--force", name)
-            cgroups.remove(_GROUP)  # runc removes a container's group, but not its parent
+            cgroups.remove(_GROUP)  # runc removes a container's cgroup, but not its parent
 
 
 @contextmanager
 def bare_run(config: dict[str, Any], root: Path) -> Iterator[Callable[[], None]]:
-    """Yield a function that runs a container to its end and removes it."""
+    """Yield a function that runs a container to completion and removes it."""
     with tempfile.TemporaryDirectory(prefix="shoal-floor-") as directory:
         place = Path(directory)
         bundle = _bundle(place, config, root, 0)

@@ -70,7 +70,7 @@ def _deploy(host: Host, project: Path) -> tuple[float, int]:
     _, status, usage = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
     if process.returncode:
-        raise SystemExit("shoal deploy has failed")
+        raise SystemExit("shoal deploy failed")
     return time.monotonic() - began, usage.ru_maxrss * 1024 // MEGABYTE
 
 

@@ -34,7 +34,7 @@ class _Seconds(NamedTuple):
 
 
 def build(files: int, rounds: int) -> dict[str, Any]:
-    """Return the seconds of the first build, the medians of cached ones, and one change."""
+    """Time the first build, cached builds (median) and a build after one change."""
     buildx = shutil.which("docker-buildx", path=os.pathsep.join(_PLACES))
     if buildx is None:
         raise SystemExit(f"docker-buildx is neither in {' nor in '.join(_PLACES)}")

@@ -26,7 +26,7 @@ class ChangeTimes(dict[str, list[float]]):
 
     def last(self) -> float:
         """Return the latest of all times."""
-        return max(each for times in self.values() for each in times)
+        return max(when for times in self.values() for when in times)
 
     def spread_us(self) -> list[float]:
         """Return, for each host, the average time from one of its namespaces to the next."""
@@ -90,7 +90,9 @@ class ChangeObservers:
             now = time.monotonic()
             if now > until:
                 left = len(self._listeners) - len(ruled), len(self._resolvers) - len(named)
-                raise SystemExit(f"after {seconds:g} s (namespaces, names) are missing: {left}")
+                raise SystemExit(
+                    f"timed out after {seconds:g} s; still missing (namespaces, names): {left}"
+                )
             if now >= due:
                 due = now + _ASK_SECONDS
                 self._send_queries(query, named)
@@ -98,7 +100,7 @@ class ChangeObservers:
                 if descriptor in self._resolvers:
                     if _count(self._resolvers[descriptor][1]) == addresses:
                         named.setdefault(descriptor, time.monotonic())
-                elif any(wanted in each.body for each in self._new_messages(descriptor)):
+                elif any(wanted in message.body for message in self._new_messages(descriptor)):
                     ruled.setdefault(descriptor, time.monotonic())
         return self._by_host(ruled, self._listeners), self._by_host(named, self._resolvers)
 
@@ -129,7 +131,7 @@ class ChangeObservers:
 
 
 def _query(name: str) -> bytes:
-    labels = b"".join(bytes([len(each)]) + each.encode() for each in name.split("."))
+    labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
     head = struct.pack("!6H", 1, 0x0100, 1, 0, 0, 0)
     return head + labels + b"\0" + struct.pack("!2H", _TYPE_A, _CLASS_IN)
 

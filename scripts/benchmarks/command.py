@@ -117,7 +117,7 @@ def _add_ingress_flags(parser: argparse.ArgumentParser) -> None:
 
 def _number_in(allowed: range, text: str) -> int:
     if not text.isdecimal() or int(text) not in allowed:
-        raise argparse.ArgumentTypeError(f"give a number from {allowed[0]} to {allowed[-1]}")
+        raise argparse.ArgumentTypeError(f"must be a number from {allowed[0]} to {allowed[-1]}")
     return int(text)
 
 

@@ -1,8 +1,8 @@
 """Measure the dashboard in Chromium: its first screen, scrolling, and what open pages cost.
 
-One host runs `replicas` containers. For the first screen and for scrolling, more tasks wait for
-a host, so that there are `tasks` in all and a problem to show. Every load has an empty cache
-and new connections.
+One host runs `replicas` containers. For the first screen and for scrolling, pending tasks are
+added, so that there are `tasks` in all and a problem to show. Every load has an empty cache and
+new connections.
 """
 
 import statistics
@@ -46,8 +46,8 @@ def dashboard(replicas: int, tasks: int, pages: int, seconds: int) -> dict[str, 
         usage = {"off": _usage(host, seconds)}
         opened = [_signed_in(browser, host) for _ in range(pages)]
         usage[f"{pages}_pages"] = _usage(host, seconds)
-        for each in opened:
-            each.page.context.close()
+        for dashboard in opened:
+            dashboard.page.context.close()
         usage["no_page"] = _usage(host, seconds)
         _add_waiting_tasks(host, max(tasks - replicas, 1))
         first = _signed_in(browser, host)
@@ -93,7 +93,7 @@ def _load(browser: Browser, user: Dashboard) -> dict[str, float]:
     with browser.new_context(storage_state=user.page.context.storage_state()) as context:
         page = context.new_page()
         page.add_init_script(_NOTE_ANSWER)
-        time.sleep(1)  # the new window's own start is not the page's time
+        time.sleep(1)  # exclude the new window's startup from the page's time
         page.goto(user.origin)
         return {
             "first_paint_ms": page.evaluate(_FIRST_PAINT),

@@ -19,7 +19,7 @@ TIMEOUT = 1.0
 
 def query(number: int, name: str) -> bytes:
     """Return a query for the IPv4 address of a name."""
-    labels = b"".join(bytes([len(each)]) + each.encode() for each in name.split("."))
+    labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
     head = number.to_bytes(2, "big") + b"\1\0\0\1\0\0\0\0\0\0"
     return head + labels + b"\0\0\1\0\1"
 
@@ -57,7 +57,9 @@ def main(seconds: float, flows: int, names: list[str]) -> None:
             else:
                 failed += 1
             ask(key.data)
-        for flow in [each for each, (began, _) in waiting.items() if now - began > TIMEOUT]:
+        for flow in [
+            stalled for stalled, (began, _) in waiting.items() if now - began > TIMEOUT
+        ]:
             failed += 1
             ask(flow)
     times.sort()

@@ -64,11 +64,11 @@ class _Cluster:
         self._random = random.Random(4)  # noqa: S311 - chooses the services to change
 
     def stage(self, services: int, rounds: int) -> dict[str, Any]:
-        """Scale up to this many services, then change one of them again and again."""
+        """Scale up to this many services, then change random ones repeatedly."""
         others = self._endpoints - services * REPLICAS
         if self._services:
             self._scale("others", others)
-            wait_until(self._all_run, "the others are less", timeout=LONG)
+            wait_until(self._all_run, "the service others is scaled down", timeout=LONG)
         began, before = time.monotonic(), self._processor_time()
         running = self._manager.running("others")
         for number in range(self._services, services):
@@ -96,7 +96,7 @@ class _Cluster:
             observers.close()
 
     def _changes(self, observers: ChangeObservers, rounds: int) -> dict[str, Any]:
-        time.sleep(2)  # until the work of the start is done
+        time.sleep(2)  # until startup work is done
         before = self._processor_time()
         came, went = [], []
         for _ in range(rounds):
@@ -104,12 +104,12 @@ class _Cluster:
             came.append(self._change(observers, name, REPLICAS + 1))
             went.append(self._change(observers, name, REPLICAS))
         busy = _processor_time_between(before, self._processor_time())
-        spread = [each for one in (*came, *went) for each in one.spread]
+        spread = [gap for change in (*came, *went) for gap in change.spread]
         changes = 2 * rounds
         return {
             "comes": {
                 **_summary(came),
-                "from_start_s": _median_and_worst([each.began for each in came]),
+                "from_start_s": _median_and_worst([change.began for change in came]),
             },
             "goes": _summary(went),
             "namespace_us": round(median(spread), 1),
@@ -140,7 +140,9 @@ class _Cluster:
         rules, names = observers.wait_for_change(address, f"tasks.{name}", replicas, SECONDS)
         fresh = self._containers(name).items() - known.items()
         start = max((began + at - wall for _, at in fresh), default=began)
-        wait_until(lambda: len(self._containers(name)) == replicas, "the old one is gone")
+        wait_until(
+            lambda: len(self._containers(name)) == replicas, "the old container is removed"
+        )
         time.sleep(REST)  # until the hosts are idle again
         return _Change(
             rules=rules.last() - began,
@@ -154,16 +156,16 @@ class _Cluster:
         label = f"com.docker.swarm.service.name={service}"
         filters = quote(msgspec.json.encode({"label": [label]}))
         return {
-            one["Id"]: _started_at(host.ask("GET", f"/containers/{one['Id']}/json"))
+            container["Id"]: _started_at(host.ask("GET", f"/containers/{container['Id']}/json"))
             for host in self._hosts.values()
-            for one in host.ask("GET", f"/containers/json?filters={filters}")
+            for container in host.ask("GET", f"/containers/json?filters={filters}")
         }
 
     def _all_run(self) -> bool:
         time.sleep(1)  # more frequent polling would affect the results
         found = self._manager.ask("GET", "/services?status=true")
-        running = sum(one["ServiceStatus"]["RunningTasks"] for one in found)
-        wanted = sum(one["ServiceStatus"]["DesiredTasks"] for one in found)
+        running = sum(service["ServiceStatus"]["RunningTasks"] for service in found)
+        wanted = sum(service["ServiceStatus"]["DesiredTasks"] for service in found)
         return bool(
             running == wanted == sum(host.containers() for host in self._hosts.values())
         )
@@ -204,8 +206,8 @@ def _started_at(container: dict[str, Any]) -> float:
 
 def _summary(changes: list[_Change]) -> dict[str, Any]:
     return {
-        "rules_s": _median_and_worst([each.rules for each in changes]),
-        "names_s": _median_and_worst([each.names for each in changes]),
+        "rules_s": _median_and_worst([change.rules for change in changes]),
+        "names_s": _median_and_worst([change.names for change in changes]),
     }
 
 

@@ -25,8 +25,10 @@ def failover(rounds: int) -> dict[str, Any]:
     with sandbox(3, 2) as hosts:
         cluster = _Cluster(hosts)
         victims = [("w1", "w2")[number % 2] for number in range(rounds)]
-        lost = [cluster.lose_worker(each, ("kill",), ("start",)) for each in victims]
-        cut = [cluster.lose_worker(each, ("link", "down"), ("link", "up")) for each in victims]
+        lost = [cluster.lose_worker(victim, ("kill",), ("start",)) for victim in victims]
+        cut = [
+            cluster.lose_worker(victim, ("link", "down"), ("link", "up")) for victim in victims
+        ]
         leaders = [cluster.lose_leader(1, ("kill",), ("start",)) for _ in range(rounds)]
         # With one replica per host, the one that a new leader assigns to the lost host comes
         # late.
@@ -78,7 +80,7 @@ def _summary(seconds: list[float]) -> dict[str, Any]:
     return {
         "median_s": round(ordered[len(ordered) // 2], 2),
         "worst_s": round(ordered[-1], 2),
-        "all_s": [round(each, 2) for each in ordered],
+        "all_s": [round(value, 2) for value in ordered],
     }
 
 
@@ -98,7 +100,7 @@ class _Cluster:
         return self._time_loss_of(self._hosts["m1"], victim, fail, restore)
 
     def lose_leaders_tasks(self, fail: Sequence[str], restore: Sequence[str]) -> float:
-        """Do the same with the host of the leading manager."""
+        """Like `lose_worker`, for the leader's host."""
         victim = leader_name(self._hosts["m1"])
         other = next(host for host in ("m1", "m2", "m3") if host != victim)
         return self._time_loss_of(self._hosts[other].reconnected(), victim, fail, restore)
@@ -118,7 +120,7 @@ class _Cluster:
         return seconds
 
     def lose_leader(self, replicas: int, fail: Sequence[str], restore: Sequence[str]) -> float:
-        """Return seconds until a service runs that was created right after the failure."""
+        """Return seconds until a service created right after the failure runs."""
         at = self._hosts["m1"]
         victim = leader_name(at)
         other = next(host for host in ("m1", "m2", "m3") if host != victim)

@@ -68,7 +68,7 @@ class Host:
         return json.loads(text) if text else None
 
     def open(self, path: str) -> HTTPResponse:
-        """Return a lasting response, on a connection of its own."""
+        """Return a streaming response on its own connection."""
         connection = _Unix(self.socket)
         connection.request("GET", path, headers={"Connection": "close"})
         return connection.getresponse()
@@ -104,8 +104,8 @@ class Host:
     def container_pids(self) -> list[int]:
         """Return the first process of each running container."""
         listed = self.ask("GET", "/containers/json")
-        found = (self.ask("GET", f"/containers/{each['Id']}/json") for each in listed)
-        return [int(each["State"]["Pid"]) for each in found]
+        found = (self.ask("GET", f"/containers/{container['Id']}/json") for container in listed)
+        return [int(container["State"]["Pid"]) for container in found]
 
     def pids(self) -> dict[str, int]:
         found: dict[str, int] = json.loads((self.run / "pids.json").read_text())
@@ -117,7 +117,7 @@ def wait_until(condition: Callable[[], bool], what: str, timeout: float = TIMEOU
     began = time.monotonic()
     while not condition():
         if time.monotonic() - began > timeout:
-            raise SystemExit(f"not within {timeout:.0f} s: {what}")
+            raise SystemExit(f"timed out after {timeout:.0f} s waiting until: {what}")
         time.sleep(POLL_SECONDS)
     return time.monotonic() - began
 
@@ -147,7 +147,7 @@ def conmon_pids(host: Host) -> list[int]:
 def sandbox(managers: int, workers: int, python: str = sys.executable) -> Iterator[list[Host]]:
     """Create a cluster whose hosts have the demo images; it is removed at the end.
 
-    `python` is that of the version to run.
+    `python` is the interpreter of the version to run.
     """
     subprocess.run([str(ROOT / "scripts" / "images")], check=True, stdout=sys.stderr)
     name = f"b{os.getpid() % 100000}x{next(_sandboxes)}"
@@ -156,7 +156,7 @@ def sandbox(managers: int, workers: int, python: str = sys.executable) -> Iterat
     up = [*shoal, "up", *size, "--name", name, "--json"]
     try:
         result = subprocess.run(up, check=True, cwd="/", stdout=subprocess.PIPE).stdout
-        hosts = [Host(each) for each in json.loads(result)["hosts"]]
+        hosts = [Host(description) for description in json.loads(result)["hosts"]]
         for host in hosts:
             for image in ("demo-web-1", "demo-web-2", "demo-sleep-1"):
                 archive = ROOT / "build" / "images" / f"{image}.tar"

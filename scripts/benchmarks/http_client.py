@@ -32,7 +32,7 @@ class Client:
         self.socket.connect(self._path)
 
     def ask(self, request: bytes) -> None:
-        """Send a request and start its time."""
+        """Send a request and start its timer."""
         self._pieces: list[bytes] = []
         self._left: int | None = None
         self.closes = False
@@ -43,7 +43,7 @@ class Client:
         """Read what has arrived; return whether the response is complete."""
         piece = self.socket.recv(_CHUNK)
         if not piece:
-            raise SystemExit("the connection ended in the middle of an answer")
+            raise SystemExit("the connection closed in the middle of a response")
         if not self._pieces:
             head, _, piece = piece.partition(b"\r\n\r\n")  # the header comes in one piece
             self._read_head(head.lower())
@@ -96,7 +96,7 @@ def main(path: str, seconds: float, clients: int, method: str, target: str, body
                 ready.register(client.socket, selectors.EVENT_READ, client)
             ask(client)
     if not times:
-        raise SystemExit(f"no answer within {seconds} s")
+        raise SystemExit(f"no response within {seconds} s")
     times.sort()
     result = {"a_second": len(times) / (now - start), "p50_ms": times[len(times) // 2] * 1e3}
     print(json.dumps(result))

@@ -10,7 +10,7 @@ from typing import Any
 
 from scripts.benchmarks.host import Host, conmon_pids, processor_seconds, sandbox, wait_until
 
-SETTLE = 12.0  # seconds until the work of the start is done
+SETTLE = 12.0  # seconds until startup work is done
 
 
 def idle(replicas: int, seconds: float) -> dict[str, Any]:

@@ -1,8 +1,8 @@
-"""Measure how an image that one host has gets to four others, which start tasks with it.
+"""Measure distributing an image from one host to four others that start tasks with it.
 
-Unshaped, the time until all tasks run is compared with four `docker load`s at once; over links
-of 100 Mbit/s with one bare copy between two hosts. Each measurement has an image of its own,
-and its baseline is taken in the same run.
+Without shaping, the time until all tasks run is compared with four parallel `docker load`s;
+over 100 Mbit/s links, with one plain copy between two hosts. Each measurement uses its own
+image, and its baseline is taken in the same run.
 """
 
 import os
@@ -50,7 +50,7 @@ def _docker(host: Host, *words: str) -> list[str]:
 
 
 def _build(host: Host, work: Path, name: str, megabytes: int) -> None:
-    """Have an image of random bytes on one host."""
+    """Build an image of random bytes on one host."""
     context = work / name
     context.mkdir()
     lines = ["FROM demo/sleep:1"]
@@ -78,7 +78,7 @@ def _load_at_once(hosts: Sequence[Host], work: Path, megabytes: int) -> float:
         for host in hosts[1:]
     ]
     if any(load.wait() for load in loads):
-        raise SystemExit("docker load has failed")
+        raise SystemExit("docker load failed")
     return time.monotonic() - began
 
 
@@ -88,7 +88,7 @@ def _start(
     """Return how long a service takes to start from an image that only the first host has."""
     _build(hosts[0], work, name, megabytes)
     began = time.monotonic()
-    tag = f"bench/{name}:1"  # as `docker service create` does, ask which digest it has now
+    tag = f"bench/{name}:1"  # resolve the digest, as `docker service create` does
     digest = hosts[0].ask("GET", f"/distribution/{tag}/json")["Descriptor"]["digest"]
     hosts[0].create(name, replicas, f"{tag}@{digest}")
     running = f"{replicas} running tasks"

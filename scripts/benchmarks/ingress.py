@@ -1,4 +1,4 @@
-"""Count what clients notice of deploys, route changes, a drained host and a killed manager.
+"""Count client errors during deploys, route changes, a node drain and a manager crash.
 
 Requests and websockets go through HTTPS on all hosts of a 3+2 sandbox. Each deploy builds and
 replaces `web`, which gets the requests, and `worker`; `chat` holds the websockets and stays.
@@ -37,7 +37,7 @@ _COMMAND_SECONDS = 600
 
 
 def ingress(deploys: int, routes: int, websockets: int, rate: int) -> dict[str, Any]:
-    """Return the numbers of failed requests and broken websockets, and where they were."""
+    """Count failed requests and broken websockets, by phase and host."""
     with sandbox(3, 2) as hosts, TemporaryDirectory() as directory:
         trial = _Trial(hosts, Path(directory))
         return asyncio.run(trial.run(deploys, routes, websockets, rate))
@@ -65,7 +65,7 @@ class _Trial:
                 for number in range(websockets)
             ]
             work = [load.keep_asking(address, WEB, len(clients) / rate) for address in clients]
-            tasks = [group.create_task(one) for one in (*work, *map(load.keep_chatting, chats))]
+            tasks = [group.create_task(job) for job in (*work, *map(load.keep_chatting, chats))]
             await self._disturb(deploys, routes, chats)
             for task in tasks:
                 task.cancel()
@@ -119,7 +119,7 @@ class _Trial:
         self._shoal("deploy", "--name", "trial", "-f", str(self._folder / "compose.yaml"))
 
     async def _change_route(self, name: str) -> None:
-        """Give `chat` another second name, which also needs another certificate."""
+        """Change the second domain of `chat`, which also needs a new certificate."""
         await asyncio.to_thread(self._set_hosts, f"{CHAT}:8000,{name}:8000")
         await self._until_answered(name, "0")
 
@@ -132,20 +132,23 @@ class _Trial:
     def _drain(self) -> None:
         self._run("docker", "node", "update", "--availability", "drain", DRAINED)
         host = self._hosts[DRAINED]
-        # Its Traefik stays for a while, for the websockets that are open through it.
+        # Its Traefik keeps running for a while, for open websockets.
         wait_until(
             lambda: all(
                 PROXY_SERVICE in c["Names"][0] for c in host.ask("GET", "/containers/json")
             ),
             f"the app has left {DRAINED}",
         )
-        wait_until(lambda: self._at.running("trial_web") == 5, "all of web run again")
+        wait_until(lambda: self._at.running("trial_web") == 5, "all tasks of web run again")
 
     def _kill_leader(self) -> None:
         victim = self._hosts[leader_name(self._at)]
         pid = victim.pids()["manager"]
         os.kill(pid, signal.SIGKILL)
-        wait_until(lambda: victim.pids()["manager"] != pid and victim.serves(), "it is back")
+        wait_until(
+            lambda: victim.pids()["manager"] != pid and victim.serves(),
+            "the manager has restarted",
+        )
 
     async def _until_answered(self, name: str, version: str) -> None:
         deadline = asyncio.get_running_loop().time() + TIMEOUT
@@ -153,7 +156,7 @@ class _Trial:
             for address in self._addresses:
                 while (found := await ask(session, address, name)) != (200, version):
                     if asyncio.get_running_loop().time() > deadline:
-                        raise SystemExit(f"{name} at {address} still answers {found}")
+                        raise SystemExit(f"{name} at {address} still returns {found}")
                     await asyncio.sleep(0.1)
 
     def _shoal(self, *words: str) -> str:

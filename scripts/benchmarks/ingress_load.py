@@ -1,4 +1,4 @@
-"""Requests and websockets through HTTPS. Nothing is tried twice, so every failure counts."""
+"""Requests and websockets through HTTPS. Nothing is retried, so every failure counts."""
 
 import asyncio
 import ssl
@@ -15,7 +15,7 @@ _MESSAGE_SECONDS = 1.0
 
 
 class Chat(Struct, kw_only=True):
-    """An open websocket: the host it came in by, the task that answers, and when it broke."""
+    """An open websocket: its ingress host, the task that serves it, and when it broke."""
 
     socket: aiohttp.ClientWebSocketResponse
     address: str
@@ -41,7 +41,7 @@ class Load:
         )
 
     async def keep_asking(self, address: str, name: str, pause: float) -> None:
-        """Send requests until cancelled, on new connections and on used ones."""
+        """Send requests until cancelled, on new and reused connections."""
         loop = asyncio.get_running_loop()
         while True:
             async with self.session() as session:
@@ -68,7 +68,7 @@ class Load:
 
 
 async def ask(session: aiohttp.ClientSession, address: str, name: str) -> tuple[int, str]:
-    """Return status and body, or 0 and the error. It is a POST, which nobody repeats unseen."""
+    """Return status and body, or 0 and the error. A POST is never auto-retried."""
     try:
         async with session.post(
             f"https://{address}/", data=b"x", headers={"Host": name}, server_hostname=name

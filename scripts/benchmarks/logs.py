@@ -81,7 +81,7 @@ def _read(host: Host, path: str) -> None:
             f"GET {path} HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n".encode()
         )
         if b" 200 " not in connection.recv(4096):
-            raise SystemExit(f"GET {path} has failed")
+            raise SystemExit(f"GET {path} failed")
         held = bytearray(_CHUNK)
         while connection.recv_into(held):
             pass

@@ -6,7 +6,7 @@ from typing import Any
 
 from scripts.benchmarks.host import Host, conmon_pids, one_host, wait_until
 
-SETTLE = 10.0  # seconds until memory of the start is freed
+SETTLE = 10.0  # seconds until startup memory is freed
 
 
 def memory(replicas: int) -> dict[str, Any]:

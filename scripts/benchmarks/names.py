@@ -42,15 +42,15 @@ def names(services: int, askers: int, seconds: float) -> dict[str, Any]:
         before, began = processor_seconds(agent), time.monotonic()
         result = _run_clients(host.container_pids()[:askers], asked, seconds)
         spent, took = processor_seconds(agent) - before, time.monotonic() - began
-    answered = sum(each["answered"] for each in result)
+    answered = sum(client["answered"] for client in result)
     return {
         "services": services,
         "askers": askers,
         "answered_a_second": round(answered / seconds, 1),
         "ratio": round(answered / seconds / TARGET_RATE, 2),
-        "failed": sum(each["failed"] for each in result),
-        "p50_us": max(each["p50_us"] for each in result),
-        "p99_us": max(each["p99_us"] for each in result),
+        "failed": sum(client["failed"] for client in result),
+        "p50_us": max(client["p50_us"] for client in result),
+        "p99_us": max(client["p99_us"] for client in result),
         "agent_us_a_query": round(spent * 1e6 / answered, 1),
         "agent_percent": round(100 * spent / took, 1),
     }
@@ -62,7 +62,7 @@ def _run_clients(pids: list[int], names_: list[str], seconds: float) -> list[dic
         subprocess.Popen(in_namespace_of(pid, *words), stdout=subprocess.PIPE, text=True)
         for pid in pids
     ]
-    result = [each.communicate()[0] for each in running]
-    if any(each.returncode for each in running):
-        raise SystemExit("a container could not ask")
-    return [json.loads(each) for each in result]
+    result = [process.communicate()[0] for process in running]
+    if any(process.returncode for process in running):
+        raise SystemExit("a DNS client failed")
+    return [json.loads(output) for output in result]

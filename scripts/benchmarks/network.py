@@ -1,9 +1,9 @@
 """Compare the cluster network with bare links between the same namespaces, in turn.
 
-The server's task is on one host, the client's on another, both on an overlay network. Measured
-are the server's virtual IP, its task's address, a bare VXLAN with the same structure, and a
-bare veth pair. Ratios are medians relative to the bare VXLAN. An encrypted network between the
-same tasks is reported separately, because it has no baseline.
+The server and client tasks are on different hosts, on one overlay network. The benchmark
+measures the server's virtual IP, its task's IP address, a bare VXLAN with the same structure,
+and a bare veth pair. Ratios are medians relative to the bare VXLAN. An encrypted network is
+reported separately, because it has no baseline.
 """
 
 from statistics import median
@@ -67,9 +67,9 @@ def _vip(manager: Host) -> str:
     wanted = manager.ask("GET", f"/networks/{NETWORK}")["Id"]
     endpoint = manager.ask("GET", "/services/server")["Endpoint"]
     return next(
-        str(each["Addr"]).partition("/")[0]
-        for each in endpoint["VirtualIPs"]
-        if each["NetworkID"] == wanted
+        str(vip["Addr"]).partition("/")[0]
+        for vip in endpoint["VirtualIPs"]
+        if vip["NetworkID"] == wanted
     )
 
 
@@ -87,22 +87,22 @@ def _rounds(
 def _summary(taken: dict[str, list[Sample]], rounds: int) -> dict[str, Any]:
     middle = {
         name: Sample(
-            median(each.gbit_s for each in samples),
-            median(each.p50_us for each in samples),
-            median(each.p99_us for each in samples),
+            median(sample.gbit_s for sample in samples),
+            median(sample.p50_us for sample in samples),
+            median(sample.p99_us for sample in samples),
         )
         for name, samples in taken.items()
     }
     floor = middle["vxlan"]
     paths = {
         name: {
-            "gbit_s": round(each.gbit_s, 2),
-            "p50_us": round(each.p50_us, 1),
-            "p99_us": round(each.p99_us, 1),
-            "ratio": round(each.gbit_s / floor.gbit_s, 3),
-            "p99_ratio": round(each.p99_us / floor.p99_us, 2),
+            "gbit_s": round(sample.gbit_s, 2),
+            "p50_us": round(sample.p50_us, 1),
+            "p99_us": round(sample.p99_us, 1),
+            "ratio": round(sample.gbit_s / floor.gbit_s, 3),
+            "p99_ratio": round(sample.p99_us / floor.p99_us, 2),
         }
-        for name, each in middle.items()
+        for name, sample in middle.items()
     }
     apart = paths.pop("encrypted")
     return {
