@@ -147,7 +147,7 @@ class Session:
         await self._stream.write(dispatcher_pb2.AgentMessage(register=register))
         answer = await self._stream.read()
         if answer.WhichOneof("said") != "welcome":
-            raise Unavailable("the manager did not welcome this node")
+            raise Unavailable("the manager did not accept this node's session")
         self._heartbeat = answer.welcome.heartbeat_ns / 1e9
         self.manager_version = answer.welcome.version or FIRST_VERSION
         self._opened(answer.welcome.session_id)

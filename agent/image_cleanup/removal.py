@@ -48,7 +48,8 @@ class ImageRemoval:
             except Unavailable as error:
                 if not force:
                     raise _conflict(
-                        image, f"no manager can tell whether a service needs it: {error}"
+                        image,
+                        f"cannot check with a manager whether a service needs it: {error}",
                     ) from error
                 _log.warning("removed by force, maybe the last copy", image=image.id)
             own = image.unpublished_manifests
@@ -56,8 +57,8 @@ class ImageRemoval:
             if services and not force:
                 raise _conflict(
                     image,
-                    f"service {services} needs it, and neither another host nor a registry has"
-                    " it: without it, new tasks cannot start",
+                    f"service {services} needs it, and neither another node nor a registry"
+                    " has it: without it, new tasks cannot start",
                 )
             prune_parents = prune_parents and not set(last) - set(own)
             removed = await self._remove(image, name, force=force, prune_parents=prune_parents)

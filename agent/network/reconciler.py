@@ -229,7 +229,8 @@ class NetworkReconciler:
             probe(self._channel, self._names.link(-1), network, links)
         elif network.bridge in links or self._names.owns(network.bridge):
             raise Conflict(
-                f"bridge name {network.bridge} is taken: this host has such a link, or will"
+                f"bridge name {network.bridge} is taken: this host has a link with that"
+                " name, or has reserved it"
             )
 
     def refresh_routes(self) -> HostRoutes:

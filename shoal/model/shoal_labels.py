@@ -96,7 +96,7 @@ def _aliases_correction(name: str, text: str) -> str:
     names = aliases({name: text})
     if names and all(map(is_alias, names)):
         return ""
-    return "give host names with commas between them, such as db,db.internal"
+    return "expected comma-separated host names, such as db,db.internal"
 
 
 def _bool_correction(_: str, text: str) -> str:
@@ -161,4 +161,4 @@ def label_correction(name: str, value: str, known: Mapping[str, Check]) -> str:
         if name == pattern or (pattern.endswith(".") and name.startswith(pattern)):
             return check(name, value)
     names = (f"{label}FLAG" if label.endswith(".") else label for label in known)
-    return f"there is no such label: {', '.join(names)}"
+    return f"unknown label: {', '.join(names)}"

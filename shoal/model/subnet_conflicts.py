@@ -117,6 +117,6 @@ class RouteConflicts:
             return ""
         more = f" and {len(overlaps) - 1} more" if len(overlaps) > 1 else ""
         return (
-            f"{route}, which {host} reaches by itself, meets {overlaps[-1]}{more}: containers"
-            " there do not reach its machines"
+            f"{route}, which {host} has a route to, overlaps {overlaps[-1]}{more}:"
+            " containers there cannot reach machines in that subnet"
         )

@@ -78,6 +78,6 @@ def test_container_subnets_avoid_existing_lan(on_a_lan: Cluster) -> None:
     ip(cluster.hosts["w1"]["netns"], "address", "add", "10.129.0.9/26", "dev", "lan")
     said = eventually(lambda: message(cluster), lambda text: text != "")
     assert said.startswith(
-        "10.129.0.0/26, which this host reaches by itself, meets 10.129.0.0/22"
+        "10.129.0.0/26, which this host has a route to, overlaps 10.129.0.0/22"
     )
     assert "10.129.0.0/26" in cluster.docker("w1", "info", check=False)

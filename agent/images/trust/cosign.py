@@ -72,8 +72,8 @@ def _check_supported(requirement: SigstoreSigned) -> None:
         )
     if any(getattr(requirement, f"rekor_public_key_{suffix}") is not None for suffix in _REKOR):
         raise Unimplemented(
-            "sigstoreSigned with rekorPublicKey is not supported: without it the signature's"
-            " key counts alone"
+            "sigstoreSigned with rekorPublicKey is not supported: remove it to verify with"
+            " the key alone"
         )
 
 

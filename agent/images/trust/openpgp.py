@@ -30,7 +30,7 @@ _GOOD = {"PLAINTEXT": 1, "NEWSIG": 1, "GOODSIG": 1, "VALIDSIG": 1}
 _BAD = ("BADSIG", "ERRSIG", "EXPSIG", "EXPKEYSIG", "REVKEYSIG", "NODATA", "ERROR")
 _REASONS = {
     "BADSIG": "a signature is damaged",
-    "ERRSIG": "a signature is by none of the policy's keys",
+    "ERRSIG": "a signature matches none of the policy's keys",
     "EXPSIG": "a signature has expired",
     "EXPKEYSIG": "a signature's key has expired",
     "REVKEYSIG": "a signature's key was revoked",

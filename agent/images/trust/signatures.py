@@ -8,7 +8,7 @@ COSIGN = "application/vnd.dev.cosign.simplesigning.v1+json"
 BUNDLE = "application/vnd.dev.sigstore.bundle.v0.3+json"
 OPENPGP = "application/pgp-signature"
 
-BY_OTHER_KEY = "a signature is by none of the policy's keys"
+BY_OTHER_KEY = "a signature matches none of the policy's keys"
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -102,7 +102,7 @@ def _check_macvlan_or_ipvlan(spec: NetworkSpec) -> None:
     if not parent_of(spec):
         raise invalid(
             "Options.parent",
-            f"a {spec.driver} network of the cluster needs an interface that every host has,"
+            f"a {spec.driver} network of the cluster needs an interface that every node has,"
             " such as -o parent=eth0",
         )
     check_parent_and_options(spec)

@@ -101,7 +101,7 @@ async def test_signed_image_is_accepted_from_registry_and_peer(
 
     await cosign.with_key("sign", pinned, *flags, *LOGIN)
     for rule, refusal in (
-        (Signer(tmp_path / "other.pub").rule(), "by none of the policy's keys"),
+        (Signer(tmp_path / "other.pub").rule(), "matches none of the policy's keys"),
         (cosign.rule("matchExact"), "counts .*with .*matchRepository"),
     ):
         write_policy(policy, rule)

@@ -107,7 +107,7 @@ async def test_last_copy_is_removed_only_with_force(host: Host, cluster: Cluster
     with pytest.raises(Conflict, match=r"must be forced.*service web needs it"):
         await host.removal.remove("made:1")
     cluster.is_silent = True
-    with pytest.raises(Conflict, match="no manager can tell"):
+    with pytest.raises(Conflict, match="cannot check with a manager"):
         await host.removal.remove("made:1")
     cluster.is_silent = False
     removed = await host.removal.remove("made:1", force=True)

@@ -128,7 +128,7 @@ async def test_signature_by_another_key_is_rejected(
         other.sign(lookaside, DIGEST, f"{host}/x:1")
     finally:
         other.close()
-    with pytest.raises(PermissionDenied, match="by none of the policy's keys"):
+    with pytest.raises(PermissionDenied, match="matches none of the policy's keys"):
         await store.pull(f"{host}/x:1")
 
 

@@ -129,7 +129,7 @@ async def test_signatures_for_other_key_name_or_image_are_rejected(
     digest = sha(registry.manifests["1"][1])
     write_policy(policy, **{host: signer.rule()})
     Signer(tmp_path / "other.pub").sign(registry, digest, f"{host}/x")
-    with pytest.raises(PermissionDenied, match=r"by none of the policy's keys$"):
+    with pytest.raises(PermissionDenied, match=r"matches none of the policy's keys$"):
         await store.pull(f"{host}/x:1")
     signer.sign(registry, digest, f"{host}/other")
     with pytest.raises(PermissionDenied, match=f"is for the name {host}/other$"):

@@ -139,7 +139,7 @@ async def test_subnet_overlapping_host_route_causes_warning(tmp_path: Path) -> N
         status, answer = await client.ask("POST", "/networks/create", back)
         assert (status, "10.9.7.0/24, which host" in answer["Warning"]) == (201, True)
         said = (
-            "10.9.7.0/24, which this host reaches by itself, meets 10.9.0.0/16 of network back"
+            "10.9.7.0/24, which this host has a route to, overlaps 10.9.0.0/16 of network back"
         )
         shown = await client.get(f"/nodes/{ME}")
         assert shown["Status"]["Message"].startswith(said)

@@ -38,7 +38,7 @@ def test_duration_and_boolean_labels_are_parsed() -> None:
         (REBALANCE, "", "expected true or false"),
         (JOB_SCHEDULE, " ", "expected a schedule"),
         ("shoal.run.device", "dri", "give /dev/x"),
-        ("shoal.rebalanced", "true", "there is no such label: .*shoal.rebalance"),
+        ("shoal.rebalanced", "true", "unknown label: .*shoal.rebalance"),
     ],
 )
 def test_invalid_label_is_rejected_with_a_hint(name: str, value: str, sentence: str) -> None:

@@ -67,7 +67,7 @@ def test_each_overlapping_route_gets_one_warning() -> None:
     found = RouteConflicts(subnets)
     assert found.of(("10.9.0.0/24", "10.0.0.0/24", "fd00:0:0:1::/64", "::/1")) == []
     (said,) = found.of(("10.1.2.0/24", "10.9.0.0/24"))
-    assert said.startswith("10.1.2.0/24, which this host reaches by itself, meets 10.1.0.0/16")
+    assert said.startswith("10.1.2.0/24, which this host has a route to, overlaps 10.1.0.0/16")
     assert "network a and 1 more" in said
     (said,) = found.of(("10.1.200.0/24", "172.16.0.0/16"))
     assert "meets 10.1.0.0/16 of network a:" in said

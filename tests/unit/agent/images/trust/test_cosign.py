@@ -57,7 +57,7 @@ def test_ecdsa_ed25519_and_rsa_keys_verify_signatures(new_key: Callable[[], Priv
     key, other = new_key(), ed25519.Ed25519PrivateKey.generate()
     verifier = CosignVerifier(SigstoreSigned(key_datas=(pem(other), pem(key))))
     assert verifier.verify(sign(key, payload())) == Claim(digest=DIGEST, name="r.example/x")
-    with pytest.raises(InvalidArgument, match="by none of the policy's keys"):
+    with pytest.raises(InvalidArgument, match="matches none of the policy's keys"):
         CosignVerifier(SigstoreSigned(key_data=pem(other))).verify(sign(key, payload()))
 
 

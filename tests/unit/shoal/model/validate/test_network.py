@@ -79,7 +79,7 @@ def test_invalid_spec_error_names_the_field(more: dict[str, Any], field: str) ->
         ({"Name": "host"}, PermissionDenied, "predefined host network"),
         ({"Driver": "weave"}, NotFound, 'plugin "weave" not found'),
         ({"Driver": "bridge"}, Unimplemented, "bridge networks with scope swarm"),
-        ({"Driver": "macvlan"}, InvalidArgument, "needs an interface that every host"),
+        ({"Driver": "macvlan"}, InvalidArgument, "needs an interface that every node"),
         (
             {"Driver": "ipvlan", "Options": {"parent": "eth0", "ipvlan_mode": "l3"}},
             Unimplemented,
