@@ -22,7 +22,7 @@ ROOTS = {
     "logs.search": ("LogPage",),
     "api.services": ("Preview", "Source", "SpecVersion"),
 }
-"""By module of `shoal.model`, the structs that the page reads; those inside them follow."""
+"""The structs that the page reads, by module of `shoal.model`; nested ones are included."""
 
 _SCALARS: dict[type[inspect.Type], str] = {
     inspect.AnyType: "unknown",
@@ -55,9 +55,9 @@ def _type(info: inspect.Type, interfaces: dict[type[Struct], str]) -> str:
                 interfaces[info.cls] = _interface(info, interfaces)
             return info.cls.__name__
         case inspect.UnionType():
-            return " | ".join(_type(each, interfaces) for each in info.types)
+            return " | ".join(_type(member, interfaces) for member in info.types)
         case inspect.EnumType():
-            return " | ".join(json.dumps(each.value) for each in info.cls)
+            return " | ".join(json.dumps(member.value) for member in info.cls)
         case inspect.LiteralType():
             return " | ".join(map(json.dumps, info.values))
         case inspect.CollectionType():

@@ -34,7 +34,7 @@ def _daemons(host: Host) -> dict[str, float]:
 
 def resident_mb(pid: int) -> float:
     """Return the proportional set size of a process in MB."""
-    for connection in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
-        if connection.startswith("Pss:"):
-            return round(int(connection.split()[1]) / 1024, 1)
+    for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
+        if line.startswith("Pss:"):
+            return round(int(line.split()[1]) / 1024, 1)
     return 0.0

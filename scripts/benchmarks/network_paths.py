@@ -38,17 +38,17 @@ def servers(pid: int) -> Iterator[None]:
     iperf = in_namespace_of(pid, "iperf3", "-s", "-p", str(IPERF_PORT))
     ping = in_namespace_of(pid, sys.executable, str(PING_PONG), "serve", str(PING_PORT))
     running = [
-        subprocess.Popen(each, stdout=subprocess.DEVNULL, stderr=sys.stderr)
-        for each in (iperf, ping)
+        subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=sys.stderr)
+        for command in (iperf, ping)
     ]
     try:
         _listening(pid, len(running))
         yield
     finally:
-        for each in running:
-            each.terminate()
-        for each in running:
-            each.wait()
+        for server in running:
+            server.terminate()
+        for server in running:
+            server.wait()
 
 
 def _listening(pid: int, count: int) -> None:
@@ -65,7 +65,7 @@ def _listening(pid: int, count: int) -> None:
         if len(ss.stdout.splitlines()) >= count:
             return
         if time.monotonic() > deadline:
-            raise SystemExit("the servers of the measurement do not listen")
+            raise SystemExit("the benchmark's servers did not start listening")
         time.sleep(0.05)
 
 
@@ -147,11 +147,11 @@ class BareLinks:
         for link in ("bnchx", "bncht"):
             ip(*on, "link", "set", link, "mtu", mtu, "master", "bnchb", "up")
         ip(*on, "link", "set", "bnchb", "mtu", mtu, "up")
-        own_mac, peer_mac = (f"02:00:00:00:77:0{1 + each}" for each in (number, 1 - number))
+        own_mac, peer_mac = (f"02:00:00:00:77:0{1 + end}" for end in (number, 1 - number))
         run(["bridge", *on, "fdb", "add", peer_mac, "dev", "bnchx", "self", "dst", remote])
         run(["bridge", *on, "fdb", "add", peer_mac, "dev", "bnchx", "master", "static"])
         run(in_namespace_of(pid, "ip", "link", "set", "bnchx0", "address", own_mac, "up"))
-        own_ip, peer_ip = (f"198.51.100.{1 + each}" for each in (number, 1 - number))
+        own_ip, peer_ip = (f"198.51.100.{1 + end}" for end in (number, 1 - number))
         run(in_namespace_of(pid, "ip", "address", "add", f"{own_ip}/24", "dev", "bnchx0"))
         run(
             in_namespace_of(
@@ -160,7 +160,7 @@ class BareLinks:
         )
 
     def remove(self) -> None:
-        """Remove all of it, as far as it exists."""
+        """Remove the links that exist."""
         (_, _, near), _ = self._ends
         for words in (
             in_namespace_of(near, "ip", "link", "delete", "bnchv0"),

@@ -13,7 +13,7 @@ SIZE, WARM, ROUNDS = 32, 500, 5000
 
 
 def serve(port: int) -> None:
-    """Return what is received, one connection after another, until killed."""
+    """Echo received data, one connection after another, until killed."""
     with socket.create_server(("0.0.0.0", port)) as server:  # noqa: S104 - in its own namespace
         while True:
             connection, _ = server.accept()

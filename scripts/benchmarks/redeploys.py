@@ -1,4 +1,4 @@
-"""Count failed requests, and the longest wait, while apps with one replica are deployed again.
+"""Count failed requests and the longest wait while single-replica apps are redeployed.
 
 Requests are sent at a fixed rate, whether or not earlier ones were answered. They go through
 HTTPS on both hosts of a 1+1 sandbox.

@@ -52,7 +52,7 @@ def _medians(steps: Mapping[str, Callable[[], None]], rounds: int) -> dict[str, 
             began = time.monotonic()
             step()
             seconds[name].append(time.monotonic() - began)
-    return {name: round(statistics.median(each) * 1000, 1) for name, each in seconds.items()}
+    return {name: round(statistics.median(times) * 1000, 1) for name, times in seconds.items()}
 
 
 def _docker(host: Host, *words: str) -> None:

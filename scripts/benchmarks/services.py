@@ -47,7 +47,7 @@ def oci_configuration(host: Host) -> tuple[dict[str, Any], int]:
             config: dict[str, Any] = json.loads(found.read_text())
             if first in str(found) and "ociVersion" in config:
                 return config, pid
-    raise SystemExit("the container's OCI configuration is not where it was expected")
+    raise SystemExit("the container's OCI configuration was not found")
 
 
 def remove(replicas: int) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""What the parts of `stalls` make their requests with."""
+"""The client that the parts of `stalls` send their requests with."""
 
 import json
 import os
@@ -17,14 +17,14 @@ PASSWORD = "a long passphrase"  # noqa: S105 - of a sandbox
 
 
 class Client:
-    """Each part makes requests, and yields the name of a step when that is done."""
+    """Each part sends requests, and yields a step's name when the step is done."""
 
     def __init__(self, host: Host, work: Path) -> None:
         self.host = host
         self.work = work
         self.failed: list[str] = []
         self.idle_share = 0.05
-        """Of a core: daemons that use less have finished a step."""
+        """The share of a core below which daemons count as idle after a step."""
 
     def run(self, line: str, stdin: str = "") -> str:
         own = {"DOCKER_HOST": f"unix://{self.host.socket}", "DOCKER_BUILDKIT": "0"}
@@ -51,7 +51,7 @@ class Client:
         return f"GET {path.partition('?')[0]}: {self.run(f'{curl} http://docker{path}')}"
 
     def post(self, path: str, body: object) -> str:
-        """Return the status: a refusal must be quick, too."""
+        """Return the HTTP status: a rejection must be fast, too."""
         curl = f"curl -s -o /dev/null -w %{{http_code}} --unix-socket {self.host.socket}"
         return self.run(
             f"{curl} --json @- http://docker{path}", json.dumps(body, separators=(",", ":"))
@@ -74,7 +74,7 @@ class Client:
 
 
 def _loop_seconds(pid: int) -> float:
-    """Return the processor time of the main thread alone: the probe's thread never rests."""
+    """Return the main thread's CPU time only: the probe's thread is never idle."""
     fields = Path(f"/proc/{pid}/task/{pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
 

@@ -1,7 +1,7 @@
-"""A part of `stalls`: many workers, which join and have real sessions but start no containers.
+"""A part of `stalls`: many workers that join and open real sessions but run no containers.
 
-They run in one process, `python -m scripts.benchmarks.stall_nodes ADDRESS TOKEN`, and name
-unused addresses of the sandbox's network.
+They run in one process, `python -m scripts.benchmarks.stall_nodes ADDRESS TOKEN`, and advertise
+unused IP addresses of the sandbox's network.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ _NODES = 100
 
 
 class _Worker:
-    """Reports each task to be as it is wanted."""
+    """Reports each task as being in its desired state."""
 
     network_applied = True
 
@@ -86,7 +86,7 @@ def nodes(client: Client) -> Iterator[str]:
     client.idle_share = 0.2  # heartbeats
 
     def ready() -> int:
-        return sum(one["Status"]["State"] == "ready" for one in host.ask("GET", "/nodes"))
+        return sum(node["Status"]["State"] == "ready" for node in host.ask("GET", "/nodes"))
 
     command = [sys.executable, "-m", __name__, host.address, token]
     with subprocess.Popen(command, cwd=ROOT) as workers:

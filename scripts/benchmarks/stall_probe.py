@@ -1,8 +1,8 @@
-"""`shoal`, with daemons that write down what holds their event loops.
+"""`shoal`, with daemons that record what blocks their event loops.
 
-`python -m scripts.benchmarks.stall_probe FILE host ...`. All times are processor time of one
-thread, so other work on the machine does not count. A callback is timed directly. A thread that
-keeps the interpreter's lock shows by how far it gets while a watching thread cannot run.
+`python -m scripts.benchmarks.stall_probe FILE host ...`. All times are CPU time of one thread,
+so other load does not count. A callback is timed directly. A thread that holds the GIL is
+detected by the CPU time that it uses while a watcher thread cannot run.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ class _Probe:
 
     def _watch(self) -> None:
         with contextlib.suppress(PermissionError):
-            os.nice(-20)  # of this thread: it is to wait for the lock, not for a processor
+            os.nice(-20)  # for this thread only: it should wait for the GIL, not for a CPU
         used: dict[threading.Thread, float] = {}
         while True:
             time.sleep(0.005)
@@ -69,14 +69,14 @@ class _Probe:
                         self._note(took, f"thread: {_place(frame)}")
 
     def _note(self, seconds: float, place: str) -> None:
-        """Make one system call: each gives the lock away, and adds 5 ms to the next sample."""
+        """Use one system call: each releases the GIL and adds 5 ms to the next sample."""
         if self._watched_pid == os.getpid():
             line = json.dumps([round(seconds * 1000), self._daemon, place])
             os.write(self._descriptor, f"{line}\n".encode())
 
 
 def _place(frame: FrameType) -> str:
-    """Name no callers: walking the stack of a thread that goes on crashes Python 3.11."""
+    """Omit callers: walking a running thread's stack crashes Python 3.11."""
     return f"{Path(frame.f_code.co_filename).stem}.{frame.f_code.co_qualname}"
 
 

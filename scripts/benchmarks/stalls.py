@@ -1,8 +1,8 @@
-"""Measure how long requests hold the event loops of manager and agent: the bound is 50 ms.
+"""Measure how long requests block the manager's and agent's event loops (limit: 50 ms).
 
-Each step is reported with its longest stall in processor time, and where that was spent; 0 is
-less than 10 ms. What a request sets off, such as scheduling, counts too. Most tasks wait for a
-node that is not there, so that one machine can hold them.
+Each step is reported with its longest stall in CPU time, and where that was spent; 0 means
+under 10 ms. Work that a request triggers, such as scheduling, counts too. Most tasks stay
+pending, so that one machine can hold them.
 """
 
 import base64
@@ -144,7 +144,7 @@ def _buildx(client: Client) -> Iterator[str]:
 
 
 def _registry(client: Client) -> Iterator[str]:
-    """Push and pull what `_buildx` has built, and a plugin."""
+    """Push and pull the image that `_buildx` built, and a plugin."""
     cluster = Cluster("")
     cluster.hosts = {"m1": {"netns": client.host.netns}}
     plugin = Path(plugin_directory(client.work, "plugin"))
@@ -172,7 +172,7 @@ def _registry(client: Client) -> Iterator[str]:
 
 
 def _reads(client: Client) -> Iterator[str]:
-    """Ask every route that lists, or is about a service, an app or a node."""
+    """Request every list route, and those of a service, an app or a node."""
     for route in ROUTES:
         path = route.pattern.replace("/services/{id}", "/services/many").replace(
             "{number}", "1"
@@ -237,7 +237,7 @@ PARTS: dict[str, Callable[[Client], Iterator[str]]] = {
 
 
 def stalls(parts: Sequence[str]) -> dict[str, Any]:
-    """Run these parts on one manager; each finds what those before it have left."""
+    """Run these parts in order on one manager, without cleanup between them."""
     steps = []
     with tempfile.TemporaryDirectory() as directory:
         notes, launcher = Path(directory, "stalls"), Path(directory, "launcher")

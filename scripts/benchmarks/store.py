@@ -55,9 +55,7 @@ def _round(host: Host, configs: int, number: int) -> None:
 def _usage(host: Host) -> dict[str, float]:
     """Return the memory of the process without mapped files, and the size of its file."""
     status = Path(f"/proc/{host.pids()['etcd']}/status").read_text()
-    own = next(
-        connection for connection in status.splitlines() if connection.startswith("RssAnon:")
-    )
+    own = next(line for line in status.splitlines() if line.startswith("RssAnon:"))
     file = host.run.parent / "state" / "etcd" / "data" / "member" / "snap" / "db"
     return {
         "memory_mb": round(int(own.split()[1]) / 1024, 1),

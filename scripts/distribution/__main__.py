@@ -16,7 +16,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         prog="scripts/dist", description="Build the wheel and the Debian packages."
     )
-    parser.add_argument("--arch", action="append", choices=ARCHITECTURES, help="only this one")
+    parser.add_argument(
+        "--arch",
+        action="append",
+        choices=ARCHITECTURES,
+        help="build only for this architecture",
+    )
     parser.add_argument("--output", type=Path, default=ROOT / "dist", metavar="DIR")
     parser.add_argument("--compression", choices=("xz", "zstd", "none"), default="zstd")
     arguments = parser.parse_args()
@@ -29,7 +34,7 @@ def main() -> None:
         for architecture in arguments.arch or ARCHITECTURES:
             print(build_package(wheel, architecture, arguments.compression), flush=True)
     except subprocess.CalledProcessError as error:
-        sys.exit(f"dist: this failed: {shlex.join(map(str, error.cmd))}")
+        sys.exit(f"dist: command failed: {shlex.join(map(str, error.cmd))}")
 
 
 if __name__ == "__main__":

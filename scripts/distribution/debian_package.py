@@ -1,4 +1,4 @@
-"""Puts a Debian package together; docs/design/packaging.md explains its layout."""
+"""Assembles a Debian package; docs/design/packaging.md explains its layout."""
 
 import gzip
 import hashlib
@@ -50,7 +50,7 @@ _TEMPLATES = {
 
 
 def build_package(wheel: Path, architecture: str, compression: str) -> Path:
-    """Build the package of a wheel, beside it."""
+    """Build the Debian package from a wheel, in the wheel's directory."""
     version = wheel.name.split("-")[1]
     package = wheel.with_name(f"shoal_{version}_{architecture}.deb")
     with TemporaryDirectory() as scratch:
@@ -82,7 +82,7 @@ def build_package(wheel: Path, architecture: str, compression: str) -> Path:
 
 
 def _maintainer() -> str:
-    """Name the project, with the address of who builds, or else of the last commit."""
+    """Return the maintainer, with the builder's or the last committer's email."""
     address = os.environ.get("DEBEMAIL") or _git("config", "user.email")
     address = parseaddr(address or _git("log", "-1", "--format=%ce"))[1]
     return f"The Shoal project <{address}>" if address else "The Shoal project"
@@ -98,7 +98,7 @@ def _git(*words: str) -> str:
 
 
 def _add_environment(tree: Path, wheel: Path, architecture: str) -> None:
-    """Add a virtual environment that follows the system's Python from release to release."""
+    """Add a virtual environment that keeps working when the system's Python changes."""
     libraries = install_wheel(wheel, architecture, _place(tree, _ENVIRONMENT / "site-packages"))
     _place(tree, _DOCS / "libraries.txt").write_text(libraries)
     settings = "home = /usr/bin\ninclude-system-site-packages = false\n"

@@ -1,6 +1,6 @@
 """Gets etcd and the docker CLI of Debian 13, which also run on Debian 12 and Ubuntu 24.04.
 
-apt checks their signatures. It works in a directory of its own: the machine's lists stay.
+apt checks their signatures. It uses its own directory, so the machine's lists are unchanged.
 """
 
 import os
@@ -42,6 +42,6 @@ def unpack_programs(architecture: str, target: Path) -> None:
         for words in (("update", "--error-on=any"), ("download", *PACKAGES)):
             subprocess.check_call(["apt-get", "-qq", "-c", settings, *words], cwd=work)
         if not any(work.glob(f"etcd-server_{ETCD}.*")):
-            sys.exit(f"dist: Debian {_RELEASE} has another etcd than {ETCD}")
+            sys.exit(f"dist: the etcd of Debian {_RELEASE} is not version {ETCD}")
         for archive in work.glob("*.deb"):
             subprocess.check_call(["dpkg-deb", "-x", archive, target])

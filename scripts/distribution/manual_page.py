@@ -1,4 +1,4 @@
-"""The man page, made from the parsers."""
+"""The man page, generated from the argument parsers."""
 
 import os
 
@@ -7,7 +7,7 @@ from argparse_manpage.manpage import Manpage
 from shoal.cli.__main__ import VERBS, build_parser
 
 _FILES = {
-    "/etc/shoal/host.toml": "the host's settings, named as the flags of shoal host",
+    "/etc/shoal/host.toml": "host configuration; keys are named like the flags of shoal host",
     "/run/shoal/docker.sock": "the Docker Engine API",
     "/var/lib/shoal": "volumes, images, and a manager's part of the store",
     "/usr/share/doc/shoal": "the manual",

@@ -1,7 +1,7 @@
 """Shoal's wheel, and one directory with it and its libraries for all supported Pythons.
 
-uv installs them, because pip judges a library's conditions by the Python that runs it, not by
-the one that it installs for.
+uv installs them, because pip evaluates environment markers for the Python that runs it, not for
+the target Python.
 """
 
 import os
@@ -20,7 +20,8 @@ GLIBC = "2.34"
 
 def build_wheel(output: Path) -> Path:
     """Build the wheel of this checkout into a directory."""
-    shutil.rmtree(ROOT / "build" / "lib", ignore_errors=True)  # it may have deleted modules
+    # it may contain modules that were deleted
+    shutil.rmtree(ROOT / "build" / "lib", ignore_errors=True)
     output.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory() as scratch:
         pip = (sys.executable, "-m", "pip", "wheel", "-q", "--disable-pip-version-check")
@@ -37,13 +38,14 @@ def install_wheel(wheel: Path, architecture: str, target: Path) -> str:
     platform = f"{ARCHITECTURES[architecture]}-manylinux_{GLIBC.replace('.', '_')}"
     project = str(ROOT / "pyproject.toml")
     pins = _uv(platform, PYTHON_MINORS[0], "compile", "--no-header", "--no-annotate", project)
-    # Where names are equal, the oldest Python's file stays: it works with the newer ones.
+    # For equal file names the oldest Python's file wins: it works with the newer ones.
     for minor in reversed(PYTHON_MINORS):
         with TemporaryDirectory(dir=target.parent) as scratch:
             words = ("install", "--link-mode=copy", "--target", scratch, "-r", project)
             _uv(platform, minor, *words, "-c", "-", stdin=pins)
             shutil.copytree(scratch, target, copy_function=os.replace, dirs_exist_ok=True)
-    shutil.rmtree(target / "bin", ignore_errors=True)  # these name the builder's Python
+    # their shebangs point to the builder's Python
+    shutil.rmtree(target / "bin", ignore_errors=True)
     (target / ".lock").unlink(missing_ok=True)
     with ZipFile(wheel) as archive:
         archive.extractall(target)

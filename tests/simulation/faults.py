@@ -233,11 +233,11 @@ class FaultInjector:
         side = [host for host in hosts if self._rng.random() < 0.4]
         pairs = [(a, b) for a in side for b in hosts if b not in side]
         self._say(f"{', '.join(side) or 'nobody'} cut off from the rest")
-        for one, other in pairs:
-            self._target.network.cut(one, other)
+        for host, other in pairs:
+            self._target.network.cut(host, other)
         await self._sleep_up_to(8.0)
-        for one, other in pairs:
-            self._target.network.mend(one, other)
+        for host, other in pairs:
+            self._target.network.mend(host, other)
         self._say("links mended")
 
     async def _short_outage(self) -> None:
