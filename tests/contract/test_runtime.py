@@ -364,7 +364,7 @@ async def test_limits_can_be_changed(runtime: OciRuntime, make: Make) -> None:
     assert stats.cpu_total > 0
 
 
-async def test_seccomp_capabilities_and_read_only_root_are_enforced(
+async def test_syscall_filter_capabilities_and_read_only_root_are_enforced(
     runtime: OciRuntime, make: Make
 ) -> None:
     script = (

@@ -38,11 +38,12 @@ systemctl daemon-reload
 _LIVES = "docker inspect -f '{{.State.Pid}} {{.State.StartedAt}}' $(docker ps -q)"
 # Tests where crun differs from runc. They run here as crun rejects most test machines' cgroups.
 _CRUN = "dockers_words or signals_and or test_exec or limits_can"
-_ADOPTED = "outlives_the_program or neither_running"
+_ADOPTED = "without_its_original_oci_runtime or adopted_as_not_started"
+_ON_HOST_LINK = "macvlan_and_ipvlan_work or ipvlan_l3_network or vlan_parent_link"
 _CHOSEN = {
-    "tests/integration/network/test_local_networks.py": "on_a_link_of_the_host",
-    "tests/integration/network/test_encrypted.py": "each_other_and_the_link_shows_nothing",
-    "tests/integration/network/test_ports.py": "sctp_by_the_hosts_own_loopback",
+    "tests/integration/network/test_local_networks.py": _ON_HOST_LINK,
+    "tests/integration/network/test_encrypted.py": "without_plaintext_on_the_link",
+    "tests/integration/network/test_ports.py": "sctp_port_is_reachable_on_host_loopback",
     "tests/contract/test_runtime.py": f"crun and ({_CRUN})",
     "tests/contract/test_seccomp.py": "crun and seccomp",
     "tests/integration/runtime/test_adoption.py": f"crun and ({_ADOPTED})",
