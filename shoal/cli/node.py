@@ -2,7 +2,6 @@
 
 import argparse
 import sys
-from urllib.parse import quote
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -33,7 +32,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _drain(client: Client, arguments: argparse.Namespace) -> int:
-    path = NODE_FORECAST.path(id=quote(arguments.node, safe=""))
+    path = NODE_FORECAST.path(id=arguments.node)
     forecast = await client.get(path, HostForecast, query={"event": "drain"})
     if forecast.services:
         print_table(("SERVICE", "TASKS", "EFFECT"), map(_row, forecast.services))
@@ -60,7 +59,7 @@ async def _activate(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _set_availability(client: Client, node: str, availability: Availability) -> None:
     body = AvailabilityChange(availability=availability.value)
-    await client.send("POST", NODE_SET_AVAILABILITY.path(id=quote(node, safe="")), body=body)
+    await client.send("POST", NODE_SET_AVAILABILITY.path(id=node), body=body)
 
 
 def _row(service: ServiceForecast) -> tuple[str, str, str]:
