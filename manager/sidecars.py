@@ -11,12 +11,7 @@ from manager.view import View
 from shoal.model.defaults import Mode, is_job, mode_of, replicas_of
 from shoal.model.ingress.port_readiness import closed_port_of
 from shoal.model.objects import Service, Task
-from shoal.model.sidecars import (
-    NamespaceOwners,
-    is_sidecar,
-    network_owner,
-    owner_names,
-)
+from shoal.model.sidecars import NamespaceOwners, is_sidecar, network_owner, owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState
 

@@ -20,11 +20,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router, handles
 from shoal.common.linux.disk_space import full_disk_warning
 from shoal.model.api import shoal_routes
-from shoal.model.api.host_usage import (
-    USAGE_SECONDS,
-    HealthCheck,
-    HostUsage,
-)
+from shoal.model.api.host_usage import USAGE_SECONDS, HealthCheck, HostUsage
 
 _TRIAL_SECONDS = _REFRESH_SECONDS = 0.5
 

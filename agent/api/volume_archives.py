@@ -21,10 +21,7 @@ from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router, handlers_of, handles
 from shoal.common.linux.libc import sync_file_system
 from shoal.model.api import shoal_routes
-from shoal.model.api.volume_transfer import (
-    VolumeUse,
-    VolumeUser,
-)
+from shoal.model.api.volume_transfer import VolumeUse, VolumeUser
 from shoal.model.apps.project_binds import SeedState
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
 

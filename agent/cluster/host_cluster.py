@@ -15,9 +15,7 @@ import structlog
 from agent.cluster.certificate_renewal import CertificateClient
 from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.leave_calls import announce_leave
-from agent.cluster.local_manager import (
-    LocalManager,
-)
+from agent.cluster.local_manager import LocalManager
 from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import Clock
@@ -30,11 +28,7 @@ from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.model.assignment import Assignments, ManagerAddress
-from shoal.model.errors import (
-    NotFound,
-    PermissionDenied,
-    Unavailable,
-)
+from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.spec.cluster import RemoteManager
 

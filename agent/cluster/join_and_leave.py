@@ -7,10 +7,7 @@ import msgspec
 
 from agent.cluster.host_cluster import HostCluster
 from agent.cluster.leave_calls import leave_managers
-from agent.cluster.local_manager import (
-    check_force_new_cluster,
-    check_restore_in_place,
-)
+from agent.cluster.local_manager import check_force_new_cluster, check_restore_in_place
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.cluster import advertise
 from shoal.common.cluster.join_client import JoiningHost, join
@@ -24,11 +21,7 @@ from shoal.common.pki.identity import Identity
 from shoal.model.api.shoal_routes import BACKUP_RESTORE, BACKUP_VERIFY
 from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init
-from shoal.model.errors import (
-    ClusterError,
-    InvalidArgument,
-    Unavailable,
-)
+from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.cluster import InitRequest
 from shoal.model.validate.cluster import check_init

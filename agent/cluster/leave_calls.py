@@ -9,9 +9,7 @@ from agent.cluster.manager_calls import ask_in_turn
 from proto import dispatcher_pb2, dispatcher_pb2_grpc, members_pb2, members_pb2_grpc
 from shoal.common.cluster.rpc import channel, unary
 from shoal.common.pki.identity import CurrentIdentity, Identity
-from shoal.model.errors import (
-    ClusterError,
-)
+from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)
 

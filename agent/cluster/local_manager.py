@@ -15,9 +15,7 @@ import structlog
 from agent.disk.tree_removal import remove_tree
 from shoal.common.cluster import advertise
 from shoal.common.cluster.known_managers import save_managers
-from shoal.common.engine_http.callers import (
-    caller_headers,
-)
+from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
 from shoal.common.engine_http.error_statuses import error_from_status
 from shoal.common.engine_http.response_parser import parse_error

@@ -10,13 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import structlog
 
-from agent.network.link_plan import (
-    Bridge,
-    KernelNames,
-    LinkPlan,
-    Vxlan,
-    VxlanEntries,
-)
+from agent.network.link_plan import Bridge, KernelNames, LinkPlan, Vxlan, VxlanEntries
 from agent.network.netlink import link_requests, route_requests
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import BATCH_SIZE, Channel, Request

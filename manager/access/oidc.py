@@ -32,12 +32,7 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.access.api import OidcSettings, OidcSpec
 from shoal.model.access.records import SETTINGS_NAME, OidcEmailTrust, OidcProvider
 from shoal.model.changes import Change, Delete, Group
-from shoal.model.errors import (
-    FailedPrecondition,
-    InvalidArgument,
-    NotFound,
-    Unauthenticated,
-)
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unauthenticated
 
 T = TypeVar("T")
 

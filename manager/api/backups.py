@@ -12,12 +12,7 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.backup import (
-    MANUAL,
-    Credentials,
-    LastBackup,
-    ScheduleRequest,
-)
+from shoal.model.backup import MANUAL, Credentials, LastBackup, ScheduleRequest
 from shoal.model.changes import Group
 from shoal.model.errors import Unimplemented
 

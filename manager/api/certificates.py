@@ -6,10 +6,7 @@ from manager.api.backend import Backend
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.ingress.certificates import (
-    IngressRoot,
-    OwnCertificate,
-)
+from shoal.model.ingress.certificates import IngressRoot, OwnCertificate
 
 
 class CertificateHandlers:

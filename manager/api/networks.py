@@ -3,12 +3,7 @@
 from aiohttp import web
 
 from manager.api.backend import Backend
-from manager.api.wire.networks import (
-    network_json,
-    peers_json,
-    predefined_json,
-    services_json,
-)
+from manager.api.wire.networks import network_json, peers_json, predefined_json, services_json
 from manager.control.lookup import find_network, visible_networks
 from manager.control.networks import in_use, route_warnings
 from manager.view import View

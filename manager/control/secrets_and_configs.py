@@ -24,16 +24,8 @@ from shoal.model.ids import ConfigID, IdSource, SecretID
 from shoal.model.objects import Config, Secret
 from shoal.model.shoal_labels import REPLACE, is_on
 from shoal.model.spec.secrets_and_configs import PayloadSpec, templating_of
-from shoal.model.validate.secrets_and_configs import (
-    CONFIG_BYTES,
-    SECRET_BYTES,
-    check_spec,
-)
-from shoal.model.validate.spec_errors import (
-    already_exists,
-    invalid,
-    out_of_sequence,
-)
+from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
+from shoal.model.validate.spec_errors import already_exists, invalid, out_of_sequence
 
 
 class Payloads:

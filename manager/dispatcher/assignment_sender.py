@@ -30,14 +30,7 @@ from shoal.model.assignment import Difference, Stamp
 from shoal.model.changes import Event, Failure
 from shoal.model.defaults import heartbeat_interval, ingress_ports
 from shoal.model.ids import NetworkID
-from shoal.model.objects import (
-    Cluster,
-    Network,
-    Node,
-    Service,
-    ServiceVersion,
-    Task,
-)
+from shoal.model.objects import Cluster, Network, Node, Service, ServiceVersion, Task
 from shoal.model.states import TaskState
 
 _log = structlog.get_logger(__name__)

@@ -31,10 +31,7 @@ from shoal.common.pki.tls import CallContext, peer_of_call
 from shoal.model.assignment import Stamp
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.objects import (
-    NodeReport,
-    TaskStatus,
-)
+from shoal.model.objects import NodeReport, TaskStatus
 from shoal.model.states import NodeState
 
 _log = structlog.get_logger(__name__)

@@ -31,12 +31,7 @@ from shoal.common.host.config import HostConfig, host_and_port
 from shoal.common.host.etcd_known_bugs import Version
 from shoal.common.host.etcd_programs import choose_etcd
 from shoal.common.host.supervisor_messages import Reply
-from shoal.model.errors import (
-    AlreadyExists,
-    FailedPrecondition,
-    NotFound,
-    Unavailable,
-)
+from shoal.model.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import ManagerInfo
 

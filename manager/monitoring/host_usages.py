@@ -8,9 +8,7 @@ import asyncio
 
 import msgspec
 
-from manager.agents.agent_http import (
-    agent_client,
-)
+from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
 from manager.serving import is_down
 from manager.view import View

@@ -5,14 +5,7 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from shoal.model.container import HostConfig, Mount
-from shoal.model.defaults import (
-    host_ports,
-    is_global,
-    is_job,
-    job_size,
-    mounts_in,
-    replicas_of,
-)
+from shoal.model.defaults import host_ports, is_global, is_job, job_size, mounts_in, replicas_of
 from shoal.model.run_options import address_ports, run_options, with_run_options
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec

@@ -19,12 +19,7 @@ from shoal.common.engine_http.shared_filters import (
     PRUNE_FILTERS,
 )
 from shoal.model.api import docker_routes
-from shoal.model.errors import (
-    AlreadyExists,
-    InvalidArgument,
-    NotFound,
-    Unavailable,
-)
+from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unavailable
 from shoal.model.spec.network import NetworkSpec
 
 _OF_CLUSTER = ("swarm", "global")

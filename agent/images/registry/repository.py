@@ -15,12 +15,7 @@ from yarl import URL
 
 from agent.images import manifest as documents
 from agent.images.registry.connection import Connection, OnWait, Request, open_session
-from agent.images.registry.endpoints import (
-    NO_PEERS,
-    Peers,
-    RegistrySettings,
-    endpoints_of,
-)
+from agent.images.registry.endpoints import NO_PEERS, Peers, RegistrySettings, endpoints_of
 from agent.images.registry.errors import RegistryError
 from shoal.common.outbound.credential_helper_client import ask_helper
 from shoal.common.outbound.credential_helpers import helper_for

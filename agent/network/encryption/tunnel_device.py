@@ -11,11 +11,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 import structlog
 
-from agent.network.encryption.wireguard import (
-    WireGuard,
-    new_private_key,
-    public_key,
-)
+from agent.network.encryption.wireguard import WireGuard, new_private_key, public_key
 from agent.network.link_plan import KernelNames
 from agent.network.netlink import link_requests, route_requests
 from agent.network.netlink import rtnetlink as rt

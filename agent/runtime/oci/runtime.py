@@ -24,13 +24,7 @@ from typing_extensions import override
 from agent.runtime.oci import cgroups, conmon, execution
 from agent.runtime.oci.attach import StdioAttachment, StdioConnection
 from agent.runtime.oci.oci_program import OciProgram, wait_for_exec
-from agent.runtime.oci.pidfd import (
-    Process,
-    ProcessID,
-    boot_id,
-    identify,
-    open_process,
-)
+from agent.runtime.oci.pidfd import Process, ProcessID, boot_id, identify, open_process
 from agent.runtime.oci.program_selection import Programs
 from agent.runtime.oci.spawner import Spawner
 from agent.runtime.runtime import AdoptedContainer, Bundle, ExecSpec, Exit, Stats

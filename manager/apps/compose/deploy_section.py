@@ -6,13 +6,7 @@ from manager.apps.compose.element import Element
 from shoal.model.apps.one_shot import job_mode
 from shoal.model.defaults import Mode
 from shoal.model.formats.numbers import parse_integer
-from shoal.model.spec.service import (
-    Global,
-    GlobalJob,
-    Replicated,
-    ServiceMode,
-    UpdateConfig,
-)
+from shoal.model.spec.service import Global, GlobalJob, Replicated, ServiceMode, UpdateConfig
 from shoal.model.spec.task import (
     DiscreteResource,
     GenericResource,

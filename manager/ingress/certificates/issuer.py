@@ -16,9 +16,7 @@ from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Change, Create
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.certificates import (
-    IngressCA,
-)
+from shoal.model.ingress.certificates import IngressCA
 
 PARALLEL_ORDERS = 4
 _BATCH = 20  # changes in a transaction; a certificate may have 64 KiB

@@ -35,11 +35,7 @@ from manager.serving import awaits_successor
 from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
-from shoal.model.defaults import (
-    UpdateRule,
-    is_job,
-    longest_stop_time,
-)
+from shoal.model.defaults import UpdateRule, is_job, longest_stop_time
 from shoal.model.ids import ConfigID, IdSource, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import EPOCH, Service, Task, UpdatedSlot, UpdateProgress, UpdateStatus
 from shoal.model.spec.network import HOST_NETWORK

@@ -12,11 +12,7 @@ from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import Progress
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressSpec, IngressStatus
-from shoal.model.ingress.certificates import (
-    CertificateState,
-    CertificateStatus,
-    Source,
-)
+from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import certificate_names, urls_of
 from shoal.model.spec.service import ServiceSpec

@@ -8,12 +8,7 @@ from aiohttp import web
 
 from shoal.common.engine_http.error_statuses import status_of
 from shoal.common.error_text import printable
-from shoal.model.errors import (
-    ClusterError,
-    InvalidArgument,
-    ResourceExhausted,
-    Unavailable,
-)
+from shoal.model.errors import ClusterError, InvalidArgument, ResourceExhausted, Unavailable
 
 
 def disk_full_error(error: Exception) -> ClusterError | None:

@@ -1,14 +1,7 @@
 """Convert IP addresses between text and numbers, and derive MAC addresses from them. Pure."""
 
 from functools import lru_cache
-from ipaddress import (
-    IPv4Address,
-    IPv4Network,
-    IPv6Address,
-    IPv6Network,
-    ip_address,
-    ip_network,
-)
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 
 AnyNetwork = IPv4Network | IPv6Network
 

@@ -24,11 +24,7 @@ from shoal.model.validate.macvlan_ipvlan import (
     parent_of,
     unknown_option,
 )
-from shoal.model.validate.network import (
-    check_ipam,
-    check_mtu,
-    check_name,
-)
+from shoal.model.validate.network import check_ipam, check_mtu, check_name
 from shoal.model.validate.spec_errors import ENGINE_WORDING
 
 BRIDGE_OPTION = "com.docker.network.bridge."

@@ -6,12 +6,7 @@ Called by `container`. `manager.control.references` checks that they exist.
 from collections.abc import Sequence
 
 from shoal.model.formats.numbers import parse_integer_in_range
-from shoal.model.spec.task import (
-    ConfigReference,
-    ContainerSpec,
-    ReferenceFile,
-    SecretReference,
-)
+from shoal.model.spec.task import ConfigReference, ContainerSpec, ReferenceFile, SecretReference
 from shoal.model.validate.spec_errors import invalid, unimplemented
 
 _CONTAINER = "TaskTemplate.ContainerSpec"
