@@ -26,10 +26,7 @@ _LEAST_FREE_RESERVES = 4
 
 
 async def keep_disk_reserve(directory: Path) -> float:
-    """Controller: renew the reserve for the database in etcd's `directory`.
-
-    Defragmentation creates a new file, which has no reserve at first.
-    """
+    """Controller: renew the disk reserve of etcd's database, which defragmentation drops."""
     await asyncio.to_thread(reserve, directory / _FILE)
     return CHECK_SECONDS
 

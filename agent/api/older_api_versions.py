@@ -23,11 +23,7 @@ _BUILTIN = ("bridge", "host", "none")
 
 
 def from_version(version: Version, request: ContainerCreate) -> ContainerCreate:
-    """Convert a request of an older API version to the newest one.
-
-    Raises:
-        InvalidArgument: it uses an option that its version does not have.
-    """
+    """Convert a request to the newest API; InvalidArgument for an option its version lacks."""
     health = request.healthcheck
     if version < (1, 44) and health is not None:
         health = replace(health, start_interval=0)

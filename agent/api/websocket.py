@@ -23,11 +23,7 @@ class Websocket:
 
     @classmethod
     async def open(cls, call: Call) -> Self:
-        """Accept the websocket.
-
-        Raises:
-            InvalidArgument: the request is not for a websocket.
-        """
+        """Accept the websocket; raise InvalidArgument for any other kind of request."""
         socket = web.WebSocketResponse(compress=False)
         if not socket.can_prepare(call.request).ok:
             raise InvalidArgument(
@@ -56,11 +52,7 @@ class Websocket:
             pass
 
     async def write(self, data: bytes) -> None:
-        """Send one message.
-
-        Raises:
-            ConnectionResetError: the client has disconnected.
-        """
+        """Send one message; raise ConnectionResetError if the client has disconnected."""
         if self._binary:
             await self._socket.send_bytes(data)
         else:

@@ -48,10 +48,7 @@ LocalState = Literal["pending", "active", "error"]
 
 
 class NodeView(msgspec.Struct, frozen=True, kw_only=True):
-    """This node's membership, as `docker info` shows it.
-
-    `manager` is the address of the manager that it has a session with; empty without one.
-    """
+    """This node's membership for `docker info`; `manager` is its session's address, or ""."""
 
     node_id: NodeID
     cluster_id: ClusterID

@@ -1,7 +1,4 @@
-"""Builds a `ClusterAgent` from this host's engine, images and network.
-
-The agent's `__main__` passes `make` to `agent.cluster.host_cluster`.
-"""
+"""Builds a `ClusterAgent` for `host_cluster` from this host's engine, images and network."""
 
 import random
 from collections.abc import Callable, Sequence

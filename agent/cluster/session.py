@@ -26,8 +26,7 @@ from shoal.model.volumes.locations import HostVolumes
 _log = structlog.get_logger(__name__)
 
 SILENT_HEARTBEATS = 2
-"""Managers acknowledge each heartbeat; the session ends after this many intervals of silence.
-"""
+"""The session ends after this many heartbeat intervals without a manager's acknowledgement."""
 
 
 class MessageStream(Protocol):

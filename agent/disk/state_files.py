@@ -165,10 +165,7 @@ def replace(file: Path, content: bytes) -> None:
 
 
 def empty(directory: Path) -> None:
-    """Make the directory empty, and create it if it is missing.
-
-    An existing one is reused, because a full disk may refuse to create another.
-    """
+    """Create or empty a directory. It is reused, since a full disk may refuse a new one."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     for entry in tuple(directory.iterdir()):
         if entry.is_dir() and not entry.is_symlink():

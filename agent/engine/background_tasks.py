@@ -102,10 +102,7 @@ class BackgroundTasks:
             _log.exception("background task of container failed", container=container.id)
 
     async def _watch_for_oom(self, container: Container) -> None:
-        """Record and publish an OOM kill.
-
-        The container may keep running if the killed process was not its first one.
-        """
+        """Record and publish an OOM kill; the container may survive it unless PID 1 died."""
         oom_file = container.bundle / conmon.OOM
         with self._watches.watch(container.bundle, inotify.CREATE) as changed:
             while not oom_file.exists():

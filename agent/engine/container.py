@@ -86,17 +86,11 @@ class Container:
         return {**config.labels, "image": config.image, "name": self.record.name}
 
     def change(self, **fields: Any) -> None:
-        """Update the record to reflect something that has already happened.
-
-        This works on a full disk too.
-        """
+        """Record something that has already happened; this works on a full disk too."""
         self._change(self._files.keep, fields)
 
     def change_on_disk(self, **fields: Any) -> None:
-        """Update the record at a user's request.
-
-        Raises OSError if it cannot be written.
-        """
+        """Update the record at a user's request; raise OSError if it cannot be written."""
         self._change(self._files.write, fields)
 
     def _change(self, save: Callable[[Path, bytes, Write], None], fields: Any) -> None:

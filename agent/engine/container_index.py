@@ -1,7 +1,4 @@
-"""The containers of this host by id and name.
-
-A name is reserved before the container is created, so that names stay unique.
-"""
+"""This host's containers by id and name. Names are reserved before creation to stay unique."""
 
 import random
 from collections.abc import Iterator
@@ -14,10 +11,7 @@ _NAME_ATTEMPTS = 6
 
 
 class Registry:
-    """All containers of this host.
-
-    Like Docker, it finds them by id, name or id prefix.
-    """
+    """All containers of this host, found by id, name or id prefix as in Docker."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -76,11 +70,7 @@ class Registry:
         return matches[0]
 
     def reserve(self, name: str, container_id: str) -> str:
-        """Reserve a name, or generate one if it is empty; return the name.
-
-        Raises:
-            Conflict: another container has the name.
-        """
+        """Reserve and return a name, generated if empty; raise Conflict if it is taken."""
         if not name:
             name = self._generated_name()
         name = names.check(name)

@@ -204,10 +204,7 @@ def _host_config(view: ContainerView) -> dict[str, Any]:
 
 
 def mounts(record: Record) -> list[dict[str, Any]]:
-    """Return the container's mounts.
-
-    A tmpfs is listed only if it was requested by `--mount`.
-    """
+    """Return the container's mounts, including a tmpfs only if it came from `--mount`."""
     in_memory = [
         {
             "Type": "tmpfs",

@@ -61,11 +61,7 @@ _SPECIAL_FIELDS = ("pids_limit", "restart_policy", *UnchangeableSettings.__struc
 
 
 def apply(host: HostConfig, update: ContainerUpdate) -> HostConfig:
-    """Return the container's host configuration after the update.
-
-    Raises:
-        Conflict: the update contradicts the container's settings.
-    """
+    """Return the updated host configuration; Conflict if the update contradicts it."""
     for conflicts, message in _conflicts(host, update):
         if conflicts:
             raise Conflict(message)
@@ -83,10 +79,7 @@ def apply(host: HostConfig, update: ContainerUpdate) -> HostConfig:
 
 
 def unchanged_warnings(update: ContainerUpdate) -> list[str]:
-    """Return a warning for each requested setting that cannot change.
-
-    Docker ignores them silently.
-    """
+    """Return a warning for each requested setting that cannot change (Docker gives none)."""
     return [
         f"{field.encode_name} is not changed: it can only be set when the container is created"
         for field in msgspec.structs.fields(UnchangeableSettings)

@@ -30,10 +30,7 @@ from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
 
 
 class Credentials:
-    """Registry credentials of tasks, as the managers sent them.
-
-    They are kept in memory only.
-    """
+    """Registry credentials of tasks, as the managers sent them; kept in memory only."""
 
     def __init__(self) -> None:
         self._of: dict[TaskID, str] = {}
@@ -84,10 +81,7 @@ class EngineControllers:
 
 
 class EngineController:
-    """Runs one task's container.
-
-    `agent.runtime.task_controller.Controller` specifies each method.
-    """
+    """Runs one task's container; implements `agent.runtime.task_controller.Controller`."""
 
     def __init__(
         self,

@@ -112,10 +112,7 @@ class EventBus:
     def publish_image(
         self, action: str, actor: str, name: str, labels: Mapping[str, str] | None = None
     ) -> None:
-        """Publish an image event.
-
-        `actor` is its id, or its reference for pull and push.
-        """
+        """Publish an image event; `actor` is its id, or its reference for pull and push."""
         self.publish("image", action, actor, {**(labels or {}), "name": name})
 
     def past(self) -> tuple[Event, ...]:

@@ -27,10 +27,7 @@ FILE_NAMES = ("hosts", "hostname", "resolv.conf")
 
 
 def directory(container: Container) -> Path:
-    """Return the directory of the container's files.
-
-    That is another container's if it uses that container's network namespace.
-    """
+    """Return the files directory of the container whose network namespace this one uses."""
     other = container.record.files_of
     return container.bundle.with_name(other) if other else container.bundle
 

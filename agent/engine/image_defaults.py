@@ -1,7 +1,4 @@
-"""Merge a container's requested configuration with the defaults of its image. Pure.
-
-The rules are Docker's (`merge` and `mergeAndVerifyConfig` of its daemon).
-"""
+"""Merges a container's configuration with its image's defaults, like Docker's `merge`. Pure."""
 
 from msgspec.structs import replace
 
@@ -17,11 +14,7 @@ def as_list(value: Command | str | None) -> Command | None:
 
 
 def merge(requested: ContainerConfig, image: ContainerConfig) -> ContainerConfig:
-    """Return the container's configuration.
-
-    Raises:
-        InvalidArgument: neither request nor image has a command.
-    """
+    """Return the merged configuration; InvalidArgument if neither part has a command."""
     merged = fill_missing(requested, image)
     if not command_line(merged):
         raise InvalidArgument("no command specified", field="Cmd")

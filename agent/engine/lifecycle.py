@@ -36,10 +36,7 @@ _ALREADY_ENDED = (Conflict, NotFound)
 
 
 class Lifecycle(TaskOwner):
-    """Manages the lifecycle of all containers, as an `async with` object.
-
-    Containers outlive it.
-    """
+    """An `async with` object that manages the lifecycle of all containers, which outlive it."""
 
     def __init__(
         self,
@@ -94,10 +91,7 @@ class Lifecycle(TaskOwner):
     async def stop(
         self, container: Container, seconds: int | None = None, signal: str = ""
     ) -> bool:
-        """Send the stop signal, then SIGKILL after the grace period.
-
-        Returns False if it is not running.
-        """
+        """Send the stop signal, then SIGKILL after the grace period; False if not running."""
         work = self._stop(container, seconds, signal)
         return await self._shielded(work, f"stop {container.id}")
 

@@ -119,10 +119,7 @@ class HostNetworks:
         return iter(sorted(self._user_networks.values(), key=lambda each: each.created_at))
 
     async def restore(self) -> None:
-        """Read the networks from disk and set them up.
-
-        Must run before containers are adopted.
-        """
+        """Read the networks from disk and set them up. Call before adopting containers."""
         for user_network in await asyncio.to_thread(_load, self._directory):
             self._user_networks[user_network.id] = user_network
         await self._apply()
@@ -160,11 +157,7 @@ class HostNetworks:
             raise AlreadyExists(f"network with name {name} already exists")
 
     async def create(self, spec: NetworkSpec) -> UserNetwork:
-        """Create a network.
-
-        Raises:
-            ClusterError: it cannot be created; the message says why.
-        """
+        """Create a network, or raise ClusterError with the reason."""
         spec = with_ipv6_option(spec)
         if spec.config_only:
             return await self._create_configuration(spec)
@@ -228,11 +221,7 @@ class HostNetworks:
         return RouteConflicts(requested).of((await self._networking.host_routes()).others)
 
     async def remove(self, network_id: str) -> None:
-        """Remove a network.
-
-        Raises:
-            PermissionDenied: containers use it, or it is predefined.
-        """
+        """Remove a network; PermissionDenied if containers use it or it is predefined."""
         for name, known in self._builtin.items():
             if known == network_id:
                 raise PermissionDenied(f"{name} is a pre-defined network and cannot be removed")
@@ -325,10 +314,7 @@ class HostNetworks:
 
 
 def _with_automatic_mtu(user_network: UserNetwork) -> LocalNetwork:
-    """Use the host's MTU for a bridge with no MTU option.
-
-    Its file keeps 1500 for old versions.
-    """
+    """Default a bridge's MTU to the host's. Its file keeps 1500 for old versions."""
     network = user_network.network
     is_automatic = network.has_bridge and not mtu_of(user_network.spec)
     return msgspec.structs.replace(network, mtu=0) if is_automatic else network

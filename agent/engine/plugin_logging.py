@@ -26,10 +26,7 @@ class PluginLogging:
         self._started: dict[str, LogStream] = {}
 
     async def start(self, container: Container) -> None:
-        """Let the plugin validate the options.
-
-        An unavailable plugin does not block the start.
-        """
+        """Let the plugin validate the options; if it is unavailable, start anyway."""
         stream = self._started[container.id] = self._stream(container)
         try:
             async with asyncio.timeout(_START_SECONDS):

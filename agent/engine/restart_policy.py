@@ -1,7 +1,4 @@
-"""Whether an exited container is restarted, and after what delay. Pure.
-
-Policies and delays are Docker's.
-"""
+"""Docker's restart policies: whether an exited container restarts, and its delay. Pure."""
 
 from datetime import timedelta
 

@@ -52,10 +52,7 @@ class SharedNamespaces:
         self._find = find
 
     def network_container(self, record: Record) -> Container | None:
-        """Return the container whose network namespace this one uses, if any.
-
-        It also uses that container's hostname and hosts file.
-        """
+        """Return the container whose network, hostname and hosts file this one uses, if any."""
         mode = record.host_config.network_mode
         if not mode.startswith(_CONTAINER):
             return None

@@ -17,11 +17,7 @@ from shoal.model.task_labels import SERVICE_NAME_LABEL
 
 
 def check_start(container: Container) -> None:
-    """Refuse to start a task's exited container: a task runs only once.
-
-    Raises:
-        Conflict: the container belongs to a task.
-    """
+    """Raise Conflict on starting a task's exited container: a task runs only once."""
     if container.record.owner and not (container.state.running or container.restarting_by_user):
         raise start_refused(container)
 
@@ -36,11 +32,7 @@ def start_refused(container: Container) -> Conflict:
 
 
 def check_restart_policy(container: Container, policy: RestartPolicy) -> None:
-    """Reject a restart policy: the container would run beside its replacement.
-
-    Raises:
-        Conflict: the container belongs to a task.
-    """
+    """Raise Conflict for a task's restart policy: it would run beside its replacement."""
     if container.record.owner and policy.name not in ("", "no"):
         owner, service = _owner(container)
         condition = "on-failure" if policy.name == "on-failure" else "any"
@@ -51,11 +43,7 @@ def check_restart_policy(container: Container, policy: RestartPolicy) -> None:
 
 
 def check_connect(container: Container, assignments: Assignments, network: str) -> None:
-    """Refuse to connect an ended task, or to reconnect a service network.
-
-    Raises:
-        PermissionDenied: the connection is not allowed.
-    """
+    """Raise PermissionDenied on connecting an ended task or reconnecting a service network."""
     record = container.record
     if not record.owner:
         return

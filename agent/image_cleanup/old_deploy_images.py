@@ -20,10 +20,7 @@ _log = structlog.get_logger(__name__)
 
 
 def is_built_by_deploy(image: Image) -> bool:
-    """Whether the image got the label from its own build, and did not inherit it.
-
-    A build's labels are its last steps.
-    """
+    """Whether the label is from the image's own build (its last steps), not inherited."""
     if (image.config.labels or {}).get(BUILT_BY_LABEL) != BUILT_BY_DEPLOY:
         return False
     steps = (entry.created_by or "" for entry in reversed(image.history))

@@ -280,10 +280,7 @@ class _ArchiveReader:
         return self._incoming_image(content, config, {})
 
     def _layer(self, path: str, diff_id: str) -> Descriptor:
-        """Return a layer's descriptor.
-
-        Uncompressed layers already in the store are not copied.
-        """
+        """Return a layer's descriptor, without copying an already stored uncompressed layer."""
         member = self._resolve(path)
         head = self._open(member).read(6)
         kind = documents.DOCKER_LAYER + (".gzip" if head.startswith(b"\x1f\x8b") else "")

@@ -175,10 +175,7 @@ class Catalog:
         return self.find_by_name(reference.full)
 
     def _find_by_digest(self, digest: str) -> ImageRecord | None:
-        """Find an image by manifest or index digest.
-
-        Locally built images have no digest reference.
-        """
+        """Find an image by manifest or index digest; local builds have no digest reference."""
         for record in self.visible():
             if digest in record.manifests or digest in record.indexes:
                 return record
@@ -249,11 +246,7 @@ def encode_catalog(catalog: Catalog) -> bytes:
 
 
 def decode_catalog(content: bytes) -> Catalog:
-    """Parse the catalog's file content.
-
-    Raises:
-        Internal: it is damaged, or of a newer format.
-    """
+    """Parse the catalog file; raise Internal if it is damaged or of a newer format."""
     try:
         file = msgspec.json.decode(content, type=_File)
     except msgspec.MsgspecError as error:
@@ -266,11 +259,7 @@ def decode_catalog(content: bytes) -> Catalog:
 
 
 def new_tag(text: str) -> Reference:
-    """Parse a name for an image.
-
-    Raises:
-        InvalidArgument: the name is invalid, has a digest, or looks like one.
-    """
+    """Parse an image name; InvalidArgument if it is invalid, or has or resembles a digest."""
     reference = parse_reference(text)
     if reference.digest is not None:
         raise InvalidArgument("refusing to create a tag with a digest reference")

@@ -156,11 +156,7 @@ class _Download:
         self._reported_at = monotonic()
 
     async def attempt(self) -> None:
-        """Download the rest of the file.
-
-        Raises:
-            Unavailable: another attempt may succeed.
-        """
+        """Download the rest of the file; raise Unavailable if another attempt may succeed."""
         offset = await asyncio.to_thread(self._present_size)
         try:
             with bulk_transfer():

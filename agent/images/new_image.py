@@ -133,10 +133,7 @@ class ImageMaker:
 def compose_config(
     draft: Draft, base_config: Mapping[str, Any], diff_ids: list[str], now: str
 ) -> dict[str, Any]:
-    """Return the new image's configuration document.
-
-    `base_config` is the base's configuration document, or the platform if there is no base.
-    """
+    """Return a new image's configuration from `base_config`: the base's, or just a platform."""
     step = {
         "created": now,
         "created_by": draft.created_by,

@@ -24,11 +24,7 @@ class ClusterImages(Protocol):
     """Image queries to this host's cluster."""
 
     async def last_copies(self, digests: Collection[str]) -> LastCopies:
-        """Return the images that services need and only this host has.
-
-        Raises:
-            Unavailable: no manager responds.
-        """
+        """Return needed images that only this host has; Unavailable if no manager responds."""
         ...
 
     async def needed_digests(self, digests: Collection[str]) -> set[str]:

@@ -17,10 +17,7 @@ async def run_with_progress(
     work: Callable[[Callable[[Progress], None]], Coroutine[None, None, T]],
     report: Callable[[Progress], Coroutine[None, None, None]],
 ) -> T:
-    """Run `work` and pass each of its progress steps to `report`, in order.
-
-    Returns or raises only after all steps were passed on.
-    """
+    """Run `work`, passing all its progress steps to `report` in order before finishing."""
     steps: asyncio.Queue[Progress | None] = asyncio.Queue()
 
     async def report_all() -> None:

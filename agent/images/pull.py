@@ -188,11 +188,7 @@ class Pull:
         self.open_with: _OpenWith = lambda _: nullcontext(repository)
 
     async def resolve(self, wanted: Platform) -> PullTarget:
-        """Find the manifest for a platform, and check that the trust policy accepts it.
-
-        Raises:
-            PermissionDenied: the trust policy rejects it.
-        """
+        """Find a platform's manifest; raise PermissionDenied if the trust policy rejects it."""
         await self._check.begin()
         target = await self._find_manifest(wanted)
         is_plugin = target.manifest.config.media_type == documents.PLUGIN_CONFIG

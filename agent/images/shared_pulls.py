@@ -42,11 +42,7 @@ class GrowingFile:
         self._changed = asyncio.Event()
 
     async def chunks(self, offset: int, size: int) -> AsyncIterator[bytes]:
-        """Yield the content from `offset` up to the final `size`.
-
-        Raises:
-            Unavailable: the download ended early.
-        """
+        """Yield the content from `offset` to `size`; Unavailable if the download ends early."""
         file = await self._open()
         try:
             while offset < size:

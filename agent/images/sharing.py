@@ -1,7 +1,4 @@
-"""Determines which images this node offers to other nodes, and their blobs.
-
-`read_access` decides who may read them.
-"""
+"""The images and blobs that this node offers to others; `read_access` decides who may read."""
 
 import asyncio
 import contextlib

@@ -1,7 +1,4 @@
-"""Exports one image from the store in a given format, as files or as an archive.
-
-The archive may contain tags that the store does not have.
-"""
+"""Exports one image in a given format, as files or an archive, with tags the store may lack."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence

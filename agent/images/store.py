@@ -249,10 +249,7 @@ class ImageStore:
                     await self._delete(record)
 
     async def layers(self, image_id: str) -> tuple[Path, ...]:
-        """Return the lower directories for an overlay, topmost first, unpacked if necessary.
-
-        The caller must have acquired the image.
-        """
+        """Unpack an acquired image if needed; return its overlay directories, topmost first."""
         record = self._catalog.records.get(image_id)
         if record is None:
             raise NotFound(f"No such image: {image_id}")

@@ -17,10 +17,7 @@ _CHUNK = 1 << 18
 
 
 def is_zstd(head: bytes) -> bool:
-    """Whether a stream with this beginning is compressed with zstd.
-
-    It may begin with a skippable frame, as the output of pzstd does.
-    """
+    """Whether a stream starts as zstd, possibly with a skippable frame as pzstd writes."""
     is_skippable = head[1:4] == _SKIPPABLE_MAGIC and head[0] >> 4 == 5
     return head.startswith(_MAGIC) or is_skippable
 

@@ -14,11 +14,7 @@ PACKAGE_DIRECTORY = "/usr/local/lib/shoal-traefik"
 
 
 def find_program(source: str) -> Path | None:
-    """Return the binary to run; None if Traefik comes from an image.
-
-    Raises:
-        FailedPrecondition: the source names a binary that this host does not have.
-    """
+    """Return Traefik's binary, or None for an image; FailedPrecondition if it is missing."""
     if source == AUTO:
         return _of_package() or _on_path()
     if source == PYPI:

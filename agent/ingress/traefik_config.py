@@ -60,10 +60,7 @@ class Configuration(msgspec.Struct, frozen=True):
 
 
 def flags_with(arguments: Sequence[str]) -> tuple[str, ...]:
-    """Merge the user's flags into the defaults, overriding by name or by group.
-
-    The groups are the metrics flags and the client timeouts.
-    """
+    """Merge user flags into the defaults, overriding by name or group (metrics, timeouts)."""
     given = {argument.partition("=")[0].lower() for argument in arguments}
     flags: tuple[str, ...] = FLAGS
     if not any(_METRICS in name for name in given):

@@ -69,11 +69,7 @@ class AddressPools:
     def set_gateway_network(
         self, gateway_network: GatewayNetwork | None, endpoints: Iterable[Endpoint]
     ) -> None:
-        """Set the subnet for tasks.
-
-        Raises:
-            FailedPrecondition: tasks are attached to the old one.
-        """
+        """Set the subnet for tasks; FailedPrecondition if any are attached to the old one."""
         self._prefix6 = (
             gateway_network.prefix6 if gateway_network is not None and self._ipv6 else ""
         )

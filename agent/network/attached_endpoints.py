@@ -41,11 +41,7 @@ class AttachedEndpoints:
         return tuple(self._endpoints.values())
 
     def get(self, container: str) -> Endpoint:
-        """Return a container's endpoint.
-
-        Raises:
-            NotFound: it is not attached.
-        """
+        """Return a container's endpoint; raise NotFound if it is not attached."""
         endpoint = self._endpoints.get(container)
         if endpoint is None:
             raise NotFound(f"container {container} is attached to no network")
@@ -87,11 +83,7 @@ class AttachedEndpoints:
         return True
 
     def add(self, container: str, name_servers: Sequence[str]) -> None:
-        """Add a container without networks.
-
-        Raises:
-            AlreadyExists: it is already attached.
-        """
+        """Add a container without networks; raise AlreadyExists if it is already attached."""
         if container in self._endpoints:
             raise AlreadyExists(f"container {container} is already attached to a network")
         self._endpoints[container] = Endpoint(
@@ -204,11 +196,7 @@ def _takes_default_route(endpoint: Endpoint, priority: int) -> bool:
 
 
 def _free_name(endpoint: Endpoint, attachment: Attachment) -> str:
-    """Return the interface's name in the container.
-
-    Raises:
-        AlreadyExists: another interface has the requested name.
-    """
+    """Return the interface's name in the container; AlreadyExists if the name is taken."""
     used = {interface.name for interface in endpoint.interfaces}
     if attachment.interface in used:
         raise AlreadyExists(

@@ -183,10 +183,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def own_addresses(self) -> tuple[str, ...]:
-        """Return the addresses that the container's hostname resolves to.
-
-        Those on the gateway network only count if it has no other network.
-        """
+        """Return the hostname's IP addresses; the gateway network's only as a last resort."""
         others = [interface for interface in self.interfaces if interface.network != GWBRIDGE]
         found = (a for i in others or self.interfaces for a in (i.ipv4, i.ipv6))
         return tuple(address for address in found if address)

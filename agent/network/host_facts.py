@@ -43,10 +43,7 @@ def read_host_facts(
 
 
 def _default_route_mtu() -> int:
-    """Return the default route's MTU, honoring policy routing; 0 without one.
-
-    No packet is sent.
-    """
+    """Return the default route's MTU or 0, honoring policy routing. Sends no packet."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         if probe.connect_ex((_ANY_OUTSIDE_ADDRESS, 9)):
             return 0

@@ -201,11 +201,7 @@ class HostNetwork:
         return await self._call(self._require_started().publish, container, ports)
 
     async def disconnect(self, container: str, netns: str, network: str) -> Endpoint:
-        """Remove a running container from a network.
-
-        Raises:
-            NotFound: it is not attached, or not on that network.
-        """
+        """Remove a running container from a network; raise NotFound if it is not on it."""
         endpoint = await self._call(
             self._require_started().disconnect, container, netns, network
         )
@@ -241,11 +237,7 @@ class HostNetwork:
         await self._call(self._require_started().set_local_networks, tuple(networks))
 
     async def probe(self, network: LocalNetwork) -> None:
-        """Check whether the kernel can create such a network.
-
-        Raises:
-            InvalidArgument, Unimplemented, Conflict: it cannot; the message says why.
-        """
+        """Raise InvalidArgument, Unimplemented or Conflict if the kernel cannot create it."""
         await self._call(self._require_started().probe, network)
 
     async def host_routes(self) -> HostRoutes:

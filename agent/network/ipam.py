@@ -63,11 +63,7 @@ class AddressPool:
         return in_range and address not in self._taken and address not in self._reserved
 
     def allocate(self, owner: str, preferred: Iterable[Address] = ()) -> Address:
-        """Return a preferred address if it is free, else the next free one.
-
-        Raises:
-            ResourceExhausted: all are in use.
-        """
+        """Return a free address, a preferred one if possible; ResourceExhausted if none is."""
         if not self.has_free_address:
             raise ResourceExhausted(
                 f"no free address in {self.subnet}: all {self._size} are in use on this host"

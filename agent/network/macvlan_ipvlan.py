@@ -21,11 +21,7 @@ _NO_SUCH_KIND = (errno.EOPNOTSUPP, errno.ENODEV, errno.EAFNOSUPPORT)
 def child_device(
     network: LocalNetwork, links: Mapping[str, rt.Link]
 ) -> link_requests.ChildDevice:
-    """Describe a container's interface on such a network.
-
-    Raises:
-        FailedPrecondition: the host has no such parent link (any more).
-    """
+    """Describe a container's interface; FailedPrecondition if the parent link is missing."""
     parent = links.get(network.parent)
     if parent is None:
         raise FailedPrecondition(
@@ -68,11 +64,7 @@ def probe(
 def _links_with(
     channel: Channel, links: Mapping[str, rt.Link], vlan: Vlan
 ) -> Mapping[str, rt.Link]:
-    """Return the links together with a VLAN that was just created.
-
-    Raises:
-        Unimplemented: the kernel has no VLANs.
-    """
+    """Return the links plus a newly created VLAN; Unimplemented if the kernel has no VLANs."""
     try:
         return {**links, vlan.name: rt.parse_link(channel.get(*rt.link_named(vlan.name)))}
     except OSError as error:

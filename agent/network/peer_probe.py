@@ -80,10 +80,7 @@ class PeerProbe:
 
 
 def neighbours(network: GatewayNetwork) -> Sequence[Peer]:
-    """Return the peers to probe: in a large cluster, this host's neighbours on a ring.
-
-    The relation is symmetric.
-    """
+    """Return the peers to probe, symmetrically: in a large cluster, neighbours on a ring."""
     others = (peer for peer in network.peers if peer.subnet != network.subnet)
     ring = sorted(others, key=lambda peer: (peer.subnet < network.subnet, peer.subnet))
     return ring if len(ring) <= 2 * _NEIGHBOURS else ring[:_NEIGHBOURS] + ring[-_NEIGHBOURS:]

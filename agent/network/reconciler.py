@@ -95,10 +95,7 @@ class NetworkReconciler:
         return (*self._events.filenos(), self.port_publisher.freed_ports.fileno())
 
     def adopt_if_clean(self) -> None:
-        """Create the network on a clean host.
-
-        If leftovers exist, change nothing until `adopt`.
-        """
+        """Create the network on a clean host; with leftovers, change nothing until `adopt`."""
         if self._adopted:
             self.repair()
             return

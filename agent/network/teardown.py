@@ -1,7 +1,4 @@
-"""Removes a stopped host's network devices and firewall rules.
-
-`shoal uninstall` runs this module with the prefix of the host's links.
-"""
+"""Removes a stopped host's devices and firewall rules by link prefix, for `shoal uninstall`."""
 
 import asyncio
 import sys

@@ -54,11 +54,7 @@ def encode(line: LogLine) -> bytes:
 
 
 class LogStream:
-    """A log stream that can be restarted after a failure.
-
-    Attributes:
-        delivered: how many bytes of the last `send` the plugin has read.
-    """
+    """A restartable log stream; `delivered` counts the last `send`'s bytes the plugin read."""
 
     def __init__(
         self, registry: PluginRegistry, driver: str, info: Mapping[str, object]

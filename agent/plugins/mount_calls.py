@@ -38,10 +38,7 @@ def make_read_only(mountpoint: Path) -> None:
 
 
 def mount_in_container(source: Path, pid: int, destination: Path) -> None:
-    """Bind `source` over a path in a running container.
-
-    The calling process remains in the container's namespace.
-    """
+    """Bind `source` over a path in a running container, and stay in its namespace."""
     clone = libc.clone_mount(source)
     with open(f"/proc/{pid}/ns/mnt") as namespace:
         libc.setns(namespace.fileno(), libc.CLONE_NEWNS)

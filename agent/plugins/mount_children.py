@@ -62,10 +62,7 @@ class MountChildren(TaskOwner):
             raise InvalidArgument(message, field="HostConfig.Mounts")
 
     async def exists(self, path: str) -> bool:
-        """Whether a path exists.
-
-        Raises `OSError` if the mount fails, `Unavailable` if it hangs.
-        """
+        """Whether a path exists; `OSError` if the mount fails, `Unavailable` if it hangs."""
         try:
             await self._run_on(path, "stat", "--dereference")
         except (FileNotFoundError, NotADirectoryError):

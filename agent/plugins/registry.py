@@ -37,10 +37,7 @@ class PluginRegistry:
         self.installed: dict[str, Installed] = {}
 
     def names(self, kind: str) -> list[str]:
-        """Return the enabled plugins of a kind.
-
-        One not yet activated counts as a volume plugin.
-        """
+        """Return the enabled plugins of a kind; unactivated ones count as volume plugins."""
         managed = self.installed.values()
         return [
             installed.plugin.name

@@ -46,10 +46,7 @@ class Reply(NamedTuple):
 
 
 class _History:
-    """One plugin's known volumes and latencies.
-
-    These are per call, so a slow List does not affect Get.
-    """
+    """A plugin's known volumes, and latencies per call so a slow List does not affect Get."""
 
     def __init__(self) -> None:
         self.volumes: _Volumes = {}

@@ -177,10 +177,7 @@ class Runtime(Protocol):
     """
 
     async def create(self, bundle: Bundle) -> int:
-        """Create the container without starting it; return its init's pid.
-
-        If it fails, nothing of the container remains.
-        """
+        """Create an unstarted container and return its init's pid; a failure leaves nothing."""
         ...
 
     async def start(self, container: str) -> datetime:

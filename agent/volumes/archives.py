@@ -31,10 +31,7 @@ async def pack(directory: Path, write: Callable[[bytes], Awaitable[None]]) -> No
 
 
 async def unpack(archive: AsyncIterable[bytes], directory: Path) -> None:
-    """Extract an archive durably.
-
-    The directory must be empty, so that no entry can escape it.
-    """
+    """Extract an archive durably into a directory, which must be empty so no entry escapes."""
     async with _tar(directory, ("--extract", "--same-permissions"), (0,)) as tar:
         assert tar.stdin is not None  # noqa: S101 - it was asked for
         # If tar fails, drain the input: the sender reads the error only after sending

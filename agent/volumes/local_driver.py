@@ -179,11 +179,7 @@ class Volumes:
             self._changes += 1
 
     def get(self, name: str) -> Volume:
-        """Return a volume by name.
-
-        Raises:
-            NotFound: there is none.
-        """
+        """Return a volume by name, or raise NotFound."""
         volume = self._volumes.get(name)
         if volume is None:
             raise NotFound(f"get {name}: no such volume")
@@ -248,11 +244,7 @@ class Volumes:
         return volume
 
     def mount(self, volume: Volume) -> None:
-        """Mount the device or share in the volume's options, unless already mounted.
-
-        Raises:
-            InvalidArgument: mount(8) failed.
-        """
+        """Mount the volume's device or share if needed; InvalidArgument if that fails."""
         if not is_mounted(Path(volume.mountpoint)):
             sources.mount(volume.name, volume.options, Path(volume.mountpoint))
 

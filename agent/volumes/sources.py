@@ -43,8 +43,7 @@ _FLAGS = {
 _SERVER = re.compile(r"(?:(?P<share>//)(?:[^/@]*@)?)?(?P<host>\[[^\]]+\]|[^:/]+)(?=[:/])")
 _UNSAFE = re.compile(r"[\s\\#]")
 _MOUNT_SECONDS = MOUNT_SECONDS - 10
-"""A server may need to spin up its disks, but mount(8) must exit before its caller times out.
-"""
+"""Long enough for a server to spin up its disks, but shorter than the caller's timeout."""
 
 Resolve = Callable[[str], str]
 """Returns the address of a host name."""
@@ -103,11 +102,7 @@ def source_of(
 
 
 def mount(volume: str, options: Mapping[str, str], mountpoint: Path) -> None:
-    """Mount a volume's source at `mountpoint`.
-
-    Raises:
-        InvalidArgument: the mount failed; the error has the command and the reason.
-    """
+    """Mount a volume's source, or raise InvalidArgument with the command and the reason."""
     try:
         source = source_of(options, address_of)
     except OSError as error:

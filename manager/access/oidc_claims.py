@@ -8,9 +8,7 @@ from shoal.model.errors import PermissionDenied
 Claims = dict[str, Any]
 
 _VERIFICATION_CLAIMS = ("email_verified", "xms_edov")
-"""Microsoft Entra ID sends only the second, which means that the email domain's owner is
-verified.
-"""
+"""Microsoft Entra ID sends only the second: the owner of the email domain is verified."""
 
 
 def with_user_info(claims: Claims, info: Claims) -> Claims:

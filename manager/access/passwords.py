@@ -29,10 +29,7 @@ class Passwords:
             return await asyncio.to_thread(_hash, password)
 
     async def matches(self, password: str, hashed: bytes) -> bool:
-        """Verify a password.
-
-        It takes as long without a hash, so timing does not reveal which users exist.
-        """
+        """Verify a password; as slow without a hash, so timing does not reveal who exists."""
         async with self._turn:
             return await asyncio.to_thread(_matches, password, hashed)
 

@@ -34,10 +34,7 @@ from shoal.common.engine_http.router import Router
 
 
 def cluster_api(backend: Backend) -> Router:
-    """Return all routes.
-
-    Call it once per manager: it starts recording the events that `/events` can replay.
-    """
+    """Return all routes and start recording events for `/events`. Call once per manager."""
     router = Router()
     router.bind_all(
         LogHandlers(backend),

@@ -68,10 +68,7 @@ class Backend:
         return True
 
     async def read(self, call: Call) -> Operations:
-        """Return the operations once memory is up to date with the store.
-
-        With the header `X-Shoal-Read: local`, return them at once.
-        """
+        """Return the operations once memory is current; at once with `X-Shoal-Read: local`."""
         if call.request.headers.get(LOCAL_READ, "").lower() != "local":
             await self.operations.barrier.wait()
         return self.operations

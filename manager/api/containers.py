@@ -129,10 +129,7 @@ class ContainerHandlers:
 
 
 def container_node(memory: Memory, name_or_id: str) -> NodeID | None:
-    """Return the node that runs the task with this container, or None.
-
-    The container is given by id, unique id prefix, or name.
-    """
+    """Return the node of a task's container, given by id, unique id prefix or name; or None."""
     wanted = name_or_id.removeprefix("/")
     found: set[NodeID] = set()
     for task in memory.tasks():

@@ -207,10 +207,7 @@ class LogCollector:
 
 
 class TaskLogReader:
-    """Reads one task's log.
-
-    It tracks its position, so that it can resume after a broken connection.
-    """
+    """Reads one task's log, tracking its position to resume after a broken connection."""
 
     def __init__(self, options: LogOptions, task: Task, node: NodeID, container: str) -> None:
         self._options = options

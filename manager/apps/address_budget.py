@@ -35,10 +35,7 @@ class AddressBudget:
             self.reserve(step)
 
     def allows(self, step: ServiceStep) -> bool:
-        """Whether the step may start.
-
-        The first on a network always may, even if it then fails.
-        """
+        """Whether the step may start; a network's first always may, even if it then fails."""
         if not _is_rolling_update(step):
             return True
         needed = self._extra_tasks(step)

@@ -39,10 +39,7 @@ class PlannedAddresses(msgspec.Struct, frozen=True):
 
 
 def plan_addresses(view: View, target: Target, now: datetime) -> PlannedAddresses:
-    """Plan the app's addresses.
-
-    `view` has the deploy's networks and the services from before it.
-    """
+    """Plan the app's addresses; `view` has the deploy's networks but the earlier services."""
     if not target.app.name:  # an edit of a service of no app
         return PlannedAddresses()
     stored = view.keyed(AddressPlan, target.app.name)

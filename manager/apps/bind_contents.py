@@ -80,10 +80,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def images(self) -> Images:
-        """The images to mount.
-
-        In a plan, content not yet uploaded gets a placeholder digest.
-        """
+        """The images to mount; in a plan, content not yet uploaded has a placeholder digest."""
         current, volume = self.current or Images(), self.wanted_volume
         if self.tracked is None and volume is not None and (self.keeps_data or volume.is_file):
             return current

@@ -237,10 +237,7 @@ class Deployer:
 
 
 def _state_of(view: View, target: Target) -> tuple[object, ...]:
-    """Return the state that a plan depends on.
-
-    The rest is rechecked with each service's write.
-    """
+    """Return the state that a plan depends on; each service's write rechecks the rest."""
     app = target.app
     names = {network.name for network in app.networks} | {
         payload.name for payload in app.secrets + app.configs

@@ -31,9 +31,7 @@ from shoal.model.states import TaskState
 
 MAX_TASKS = 5000
 _UPDATE_STEPS = 20
-"""Longer rolling updates are simulated in larger steps, because each step reads all their
-tasks.
-"""
+"""Longer rolling updates are simulated in larger steps, since each step reads all tasks."""
 _MAX_PASSES = 10 * _UPDATE_STEPS
 _ROWS = tuple(row for row in TABLE if row.decide is not node_health.decide)
 

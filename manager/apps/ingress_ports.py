@@ -152,10 +152,7 @@ def _has_domain(view: View, name: str) -> bool:
 
 
 def _clashes_with_apps(spec: ServiceSpec, holders: list[ServiceSpec]) -> Iterator[str]:
-    """Yield port conflicts with other apps.
-
-    Two host-mode ports do not conflict: their tasks run on different nodes.
-    """
+    """Yield port conflicts with other apps. Two host-mode ports just use different nodes."""
     for holder in holders:
         shared = [
             own

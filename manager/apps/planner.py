@@ -359,10 +359,7 @@ class Planner:
         )
 
     def _plan_version(self) -> None:
-        """Add the version unless it is already the latest.
-
-        This supersedes unfinished deploys.
-        """
+        """Add the version, superseding unfinished deploys, unless it is already the latest."""
         app, draft = self._target.app.name, self._draft
         if (unstored := versions.unstored_version(self._view, app)) is not None:
             self._apply(*versions.adding(draft, unstored))

@@ -42,9 +42,7 @@ PORT_WAITS = {
     ClosedPort.OTHER_ADDRESS: timedelta(seconds=15),
     ClosedPort.OTHER_PORT: timedelta(minutes=2),
 }
-"""Timeouts for a routed port. A program that does not listen at all has until the update's
-deadline.
-"""
+"""Timeouts for a routed port; a program that is not listening has until the update deadline."""
 HOOK_WAIT = timedelta(minutes=10)
 """Added to the update's deadline. Unlike a health check, a hook has no timeout of its own."""
 

@@ -33,10 +33,7 @@ _PLAIN = DriverConfig()
 
 
 class Mismatch(NamedTuple):
-    """A mismatch message.
-
-    `is_new`: the stored service does not declare the volume this way yet.
-    """
+    """A mismatch message; `is_new` if the stored service does not yet declare the volume so."""
 
     sentence: str
     is_new: bool

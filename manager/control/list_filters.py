@@ -136,10 +136,7 @@ def _task_settings(spec: ServiceSpec) -> object:
 
 
 def list_nodes(view: View, filters: Filters) -> list[Node]:
-    """Return the nodes that match.
-
-    `node.label` filters by labels of the node, `label` by labels of its engine.
-    """
+    """Return matching nodes; `node.label` filters by node labels, `label` by engine labels."""
     if not filters:
         return list(view.nodes())
     filters = filters.in_lower_case("membership", "role")

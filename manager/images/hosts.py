@@ -119,10 +119,7 @@ class ImageHosts:
         return not nodes_without_image_sharing(self._view)
 
     def keepers(self) -> list[Node]:
-        """Return the nodes that can hold replicas, in order of preference.
-
-        Includes workers if there are too few managers.
-        """
+        """Return nodes that can hold replicas, best first; workers too if managers are few."""
         able = [n for n in self._view.nodes() if n.state is NodeState.READY and n.shares_images]
         managers = [node for node in able if not _is_worker(node)]
         if len(managers) >= COPIES:

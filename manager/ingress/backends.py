@@ -65,10 +65,7 @@ def servers_of(view: View, service: Service, backend: str, options: Options) -> 
 def _as_started(
     service: Service, task: Task, backend: str, server: Options
 ) -> tuple[ServiceSpec, Options]:
-    """Return the spec and options that define a task's backend port.
-
-    An outdated task keeps its old port.
-    """
+    """Return the spec and options for a task's backend port; an outdated task keeps its own."""
     made_from, wanted = (
         comparable_template(task.service_spec),
         comparable_template(service.spec),

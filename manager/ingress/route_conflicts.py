@@ -54,10 +54,7 @@ def _app(service: Service) -> str:
 
 
 def _overlaps(rule: Rule, app: str, others: Sequence[Routed]) -> Iterator[Conflict]:
-    """Yield domain overlaps.
-
-    The routing table excludes other apps' domains, but not those of the same app.
-    """
+    """Yield domain overlaps: the routing table excludes only other apps' domains."""
     for service, routes in others:
         same_app = _app(service) == app
         for host in routes.hosts:

@@ -123,10 +123,7 @@ def removal_refusal(
 
 
 class EtcdMembership:
-    """Adds, promotes and removes etcd members, on an existing member.
-
-    Implements `MemberAPI`.
-    """
+    """Implements `MemberAPI` on an existing member: adds, promotes and removes etcd members."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv

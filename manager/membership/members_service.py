@@ -44,10 +44,7 @@ _log = structlog.get_logger(__name__)
 
 
 def is_abandoned(member: Member, nodes: Iterable[Node]) -> bool:
-    """Whether a learner's node was demoted or removed.
-
-    A learner has no name until it starts.
-    """
+    """Whether a learner, which has no name until it starts, is of a demoted or removed node."""
     addresses = {urlsplit(url).hostname for url in member.peer_urls}
     roles = {
         node.spec.role

@@ -35,11 +35,7 @@ PROBE_EARLY = timedelta(seconds=1)
 
 
 class RestartGrace:
-    """Probes the hosts of nodes that lost their session.
-
-    Args:
-        is_host_up: whether a host responds to a connection to its agent's port.
-    """
+    """Probes the agent port (`is_host_up`) of nodes that lost their session."""
 
     def __init__(self, memory: Memory, commit: Commit, clock: Clock, is_host_up: Probe) -> None:
         self._memory = memory

@@ -29,8 +29,7 @@ from shoal.model.ingress.certificates import CertificateStatus
 _MANY_SUSPECTS = 50
 _QUORUM_SECONDS = 1.5
 _USAGE_SECONDS, _INGRESS_USAGE_SECONDS = 30.0, 10.0
-"""Minimum intervals at which `current` queries the nodes; routes fail faster than disks fill.
-"""
+"""Minimum intervals between node queries by `current`; routes fail faster than disks fill."""
 _INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
 
 

@@ -121,10 +121,7 @@ def join_task(
     version: int,
     guard: int,
 ) -> Task:
-    """Combine the records of a task.
-
-    Of the two statuses, the one with the later state wins; on a tie, the agent's.
-    """
+    """Combine a task's records; the status with the later state wins, on a tie the agent's."""
     status = record.status
     if report is not None and report.state >= status.state:
         status = report

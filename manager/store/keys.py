@@ -127,10 +127,7 @@ def entry_key(log: str, time: datetime, unique: str) -> bytes:
 
 
 def reference_prefix(kind: str, identity: str) -> str:
-    """Return the prefix of the `ref/` keys that point to an object.
-
-    The object can be deleted only while there are none.
-    """
+    """Return the prefix of the `ref/` keys that point to an object and block its deletion."""
     return f"{ROOT}ref/{kind}/{identity}/"
 
 

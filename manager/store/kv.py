@@ -365,10 +365,7 @@ class KV(Protocol):
         ...
 
     async def disarm(self, member: int) -> None:
-        """Clear a member's NOSPACE alarm. Idempotent.
-
-        If the store is still full, the next write raises the alarm again.
-        """
+        """Clear a member's NOSPACE alarm until the next write to a full store. Idempotent."""
         ...
 
     async def move_leader(self, member: int) -> None:

@@ -1,7 +1,4 @@
-"""The only place that reads the system clock.
-
-Code that does I/O takes a `Clock`; pure code takes the time as an argument (`now`).
-"""
+"""The only reader of the system clock. I/O code takes a `Clock`; pure code takes `now`."""
 
 import asyncio
 import time

@@ -1,7 +1,4 @@
-"""Stored records for alerts. Pure.
-
-Kinds and severities are plain strings, so that a manager can read those of a later version.
-"""
+"""Stored alert records. Kinds and severities are strings, for forward compatibility. Pure."""
 
 from collections.abc import Mapping
 from datetime import datetime

@@ -3,8 +3,7 @@
 import msgspec
 
 MAX_STEPS = 2000
-"""How many of its newest steps a node reports. Seven managers' steps fit in one gRPC message.
-"""
+"""How many of its newest steps a node reports, so that seven managers' fit one gRPC message."""
 
 
 class BuiltStep(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):

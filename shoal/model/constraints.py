@@ -23,10 +23,7 @@ _NO_DESCRIPTION = NodeDescription()
 
 
 class Constraint(msgspec.Struct, frozen=True):
-    """A parsed constraint.
-
-    `text` is what the user wrote, without spaces around the operator.
-    """
+    """A parsed constraint; `text` is the user's input without spaces around the operator."""
 
     key: str
     equal: bool
@@ -94,10 +91,7 @@ def first_unmet(constraints: Iterable[Constraint], node: Node) -> Constraint | N
 
 
 def without_constraints(template: TaskSpec) -> TaskSpec:
-    """Return a task template without its constraints.
-
-    If two templates are equal after this, they differ in constraints only.
-    """
+    """Return a task template without its constraints, to compare the rest."""
     placement = template.placement if template.placement is not None else Placement()
     bare = msgspec.structs.replace(placement, constraints=())
     return msgspec.structs.replace(template, placement=bare)

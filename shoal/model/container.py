@@ -66,20 +66,14 @@ class ContainerConfig(EngineJSON, frozen=True, kw_only=True):
 
 
 class PortBinding(EngineJSON, frozen=True, kw_only=True):
-    """The host address and port that a container port is published on.
-
-    An empty port or "0" asks for a free one.
-    """
+    """The host address and port of a published port; an empty port or "0" picks a free one."""
 
     host_ip: str = field(name="HostIp", default_factory=str)
     host_port: str = always("")
 
 
 class RestartPolicy(EngineJSON, frozen=True, kw_only=True):
-    """`no`, `always`, `unless-stopped` or `on-failure`.
-
-    `maximum_retry_count` is for `on-failure`; 0 means no limit.
-    """
+    """`no`, `always`, `unless-stopped`, or `on-failure` up to a retry count (0: no limit)."""
 
     name: str = always("")
     maximum_retry_count: int = always(0)
@@ -150,10 +144,7 @@ class DriverConfig(EngineJSON, frozen=True, kw_only=True):
 
 
 class VolumeOptions(EngineJSON, frozen=True, kw_only=True):
-    """Options of a volume mount.
-
-    Labels and driver apply only if the mount creates the volume.
-    """
+    """Options of a volume mount; labels and driver apply only if it creates the volume."""
 
     no_copy: bool = False
     labels: Mapping[str, str] = field(default_factory=dict)

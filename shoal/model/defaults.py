@@ -33,10 +33,7 @@ DEFAULT_STOP_GRACE = timedelta(seconds=10)
 HOLD_SECONDS = 30.0
 """How long a request waits for a service whose only task is being replaced."""
 DRAIN_FRACTION = 0.5
-"""The fraction of its grace period for which a stopping task may drain open connections.
-
-Only then does it get its stop signal.
-"""
+"""The fraction of its grace period in which a task may drain before its stop signal."""
 DEFAULT_HISTORY_LIMIT = 5
 DEFAULT_HEARTBEAT = timedelta(seconds=1)
 DEFAULT_UPDATE_DEADLINE = timedelta(minutes=5)
@@ -110,10 +107,7 @@ class JobSize(msgspec.Struct, frozen=True):
 
 
 def job_size(spec: ServiceSpec) -> JobSize:
-    """Return the size of a replicated job.
-
-    `MaxConcurrent` is 1 by default, `TotalCompletions` is `MaxConcurrent` by default.
-    """
+    """Return a job's size; `MaxConcurrent` defaults to 1, `TotalCompletions` to that value."""
     job = spec.mode.replicated_job
     concurrent = 1 if job is None or job.max_concurrent is None else job.max_concurrent
     total = (

@@ -29,10 +29,7 @@ API_SOCKET_LABEL = "shoal.api-socket"
 
 
 class HostPath(NamedTuple):
-    """A path that a service binds, or a device.
-
-    `always_created`: the spec requires every node to create it.
-    """
+    """A service's bind path or device; `always_created` if every node must create it."""
 
     path: str
     is_writable: bool = False

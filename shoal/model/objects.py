@@ -120,10 +120,7 @@ class TakenPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
 
 
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """Description and addresses of a node, written when they change.
-
-    `left`: the node has left the cluster, and this is its last report.
-    """
+    """A node's description and addresses, written on change; `left` marks its final report."""
 
     description: NodeDescription = NodeDescription()
     addr: str = ""

@@ -1,7 +1,4 @@
-"""Shoal versions, store formats, and their compatibility. Pure.
-
-See docs/design/versions.md.
-"""
+"""Shoal versions, store formats and their compatibility (docs/design/versions.md). Pure."""
 
 import re
 from collections.abc import Sequence

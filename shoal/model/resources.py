@@ -156,10 +156,7 @@ def _claim_name(
 def _claim_count(
     kind: str, count: int, discrete: dict[str, int], named: dict[str, list[str]]
 ) -> list[GenericResource] | None:
-    """Claim `count` named resources of a kind, or reduce its discrete count.
-
-    A count of 0 fits on every node.
-    """
+    """Claim `count` named resources of a kind, or reduce its discrete count; 0 always fits."""
     if not count:
         return []
     names = named.get(kind, [])

@@ -48,10 +48,7 @@ def update_deadline(labels: Mapping[str, str]) -> timedelta | None:
 
 
 def aliases(labels: Mapping[str, str]) -> list[str]:
-    """Return a service's additional DNS names on all its networks.
-
-    Unlike the aliases in its task template, they change without a restart.
-    """
+    """Return a service's extra DNS names on all networks; changing these needs no restart."""
     return labels.get(ALIASES, "").replace(",", " ").split()
 
 

@@ -10,9 +10,7 @@ from typing_extensions import override
 MIB = 1 << 20
 WARN_AT = 0.8
 DATA_LIMIT = 0.9
-"""New objects may fill this fraction of the quota. The rest is reserved for running the
-cluster.
-"""
+"""The fraction of the quota that new objects may fill; the rest keeps the cluster running."""
 FILE_LIMIT = 0.95
 SMALL_DATA = 32 * MIB
 MIN_RECLAIMED = 64 * MIB

@@ -17,10 +17,7 @@ T = TypeVar("T")
 N = TypeVar("N", IPv4Network, IPv6Network)
 
 MAX_ROUTES = 128
-"""A host reports at most this many subnets of each IP version.
-
-If it has more, it merges them.
-"""
+"""A host reports at most this many subnets per IP version, merging them if it has more."""
 _STEP = 4
 _PRIVATE: tuple[AnyNetwork, ...] = (
     IPv4Network("10.0.0.0/8"),

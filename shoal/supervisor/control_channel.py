@@ -31,10 +31,7 @@ class ControlChannel:
         end.setblocking(False)
 
     def receive(self) -> tuple[NumberedRequest, list[int]] | None:
-        """Return the next request and its descriptors.
-
-        Return None if there is none; `open` then shows whether the channel is still open.
-        """
+        """Return the next request and its descriptors, or None (then check `open`)."""
         descriptors: list[int] = []
         try:
             data, descriptors, _, _ = socket.recv_fds(
@@ -67,11 +64,7 @@ class ControlChannel:
 
 
 class KeptDescriptors:
-    """Descriptors by name, owned by this object.
-
-    Attributes:
-        persistent: names of the descriptors that survive a supervisor restart.
-    """
+    """Owns descriptors by name; those named in `persistent` survive a supervisor restart."""
 
     def __init__(self) -> None:
         self._descriptors: dict[str, int] = {}

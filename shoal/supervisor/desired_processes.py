@@ -33,11 +33,7 @@ class DesiredProcesses(msgspec.Struct, frozen=True):
 
 
 def load_desired_processes(path: Path) -> DesiredProcesses:
-    """Load the record; the default if there is none.
-
-    Raises:
-        FailedPrecondition: the file is damaged.
-    """
+    """Load the record, or the default if it is missing; FailedPrecondition if it is damaged."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=DesiredProcesses)
     except FileNotFoundError:

@@ -60,10 +60,7 @@ class Supervisor:
         return self._processes.kept_descriptors.persistent_descriptors()
 
     def run(self) -> bool:
-        """Run until all children have exited.
-
-        Return False after a signal, True if this process must re-exec itself.
-        """
+        """Run until all children exit; return False after a signal, True to re-exec."""
         for number in _STOP_SIGNALS:
             signal.signal(number, lambda *_: None)
         signal.set_wakeup_fd(self._signal_writer, warn_on_full_buffer=False)

@@ -46,11 +46,7 @@ class ContextUploads:
 
     @asynccontextmanager
     async def take(self, build_id: str) -> AsyncIterator[AsyncIterable[bytes]]:
-        """Yield the archive of a build.
-
-        Raises:
-            NotFound: the client does not upload it.
-        """
+        """Yield a build's archive; raise NotFound if the client does not upload it."""
         upload = self._uploads.setdefault(build_id, _Upload())
         upload.started.set()
         try:

@@ -83,11 +83,7 @@ async def _forward_answer(call: Call, answer: Response) -> web.StreamResponse:
 
 
 def check_allowed(call: Call) -> None:
-    """Reject requests that the read-only socket does not allow.
-
-    Raises:
-        PermissionDenied: the request changes something, or could reveal secrets.
-    """
+    """Raise PermissionDenied for a request that changes something or could reveal secrets."""
     is_read = call.request.method in ("GET", "HEAD")
     if not is_read or "%" in call.path or not _read_route(call).read_only_socket:
         raise PermissionDenied(

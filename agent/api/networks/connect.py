@@ -1,7 +1,4 @@
-"""Handles `/networks/ID/connect` and `disconnect`.
-
-If the container is on another host, the request is forwarded to a manager.
-"""
+"""Handles `/networks/ID/connect` and `disconnect`, via a manager for remote containers."""
 
 import msgspec
 from aiohttp import web

@@ -1,7 +1,4 @@
-"""This host's own networks, as `/networks` shows them.
-
-`agent.api.networks.handlers` combines them with the cluster's.
-"""
+"""This host's own networks for `/networks`; `handlers` combines them with the cluster's."""
 
 from collections.abc import Iterable
 from typing import Any

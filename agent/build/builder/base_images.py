@@ -53,10 +53,7 @@ class BaseImages:
         return image
 
     async def _copy_from_manager(self, name: str) -> str:
-        """Copy an image from a manager and return its pinned name.
-
-        A tag on the copy would hide later builds.
-        """
+        """Copy a manager's image and return its pinned name; a tag would hide later builds."""
         if self._request.pull:
             return ""
         others = self._images.other_hosts

@@ -10,19 +10,11 @@ class BuildClient(Protocol):
     """The client of a build that uses the BuildKit protocol."""
 
     async def secret(self, name: str) -> bytes:
-        """Return the value of a `--secret`.
-
-        Raises:
-            NotFound: the client has no such secret.
-        """
+        """Return the value of a `--secret`; raise NotFound if the client does not have it."""
         ...
 
     async def check_ssh_agent(self, name: str) -> None:
-        """Check that the client forwards this SSH agent (`--ssh`).
-
-        Raises:
-            NotFound: it does not.
-        """
+        """Raise NotFound unless the client forwards this SSH agent (`--ssh`)."""
         ...
 
     async def forward_ssh_agent(

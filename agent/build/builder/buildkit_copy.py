@@ -110,11 +110,7 @@ async def find_owner(
 async def find_sources(
     files: BuildFiles, instruction: Instruction, client: BuildClient
 ) -> AsyncIterator[FoundSources]:
-    """Find the sources of an ADD or COPY.
-
-    Raises:
-        InvalidArgument: a source does not exist, or an option does not apply to it.
-    """
+    """Find ADD or COPY sources; InvalidArgument if one is missing or rejects an option."""
     origin = instruction.flags.get("from")
     if origin is not None and "$" in origin:
         raise InvalidArgument(

@@ -106,11 +106,7 @@ async def receive_files(archive: AsyncIterable[bytes], root: Path) -> None:
 
 
 async def fetch(url: str, directory: Path, dockerfile: str) -> Context:
-    """Download a context: a git repository, an archive, or a single Dockerfile.
-
-    Raises:
-        InvalidArgument: the URL points to none of these.
-    """
+    """Download a git repository, archive or Dockerfile; InvalidArgument for anything else."""
     repository = parse_repository(url)
     if repository is not None:
         found = await check_out(repository, directory / "context")

@@ -39,11 +39,7 @@ _NOT_IN_CONTEXT = "file not found in build context or excluded by .dockerignore:
 
 
 class LocatedSource(msgspec.Struct, frozen=True, kw_only=True):
-    """One source and the directory that it is in.
-
-    Attributes:
-        is_archive: it is an archive, and ADD must unpack it.
-    """
+    """A source and its directory; `is_archive` means that ADD must unpack it."""
 
     root: Path
     source: Source
@@ -51,10 +47,7 @@ class LocatedSource(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CopySources:
-    """The sources of one instruction.
-
-    `str()` gives their form in the image history.
-    """
+    """The sources of one instruction; `str()` formats them for the image history."""
 
     def __init__(self, located_sources: Sequence[LocatedSource], *, keeps_owners: bool) -> None:
         self._located_sources = located_sources
@@ -176,11 +169,7 @@ class BuildFiles:
 
     @asynccontextmanager
     async def find_sources(self, instruction: Instruction) -> AsyncIterator[CopySources]:
-        """Find the sources of an ADD or COPY.
-
-        Raises:
-            InvalidArgument: a source does not exist.
-        """
+        """Find the sources of an ADD or COPY; raise InvalidArgument if one is missing."""
         origin, target = instruction.flags.get("from"), instruction.words[-1]
         paths = [word for word in instruction.words[:-1] if not http_sources.is_url(word)]
         async with AsyncExitStack() as stack:

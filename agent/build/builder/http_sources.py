@@ -1,7 +1,4 @@
-"""Downloads over HTTP for builds (sources of ADD, remote contexts) and `docker import`.
-
-The agent downloads them, not the client.
-"""
+"""The agent's HTTP downloads for ADD sources, remote build contexts and `docker import`."""
 
 import asyncio
 import os

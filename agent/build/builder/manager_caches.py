@@ -30,10 +30,7 @@ _log = structlog.get_logger(__name__)
 
 
 class ManagerCaches:
-    """The remote caches for one build.
-
-    Managers are queried once; a failed host is not retried.
-    """
+    """One build's remote caches. Managers are queried once; a failed host is not retried."""
 
     def __init__(self, images: ImageStore, maker: ImageMaker) -> None:
         self._images = images

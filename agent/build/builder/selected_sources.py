@@ -68,10 +68,7 @@ def _normalized(wanted: str) -> str:
 
 
 class _Selection:
-    """Decides which paths below a directory are copied.
-
-    With a pattern, these are the paths that it matches, and all below them.
-    """
+    """Selects the paths to copy from a directory: a pattern's matches and all below them."""
 
     def __init__(self, pattern: str | None, excludes: IgnorePatterns) -> None:
         self.excludes = excludes

@@ -199,10 +199,7 @@ class _TreeDigest:
 
 
 def _content_digest(descriptor: int, size: int) -> str:
-    """Return the digest of a file's content, which is read in blocks.
-
-    Blocks of zeros are skipped, because the holes of a sparse file can be of any size.
-    """
+    """Return a file's digest, skipping blocks of zeros: sparse files can have huge holes."""
     digest, at = hashlib.sha256(), 0
     while at < size:
         try:

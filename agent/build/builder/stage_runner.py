@@ -174,11 +174,7 @@ class StageRunner:
         return number == current
 
     async def _image_of(self, number: int, current: int) -> Image | None:
-        """Return the image of another stage, once it is built.
-
-        Raises:
-            InvalidArgument: that stage needs the current one.
-        """
+        """Await another stage's image; InvalidArgument if that stage needs the current one."""
         if self._is_circular(number, current):
             raise InvalidArgument(f"build stages {number} and {current} need each other")
         self._start(number)

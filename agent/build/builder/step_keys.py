@@ -26,10 +26,7 @@ def cache_key(*inputs: object) -> str:
 
 
 def keys_of_draft(draft: Draft) -> tuple[str, ...]:
-    """Return the acceptable cache keys for a step.
-
-    Admins accept none that a deployer could forge.
-    """
+    """Return a step's acceptable cache keys; for admins, none that a deployer could forge."""
     key = cache_key(draft.base, draft.cache_key)
     return (key, _BY_DEPLOYER + key) if caller_is_limited() else (key,)
 

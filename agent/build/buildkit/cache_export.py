@@ -38,11 +38,7 @@ class CacheExporter:
         session: ClientSession,
         progress: BuildProgress,
     ) -> dict[str, str]:
-        """Export the images, and return the metadata for the client's response.
-
-        Raises:
-            ClusterError: they cannot be written there.
-        """
+        """Export the images and return the client's metadata; ClusterError if writing fails."""
         if place.kind == INLINE:
             return {}  # the image itself is the cache: it always includes its history
         facts = {}

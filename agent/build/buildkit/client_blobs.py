@@ -30,11 +30,7 @@ class ClientBlobs:
         self._metadata = (("buildkit-attachable-store-id", store),)
 
     async def read(self, digest: str) -> AsyncIterator[bytes]:
-        """Yield the content of a blob.
-
-        Raises:
-            ClusterError: the client does not have it, or it is damaged.
-        """
+        """Yield a blob's content; ClusterError if the client lacks it or it is damaged."""
         request, found = content_pb2.ReadContentRequest(digest=digest), hashlib.sha256()
         try:
             async for part in self._content.Read(request, metadata=self._metadata):
@@ -61,11 +57,7 @@ class ClientBlobs:
             await self.write(blob.digest, directory / blob.digest[7:])
 
     async def write(self, digest: str, file: Path) -> None:
-        """Write a blob, unless the client has it.
-
-        Raises:
-            ClusterError: the client cannot write it.
-        """
+        """Write a blob unless the client has it; ClusterError if the client cannot write it."""
         request = content_pb2.WriteContentRequest
         size = (await asyncio.to_thread(file.stat)).st_size
         call = self._content.Write(metadata=self._metadata)

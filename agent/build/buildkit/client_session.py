@@ -129,11 +129,7 @@ class ClientSession:
         return ClientBlobs(self._channel, store)
 
     async def secret(self, name: str) -> bytes:
-        """Return the value of a `--secret`.
-
-        Raises:
-            NotFound: the client has no secret of that name.
-        """
+        """Return the value of a `--secret`; raise NotFound if the client does not have it."""
         if _SECRETS not in self.methods:
             raise NotFound(f"secret {name}: not found")
         secrets: Any = secrets_pb2_grpc.SecretsStub(self._channel)
@@ -144,11 +140,7 @@ class ClientSession:
         return bytes(answer.data)
 
     async def check_ssh_agent(self, name: str) -> None:
-        """Check that the client forwards an SSH agent of that name.
-
-        Raises:
-            NotFound: it does not.
-        """
+        """Raise NotFound unless the client forwards an SSH agent of that name."""
         if _CHECK_AGENT not in self.methods or not name.isascii():
             raise NotFound(f"SSH agent {name}: not found")
         try:

@@ -30,10 +30,7 @@ _SESSION_HEADER = "x-docker-expose-session-"
 
 
 class SessionOffer(msgspec.Struct, frozen=True):
-    """A client's description of a new session.
-
-    `methods` look like `/package.Service/Method`.
-    """
+    """A client's description of a new session; `methods` are like `/package.Service/Method`."""
 
     id: str
     methods: frozenset[str]

@@ -30,10 +30,7 @@ _KEEP_GIT_DIRECTORY = "BUILDKIT_CONTEXT_KEEP_GIT_DIR"  # a build argument
 
 
 class BuildInput:
-    """The input of one build.
-
-    `session` is its client session; `work` is for temporary files.
-    """
+    """One build's input, with its client `session` and `work` for temporary files."""
 
     def __init__(
         self,
@@ -91,11 +88,7 @@ class BuildInput:
     async def named_contexts(
         self, images: ImageContexts, platform: str
     ) -> dict[str, NamedContext]:
-        """Return the named contexts for a platform.
-
-        Raises:
-            Unimplemented: one is of a kind that is not supported.
-        """
+        """Return a platform's named contexts; raise Unimplemented for an unsupported kind."""
         found: dict[str, NamedContext] = {}
         for name, value in self._options.contexts_for(platform).items():
             if value.startswith(IMAGE):

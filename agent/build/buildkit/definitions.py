@@ -20,11 +20,7 @@ IMAGE = "docker-image://"
 
 
 class RemoteSource(msgspec.Struct, frozen=True):
-    """Files at a URL.
-
-    Attributes:
-        file_name: the download's name; empty for a repository or an archive to unpack.
-    """
+    """Files at a URL; `file_name` is empty for a repository or an archive to unpack."""
 
     url: str
     file_name: str = ""

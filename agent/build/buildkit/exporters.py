@@ -102,10 +102,7 @@ class Exporter:
         output: Output,
         images: Sequence[Image],
     ) -> dict[str, str]:
-        """Push a multi-platform index.
-
-        Locally, the image that a pull would select is tagged.
-        """
+        """Push a multi-platform index, and locally tag the image that a pull would select."""
         platforms = [str(platform_of(image)) for image in images]
         if len(set(platforms)) < len(images):
             raise InvalidArgument(

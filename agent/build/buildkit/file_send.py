@@ -40,11 +40,7 @@ async def send_file(
     chunks: AsyncIterable[bytes],
     metadata: Sequence[tuple[str, str]],
 ) -> None:
-    """Send a file for the client's output of that number.
-
-    Raises:
-        ClusterError: the client cannot write it.
-    """
+    """Send a file to the client's numbered output; ClusterError if it cannot be written."""
     call = _open(channel, output, filesync_pb2.BytesMessage, metadata)
     async with _errors_of(call):
         async for chunk in chunks:
@@ -55,11 +51,7 @@ async def send_file(
 
 
 async def send_directory(channel: grpc.aio.Channel, output: int, archive: Path) -> None:
-    """Send the files of a tar archive for the client's output of that number.
-
-    Raises:
-        ClusterError: the client cannot write them.
-    """
+    """Send a tar's files to the client's numbered output; ClusterError if writing fails."""
     call = _open(channel, output, _Packet, (_ALL_AT_ONCE,))
     with await open_in_thread(lambda: archive.open("rb")) as content:
         files = await asyncio.to_thread(_list_files, content)

@@ -1,7 +1,4 @@
-"""Converts a BuildKit client's request into our builder's options. Pure.
-
-An unsupported option is refused by name, never silently ignored.
-"""
+"""Converts a BuildKit request to builder options, refusing unsupported ones by name. Pure."""
 
 from collections.abc import Callable, Mapping
 from ipaddress import ip_address
@@ -42,9 +39,7 @@ _FOR_PROVENANCE = "vcs:"
 
 _KNOWN_FEATURES = frozenset({"inputs", "contexts", "gitquerystring", "subrequests"})
 HOST_GATEWAY_ADDRESS = "192.0.2.1"
-"""Placeholder for `host-gateway`. Clients need an address, but each network has its own
-gateway.
-"""
+"""Placeholder IP address for `host-gateway`: clients need one, but it differs by network."""
 
 _MAX_GROUP_LENGTH = 100
 _INPUT = "input:"
@@ -78,11 +73,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     is_check: bool
 
     def contexts_for(self, platform: str) -> dict[str, str]:
-        """Return the named contexts of the build for a platform.
-
-        Raises:
-            InvalidArgument: one exists only for other platforms.
-        """
+        """Return a platform's named contexts; InvalidArgument if one is only for others."""
         found, wanted = {}, parse_platform(platform)
         for key, value in sorted(self.contexts.items()):  # those with a platform come later
             name, _, only = key.partition("::")

@@ -1,7 +1,4 @@
-"""Parses a build's outputs: `--output`, `--push`, `--tag`. Pure.
-
-An unsupported exporter attribute is refused by name, like a build option.
-"""
+"""Parses `--output`, `--push` and `--tag`, refusing unsupported attributes by name. Pure."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -35,8 +32,7 @@ _WITHOUT_EFFECT = (
     *("attestation-inline", "attestation-prefix", "oci-artifact"),
     "unpack",  # the build has unpacked every layer already
 )
-"""Attributes that clients handle themselves, or that concern attestations, which Shoal lacks.
-"""
+"""Attributes that clients handle themselves, or for attestations, which Shoal lacks."""
 
 
 class Output(msgspec.Struct, frozen=True, kw_only=True):
@@ -124,11 +120,7 @@ def check_several_platforms(outputs: Sequence[Output]) -> None:
 
 
 def parse_epoch(value: str) -> int | None:
-    """Return the seconds of a SOURCE_DATE_EPOCH; None if it is empty.
-
-    Raises:
-        InvalidArgument: it is not a number of seconds since 1970.
-    """
+    """Parse SOURCE_DATE_EPOCH as seconds since 1970; None if empty, InvalidArgument if bad."""
     if not value:
         return None
     seconds = parse_integer(value)

@@ -52,11 +52,7 @@ async def fetch_source(
 
 
 def stat_file(root: Path, path: str) -> Any:
-    """Describe a regular file. Blocks.
-
-    Raises:
-        NotFound: with the wording that clients match.
-    """
+    """Describe a regular file, or raise NotFound with the text that clients match. Blocking."""
     try:
         descriptor = open_inside(root, f"/{path}", os.O_PATH)
     except OSError as error:

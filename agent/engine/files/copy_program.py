@@ -284,10 +284,7 @@ def _unfiltered(member: tarfile.TarInfo, path: str) -> tarfile.TarInfo:
 
 
 def _remove_replaced(name: str, member: tarfile.TarInfo, *, keep_directories: bool) -> None:
-    """Remove the existing file or directory that a member replaces.
-
-    A directory that replaces a directory is merged into it.
-    """
+    """Remove the path that a member replaces; two directories are merged instead."""
     try:
         present = os.lstat(name)
     except FileNotFoundError:

@@ -38,11 +38,7 @@ class VolumeMounts:
         return {volume.name for volume in self._volumes_with_options(record)}
 
     async def mount(self, record: Record) -> None:
-        """Mount the container's volumes.
-
-        Raises:
-            InvalidArgument: mount(8) failed; the message has its reason.
-        """
+        """Mount the container's volumes, or raise InvalidArgument with the reason."""
         if not (volumes := list(self._volumes_with_options(record))):
             return
         for volume in volumes:

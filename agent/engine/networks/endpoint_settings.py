@@ -127,11 +127,7 @@ def check_shared_network(request: ContainerCreate) -> None:
 
 
 def check_settings(name: str, settings: EndpointSettings) -> None:
-    """Reject endpoint settings that have no effect on the network `name`.
-
-    Raises:
-        InvalidArgument, Unimplemented: the message names the field.
-    """
+    """Raise InvalidArgument or Unimplemented, naming a field with no effect on this network."""
     field = f"EndpointsConfig.{name}"
     for link in settings.links:
         parse(link)
@@ -158,11 +154,7 @@ def check_settings(name: str, settings: EndpointSettings) -> None:
 
 
 def check_own_subnets(settings: EndpointSettings, network: NetworkSpec | None) -> None:
-    """Reject a static IP address on a network with an automatic subnet.
-
-    Raises:
-        InvalidArgument: the subnet was not chosen by the user.
-    """
+    """Raise InvalidArgument for a static IP address on a network with an automatic subnet."""
     chosen = network is None or any(config.subnet for config in network.ipam.config)
     if not chosen and requested_addresses(settings):
         raise InvalidArgument(
@@ -236,10 +228,7 @@ def _check_predefined(
 
 
 def _ip_version(text: str) -> int:
-    """Return 4 or 6, or 0 for an invalid address.
-
-    IPv4-mapped IPv6 addresses count as invalid.
-    """
+    """Return 4 or 6, or 0 for an invalid or IPv4-mapped IPv6 address."""
     try:
         address = ip_address(text)
     except ValueError:

@@ -30,11 +30,7 @@ _ON_BRIDGE = ("", "default", "bridge", "nat", "none")
 
 
 def parse(text: str) -> tuple[str, str]:
-    """Parse `db:alias`, `db` or inspect's `/db:/web/alias` into name and alias.
-
-    Raises:
-        InvalidArgument: the text has another format.
-    """
+    """Split `db:alias`, `db` or `/db:/web/alias` into name and alias; else InvalidArgument."""
     name, _, alias = text.partition(":")
     if not name or ":" in alias or text.endswith(":"):
         raise InvalidArgument(
@@ -203,10 +199,7 @@ class Links:
                     yield other, link
 
     def _linked_container(self, link: Link) -> Container | None:
-        """Return the link's target, or the container that now has its name.
-
-        This way a link survives when the target is recreated.
-        """
+        """Return the link's target or, if it was recreated, the container with its name."""
         found = self._registry.get(link.container)
         return found if found is not None else self._registry.find_by_name(link.name)
 

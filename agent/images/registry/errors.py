@@ -25,9 +25,7 @@ _DENIED = "denied: requested access to the resource is denied"
 _USUAL_TEXTS = ("unauthorized: authentication required", "unauthorized: unauthorized")
 _WRONG_LOGIN = "incorrect username or password"
 _REASON_FIELDS = ("details", "error", "error_description", "message", "detail")
-"""The fields in which token services, which do not use the distribution API's errors, put their
-reason.
-"""
+"""The fields for the reason in token services' errors, which are not in the registry format."""
 
 
 class RegistryError(Exception):

@@ -234,10 +234,7 @@ async def open_repository(
     for_push: bool = False,
     peers: Peers = NO_PEERS,
 ) -> AsyncIterator[Repository]:
-    """Connect to the repository of an image name.
-
-    Mirrors are used for pulls only.
-    """
+    """Connect to an image's repository, using mirrors for pulls only."""
     endpoints = peers.endpoints
     if not peers.made_here:
         endpoints += await endpoints_of(reference.domain, settings)

@@ -41,11 +41,7 @@ class CosignVerifier:
         self._keys = [_load_key(name, content) for name, content in contents.items()]
 
     def verify(self, signature: Signature) -> Claim:
-        """Verify a signature and return its claim.
-
-        Raises:
-            InvalidArgument: it was not signed by any of the keys.
-        """
+        """Return a signature's claim; raise InvalidArgument if none of the keys signed it."""
         if signature.media_type == BUNDLE:
             return verify_bundle(signature.payload, self._is_trusted)
         try:

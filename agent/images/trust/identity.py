@@ -111,10 +111,7 @@ def _has_tag_of(image: Reference, signed: Reference) -> bool:
 
 
 def _tag_or_digest(image: Reference) -> Reference:
-    """Drop the digest if there is a tag.
-
-    Service images have both; the digest is checked separately.
-    """
+    """Drop the digest if there is also a tag, as for services; it is checked separately."""
     return image if image.tag is None else replace(image, digest=None)
 
 

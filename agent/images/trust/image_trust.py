@@ -78,11 +78,7 @@ class ImageTrust:
         await self.check(text)
 
     async def check_before_pull(self, reference: Reference) -> None:
-        """Reject an image that no signature could make acceptable.
-
-        Raises:
-            PermissionDenied: as `check`.
-        """
+        """Raise PermissionDenied, like `check`, if no signature could make the image pass."""
         rule = await asyncio.to_thread(self._rule, reference, reference.familiar)
         if rule is not None and not needs_signatures(rule):
             self._refuse(rule, reference, Evidence(), reference.familiar)

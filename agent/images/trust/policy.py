@@ -107,11 +107,7 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_policy(content: bytes, name: str) -> Policy:
-    """Parse a policy. `name` is the file's name in error messages.
-
-    Raises:
-        InvalidArgument: the policy is invalid; the message gives the location.
-    """
+    """Parse a policy, or raise InvalidArgument with the file's `name` and the location."""
     text = decode_text(content, name)
     try:
         policy = msgspec.convert(

@@ -75,11 +75,7 @@ class SrvRecord(msgspec.Struct, frozen=True, gc=False):
 
 
 def parse(message: bytes) -> Query:
-    """Read a query.
-
-    Raises:
-        Malformed: it is not a query with exactly one question, or ends too early.
-    """
+    """Parse a query; raise Malformed unless it is complete and has exactly one question."""
     try:
         return _parse(message)
     except (struct.error, IndexError) as error:

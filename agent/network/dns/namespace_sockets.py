@@ -51,11 +51,7 @@ def _subscribe_to_rules(ignored_port: int) -> Events:
 
 
 def open_dns_sockets(sibling: int) -> Sockets:
-    """Open the DNS server's sockets in the namespace of another socket.
-
-    Raises:
-        OSError: EADDRINUSE if another process has the port.
-    """
+    """Open DNS sockets in another socket's namespace; OSError (EADDRINUSE) if port is taken."""
     return run_beside(sibling, _listen)
 
 

@@ -104,11 +104,7 @@ class NetworkEncryption:
         self._silent = silent
 
     def require(self, network: str) -> None:
-        """Raise an error if there is no tunnel.
-
-        Raises:
-            Unavailable: the message says why.
-        """
+        """Raise Unavailable with the reason if there is no tunnel."""
         if self.reason:
             raise Unavailable(f"network {network} is encrypted: {self.reason}")
 

@@ -73,11 +73,7 @@ class WireGuard:
         self._programs: dict[str, int] = {}
 
     def create(self, name: str, mtu: int) -> None:
-        """Create a device unless it exists already.
-
-        Raises:
-            FailedPrecondition: this host has neither the kernel's WireGuard nor the program.
-        """
+        """Create a missing device; FailedPrecondition without kernel or userspace WireGuard."""
         if which("wg") is None:
             raise FailedPrecondition(f"encrypted networks need the program wg: {_INSTALL_HINT}")
         if self._answers(name):

@@ -1,7 +1,4 @@
-"""Requests to create, change and delete links: bridge, VXLAN, veth, VLAN, macvlan, ipvlan.
-
-Pure. A `Channel` sends them.
-"""
+"""`Channel` requests to manage links: bridge, VXLAN, veth, VLAN, macvlan, ipvlan. Pure."""
 
 import errno
 import socket
@@ -80,10 +77,7 @@ def new_veth(name: str, bridge: Link, inside: str, mac: str, netns: int) -> Requ
 
 
 def new_vlan(vlan: Vlan, lower: Link) -> Request:
-    """Create a link for one VLAN of another link.
-
-    Missing VLAN support is ignored here: `macvlan_ipvlan.probe` reports it.
-    """
+    """Create a VLAN link on `lower`; `macvlan_ipvlan.probe` reports missing kernel support."""
     body = link_header(flags=UP) + text(3, vlan.name) + u32(5, lower.index)
     data = nested(2, attribute(1, struct.pack("=H", vlan.number)))
     body += nested(18, text(1, "vlan"), data)

@@ -1,7 +1,4 @@
-"""Requests for addresses, routes, neighbour entries and forwarding entries. Pure.
-
-A `Channel` sends them.
-"""
+"""`Channel` requests for addresses, routes, neighbour entries and forwarding entries. Pure."""
 
 import errno
 

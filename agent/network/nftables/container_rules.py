@@ -45,10 +45,7 @@ class _Table(msgspec.Struct):
 
 
 class ContainerRules:
-    """One container's nftables table.
-
-    `channel` is a netfilter channel in the container's namespace; `close` closes it.
-    """
+    """A container's nftables table; `close` closes `channel`, netfilter in its namespace."""
 
     def __init__(self, container: str, channel: Channel) -> None:
         self._container = container

@@ -196,10 +196,7 @@ def _peers_only(
 
 
 def _no_forged_vxlan(gateway_network: GatewayNetwork | None, ours: str) -> tuple[str, ...]:
-    """Drop VXLAN packets that containers send to peers.
-
-    They are masqueraded, so to the peer they would seem to come from this host.
-    """
+    """Drop containers' VXLAN packets to peers: masqueraded, they would pass as this host's."""
     if gateway_network is None:
         return ()
     return (f"iifname {ours} udp dport {gateway_network.udp_port} ip daddr @peers drop",)

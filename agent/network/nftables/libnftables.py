@@ -34,11 +34,7 @@ class Nft:
             self._library.nft_ctx_buffer_error(self._context)
 
     def apply(self, text: str) -> None:
-        """Run commands as one transaction.
-
-        Raises:
-            Internal: nftables refused them; nothing has changed.
-        """
+        """Run commands as one transaction; raise Internal, changing nothing, if refused."""
         self._run(text)
 
     def chains(self, table: str) -> list[str] | None:

@@ -123,10 +123,7 @@ def add_dynamic_set(table: str, name: str, number: int, key: tuple[int, int]) ->
 def add_map(
     table: str, name: str, number: int, key: tuple[int, int], data: tuple[int, int]
 ) -> Request:
-    """Create a map; `key` and `data` are type and length.
-
-    `number` must be unique within the transaction.
-    """
+    """Create a map; `key` and `data` are (type, length), `number` is unique per transaction."""
     types = _number(6, data[0]) + _number(7, data[1])
     orders = _order(0, key[0]) + _order(1, data[0])
     return _add_set(table, name, number, key, types + attribute(13, orders))
@@ -359,11 +356,7 @@ def read_rules(channel: Channel, table: str) -> list[tuple[str, bytes]]:
 
 
 def read_elements(channel: Channel, table: str, name: str) -> list[Element]:
-    """Return keys and data of a set or map.
-
-    Raises:
-        OSError: ENOENT if there is none.
-    """
+    """Return keys and data of a set or map; raise OSError (ENOENT) if it does not exist."""
     found: list[Element] = []
     for message in channel.dump(_GET_ELEMENT, _NFGENMSG + text(1, table) + text(2, name)):
         found += _elements_of(message)

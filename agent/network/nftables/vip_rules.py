@@ -216,11 +216,7 @@ def chain_name(pick: PickChain) -> str:
 
 
 def parse_pick_chain(kind: Family, key: bytes, chain: str) -> PickChain:
-    """Return the chain from an element of `picks`.
-
-    Raises:
-        ValueError: it points to an unexpected chain.
-    """
+    """Return the chain of an element of `picks`; raise ValueError for an unexpected chain."""
     half, count = parse_size(key)
     pick = (kind.number, half, count)
     if not count or chain != chain_name(pick):

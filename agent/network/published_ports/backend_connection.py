@@ -20,18 +20,11 @@ class RequestedPort(NamedTuple):
 
 BackendSocket = tuple[socket.socket, tuple[str, int]]
 OpenBackend = Callable[[RequestedPort], Awaitable[BackendSocket | None]]
-"""Returns a socket in the host's namespace and the address to connect it to.
-
-None if the port has no backend.
-"""
+"""Returns a socket in the host's namespace and a backend's address; None without a backend."""
 
 
 def open_socket(protocol: Protocol, family: int) -> socket.socket:
-    """Open a non-blocking socket in the calling thread's namespace.
-
-    Raises:
-        OSError: this kernel lacks the protocol.
-    """
+    """Open a non-blocking socket in this thread's namespace; OSError if it is unsupported."""
     kind = socket.SOCK_DGRAM if protocol == "udp" else socket.SOCK_STREAM
     made = socket.socket(family, kind, socket.IPPROTO_SCTP if protocol == "sctp" else 0)
     made.setblocking(False)

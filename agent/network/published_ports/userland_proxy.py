@@ -111,10 +111,7 @@ class UserlandProxy:
 async def relay(
     client: socket.socket, backend: socket.socket, on_answer: Callable[[], None] | None = None
 ) -> None:
-    """Copy both directions until they end, and close both sockets.
-
-    `on_answer` is called whenever the backend has sent data.
-    """
+    """Copy both ways to the end, then close both sockets; call `on_answer` on backend data."""
     try:
         async with asyncio.TaskGroup() as group:
             group.create_task(_copy(client, backend))

@@ -224,10 +224,7 @@ class ManagedPlugins:
             yield self.find(text)
 
     async def _save(self, record: PluginRecord, *, frees: bool = False) -> None:
-        """Save a record.
-
-        With `frees` it works on a full disk, since disabling precedes removal.
-        """
+        """Save a record; `frees` allows it on a full disk, since disabling precedes removal."""
         save = self.host.files.keep if frees else self.host.files.write
 
         def write() -> None:

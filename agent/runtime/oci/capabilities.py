@@ -1,7 +1,4 @@
-"""Which capabilities a container gets, by Docker's rules. Pure.
-
-Used for the container's process and to compile its seccomp profile.
-"""
+"""A container's capabilities by Docker's rules, for its process and seccomp profile. Pure."""
 
 from collections.abc import Iterable
 

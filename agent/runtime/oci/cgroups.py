@@ -112,10 +112,7 @@ class OpenCgroup:
                 )
 
     def add(self, pid: int) -> None:
-        """Move a process into the cgroup.
-
-        May block for 5 ms, so do not call it on the event loop.
-        """
+        """Move a process into the cgroup. May block for 5 ms: keep it off the event loop."""
         for file in self._files:
             with contextlib.suppress(OSError):
                 os.write(file, str(pid).encode())

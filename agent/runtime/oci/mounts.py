@@ -1,7 +1,4 @@
-"""Builds a container's mount list, in mount order. Pure.
-
-Docker's default mounts come first, then the user's. Called by `agent.runtime.oci.bundle`.
-"""
+"""Builds the ordered mount list for `bundle`: Docker's defaults, then the user's. Pure."""
 
 from typing import Any
 

@@ -44,10 +44,7 @@ class OciProgram(ABC):
 
     @property
     def path(self) -> str:
-        """The program's path, or empty if not installed.
-
-        Containers may outlive the installation.
-        """
+        """The program's path; empty if not installed, even while containers still run."""
         return shutil.which(self.name) or ""
 
     def last_started(self, container: str) -> int:
@@ -63,10 +60,7 @@ class OciProgram(ABC):
 
     @abstractmethod
     async def start(self, container: str, released: asyncio.Event) -> None:
-        """Start the created container: its init executes the container's command.
-
-        `released` is set once the init has been signaled to continue.
-        """
+        """Have the container's init run its command; set `released` once init is signaled."""
 
     def container_config(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
         """Adapt a container's OCI configuration to this program. Blocking."""

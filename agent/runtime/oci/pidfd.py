@@ -51,10 +51,7 @@ def _children(pid: int) -> list[int]:
 
 
 def is_alive(identity: ProcessID) -> bool:
-    """Whether a process has a live thread.
-
-    A zombie's other threads may be stuck on a hung mount.
-    """
+    """Whether a process has a live thread; even a zombie's may be stuck on a hung mount."""
     try:
         status = Path(f"/proc/{identity.pid}/status").read_bytes()
     except OSError:

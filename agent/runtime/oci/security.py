@@ -1,7 +1,4 @@
-"""Parses the security options of a container (`--security-opt`). Pure.
-
-Used for its process, its mounts and its seccomp filter.
-"""
+"""Parses `--security-opt` for a container's process, mounts and seccomp filter. Pure."""
 
 from collections.abc import Iterable, Mapping
 
@@ -37,11 +34,7 @@ class Security(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def security(options: Iterable[str] | None) -> Security:
-    """Parse the options.
-
-    Raises:
-        InvalidArgument: an option or its value is unknown.
-    """
+    """Parse the options; raise InvalidArgument for an unknown option or value."""
     found: dict[str, bool | str] = {}
     lsm_options: dict[str, str] = {}
     for option in options or ():

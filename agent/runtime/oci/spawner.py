@@ -49,11 +49,7 @@ class Spawner:
         self._open_cgroup: OpenCgroup | None = None
 
     async def spawn(self, command: Command) -> int:
-        """Start a command; return its pid. The pipes are closed in any case.
-
-        Raises:
-            OSError: it could not be started.
-        """
+        """Start a command and return its pid, or raise OSError. Always closes the pipes."""
         loop = asyncio.get_running_loop()
         starting = loop.run_in_executor(self._executor, self._spawn, command)
         try:

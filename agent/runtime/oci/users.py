@@ -1,7 +1,4 @@
-"""Looks up a container's `User` in the text of the image's passwd and group files. Pure.
-
-Called by `agent.runtime.oci.rootfs`, which reads the files.
-"""
+"""Looks up a container's `User` in the passwd and group text that `rootfs` reads. Pure."""
 
 import re
 from collections.abc import Sequence

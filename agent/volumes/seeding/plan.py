@@ -26,10 +26,7 @@ from agent.volumes.seeding.record import Record
 
 
 class Action(Enum):
-    """The kind of a step.
-
-    `REWRITE` keeps the inode, because another container has the file mounted.
-    """
+    """A kind of step; `REWRITE` keeps the inode, since another container mounts the file."""
 
     DELETE = auto()
     CREATE = auto()

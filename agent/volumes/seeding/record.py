@@ -16,8 +16,7 @@ from agent.volumes.seeding.entries import (
 from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, content_digest
 
 MAX_UNTRACKED_FILES = 100_000
-"""A volume seeded with more files counts as written, because checking them would delay deploys.
-"""
+"""A volume seeded with more files counts as written: checking them would delay deploys."""
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):

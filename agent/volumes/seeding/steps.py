@@ -160,10 +160,7 @@ def _overwrite(file: int, source: str) -> None:
 
 
 def _lease(file: int, kind: int) -> bool:
-    """Take a file lease.
-
-    Return False if unsupported; raise BlockingIOError if the file is in use.
-    """
+    """Take a file lease; False if unsupported, BlockingIOError if the file is in use."""
     # ignored; the default would kill the agent
     fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
     try:

@@ -49,10 +49,7 @@ class SeedRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeSeeding:
-    """Seeds one volume.
-
-    `other_users` reports how running containers use it; None if none does.
-    """
+    """Seeds one volume; `other_users` reports how running containers use it, or None."""
 
     def __init__(
         self,

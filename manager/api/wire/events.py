@@ -85,10 +85,7 @@ def _task_message(event: Event, task: Task) -> EventMessage | None:
 
 
 def _network_message(event: Event, network: Network) -> EventMessage | None:
-    """Return the event `create` or `remove`, or None for any other change.
-
-    For users, a network is removed as soon as it is marked for removal.
-    """
+    """Return the event `create`, or `remove` once it is marked for removal; otherwise None."""
     attributes = {"name": network.name, "type": network.spec.driver}
     was_there = isinstance(event.before, Network) and not event.before.pending_delete
     is_there = isinstance(event.after, Network) and not event.after.pending_delete
@@ -111,10 +108,7 @@ def _name(stored: StoredObject) -> str:
 
 
 def _differences(before: StoredObject, after: StoredObject) -> dict[str, str] | None:
-    """Return old and new values of what changed.
-
-    None if only fields changed that users do not set or see.
-    """
+    """Return old and new values of changed fields; None if users set or see none of them."""
     if isinstance(before, Service) and isinstance(after, Service):
         changes = _changed(_service_facts(before), _service_facts(after))
         return changes if changes or before.spec != after.spec else None

@@ -117,10 +117,7 @@ def _flags(spec: NetworkSpec) -> Iterable[tuple[str, bool]]:
 
 
 def peers_json(view: View, network: Network) -> list[Json]:
-    """Return the nodes with a task on the network.
-
-    For the ingress network, return all nodes in the routing mesh.
-    """
+    """Return the nodes with a task on the network; for ingress, all in the routing mesh."""
     if network.spec.ingress:
         return [{"Name": n.id, "IP": _data_path_address(n)} for n in view.nodes() if n.subnet]
     nodes = {task.node_id for task in view.tasks_on_network(network.id)} - {None}

@@ -35,10 +35,7 @@ def _taken_ports(node: Node) -> str:
 
 
 def reachability(node: Node) -> Reachability:
-    """Return whether the manager on this node is reachable.
-
-    It is judged by the node's state, because a host and its etcd member fail together.
-    """
+    """Return a manager's reachability from its node's state: host and etcd fail together."""
     if node.state is NodeState.READY:
         return Reachability.REACHABLE
     if node.state in (NodeState.DOWN, NodeState.DISCONNECTED):

@@ -1,4 +1,1 @@
-"""Converts a Compose document to the specs of an app. Pure.
-
-See docs/reference/compose-keys.md.
-"""
+"""Converts a Compose document to an app's specs (docs/reference/compose-keys.md). Pure."""

@@ -84,10 +84,7 @@ def _ipam(ipam: Element) -> IPAM:
 
 
 def isolated_network(document: Document, service: Element, name: str) -> NetworkSpec | None:
-    """Return an internal network for `network_mode: none`.
-
-    A task without any network would get a default route.
-    """
+    """Return an internal network for `network_mode: none`, or the task gets a default route."""
     if service["network_mode"].text() != "none":
         return None
     service["network_mode"].notice(

@@ -31,8 +31,7 @@ from shoal.model.objects import Service
 MAX_CHARACTERS = 1 << 20
 _NEW_FILE = "compose.yaml"
 _CATCH_UP_CHARACTERS = 300_000
-"""Limit on characters parsed in total: each change written into the files needs another parse.
-"""
+"""Limit on characters parsed in total: each change to the files needs another parse."""
 _NAMED_PLACES = 8
 
 
@@ -207,10 +206,7 @@ def _with_values(project: WrittenProject, values: Mapping[Place, object]) -> Wri
 
 
 def _check_single(document: Mapping[str, Any], key: str) -> None:
-    """Check that a single service's file defines nothing but that service.
-
-    It may only reference networks, secrets and configs.
-    """
+    """Check that a service's file only defines it and references networks, secrets, configs."""
     if list(document["services"]) != [key]:
         raise InvalidArgument(f"services: this file must have {key}, and no other")
     for section in ("networks", "secrets", "configs"):

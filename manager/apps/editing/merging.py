@@ -16,8 +16,7 @@ _NAMED_BY: Mapping[type, tuple[str, ...]] = {
     SecretReference: ("secret_name", "file"),
     ConfigReference: ("config_name", "file"),
 }
-"""Identifying fields of list items that may have more settings in a stored spec than in a file.
-"""
+"""Identifying fields of list items whose stored spec may have more settings than the file."""
 _PLACES: Mapping[type, str] = {
     Mount: "target",
     SecretReference: "file",

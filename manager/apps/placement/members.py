@@ -85,10 +85,7 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
 
 
 def staying_tasks(view: View, step: ServiceStep) -> list[Task]:
-    """Return the tasks that keep running.
-
-    New constraints replace only tasks that violate them.
-    """
+    """Return the tasks that keep running; new constraints replace only those violating them."""
     if step.before is None or step.action in (Action.REMOVE, Action.RECREATE):
         return []
     if not compare_specs(step.before.spec, step.spec)[1]:

@@ -50,10 +50,7 @@ Step = Callable[[View], Iterable[Change]]
 
 
 class Restored(Struct, frozen=True):
-    """This host's identity, and the other hosts that are expected to connect.
-
-    `survivors` are the managers among them.
-    """
+    """This host's identity and the hosts expected to connect; `survivors` are the managers."""
 
     identity: Identity
     followers: frozenset[NodeID]

@@ -79,10 +79,7 @@ def surviving_managers(
 
 
 def mark_returning(view: View, survivors: Container[NodeID]) -> Iterator[Change]:
-    """Keep survivors' manager role for constraints.
-
-    `manager.backup.returning_managers` does the rest.
-    """
+    """Keep survivors' manager role for constraints; `returning_managers` does the rest."""
     for node in view.nodes():
         if node.id in survivors:
             yield Update(replace(node, role=NodeRole.MANAGER))

@@ -40,10 +40,7 @@ def digest(*texts: str) -> str:
 
 
 class Inventory:
-    """A snapshot of certificates, indexed by name.
-
-    No name is needed while the ingress is off.
-    """
+    """A snapshot of certificates by name; no name is needed while the ingress is off."""
 
     def __init__(self, view: View) -> None:
         settings = active_settings(view)

@@ -52,10 +52,7 @@ class Bundle(Struct, frozen=True, kw_only=True):
 
 
 def read_bundle(pem: str) -> Bundle:
-    """Parse a bundle, choosing the certificate that matches the key.
-
-    Raises InvalidArgument with the reason.
-    """
+    """Parse a bundle, choosing the key's certificate; raise InvalidArgument with the reason."""
     if len(pem) > MAX_PEM_BYTES:
         raise InvalidArgument(
             f"certificate, chain and key may have {MAX_PEM_BYTES // 1024} KiB together"

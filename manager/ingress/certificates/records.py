@@ -38,10 +38,7 @@ class Records:
         await self.write(lambda: [Update(replace(self.read(kind, name), **fields))])
 
     async def write(self, decide: Callable[[], Iterable[Change]]) -> None:
-        """Write changes atomically, deciding again after a conflict.
-
-        Returns once memory shows them.
-        """
+        """Write changes atomically, deciding again on conflict; return once memory has them."""
         for _ in range(_TRIES):
             changes = tuple(decide())
             if not changes:

@@ -66,10 +66,7 @@ class Configuration:
         await self._write(decide)
 
     async def remove_channel(self, name: str) -> None:
-        """Remove a channel.
-
-        Removing the last one also deletes the firing alerts, which nothing tracks any longer.
-        """
+        """Remove a channel; with the last one, also the firing alerts, now untracked."""
 
         def decide() -> Iterable[Change]:
             yield Delete(self._channel(name))
@@ -145,10 +142,7 @@ class Configuration:
         await self._write(decide)
 
     def _resolve(self, text: str) -> str:
-        """Resolve a silence's target.
-
-        Reject unknown ones, so that a typo does not leave alerts unsilenced.
-        """
+        """Resolve a silence's target, rejecting unknown ones so that typos are noticed."""
         alerts, text = self._memory.all_keyed(Alert), text.strip()
         names = (
             ALL,

@@ -33,10 +33,7 @@ _LEAST_MIB = 6
 def advice(
     view: View, standings: Sequence[Standing], cause: Cause, task: Task | None
 ) -> tuple[Action, ...]:
-    """Return actions for services that share a cause.
-
-    `task` belongs to the first service and shows the cause.
-    """
+    """Return actions for services with one cause, shown by `task` of the first service."""
     make, first = (
         ServiceActions([standing.service.spec.name for standing in standings]),
         standings[0],

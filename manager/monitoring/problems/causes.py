@@ -56,10 +56,7 @@ class Cause(Struct, frozen=True):
 
 
 def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
-    """Return a task's failure cause, or None if it is only slow.
-
-    `failures` counts consecutive failures.
-    """
+    """Return the cause of a task's consecutive `failures`, or None if it is only slow."""
     error = task.status.err
     if error.endswith("unhealthy container") or (output.is_failing and not task.ended):
         reason = sentences(f"The health check {output.health or 'has failed too often'}")

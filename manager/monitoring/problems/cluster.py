@@ -22,10 +22,7 @@ from shoal.model.store_usage import DATA_LIMIT, store_warning
 
 
 def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
-    """Yield quorum problems.
-
-    The risk from a lost manager is reported in that node's problem.
-    """
+    """Yield quorum problems; the risk from a lost manager is part of that node's problem."""
     quorum = quorum_of(view)
     if not facts.quorum:
         yield _lost_quorum(view, facts)

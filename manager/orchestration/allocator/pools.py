@@ -93,10 +93,7 @@ def subnets_of(network: Network) -> Iterable[str]:
 
 
 def held_by_networks(networks: Iterable[Network]) -> Iterator[tuple[str, str]]:
-    """Yield the networks' subnets, each with its owner for messages.
-
-    For the `ingress` network, only the service range is included.
-    """
+    """Yield each subnet with its owner, for messages; for `ingress`, only the service range."""
     for network in networks:
         owner = f"network {network.name}"
         if network.pending_delete:

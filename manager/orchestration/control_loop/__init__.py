@@ -1,4 +1,1 @@
-"""The leader's control loop and the table of deciders that it runs.
-
-Design: docs/design/control-loop.md.
-"""
+"""The leader's control loop and its table of deciders. See docs/design/control-loop.md."""

@@ -1,7 +1,4 @@
-"""Creates tasks, and marks tasks to be stopped or removed. Pure.
-
-Used by the deciders of the service modes, by restarts and by updates.
-"""
+"""Creates tasks and marks them to stop or be removed, for modes, restarts and updates. Pure."""
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta

@@ -134,10 +134,7 @@ def _finish_replacement(
 def _move_to_other_node(
     make: TaskMaker, slot_key: SlotKey, leaving: Sequence[Task], dead: Sequence[Task]
 ) -> list[Group]:
-    """Replace tasks on another node immediately.
-
-    The restart policy does not apply, since no task exited on its own.
-    """
+    """Replace tasks on another node at once, ignoring the restart policy: none has exited."""
     newest = max(leaving, key=creation_order)
     why = why_it_must_leave(make.view, newest) or ""
     changes: list[Change] = [

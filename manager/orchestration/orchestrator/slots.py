@@ -168,10 +168,7 @@ def is_finished(tasks: Sequence[Task]) -> bool:
 
 
 class OutdatedTasks(msgspec.Struct):
-    """Finds the tasks that must be replaced because the service's spec has changed.
-
-    Valid for one decision; caches the comparison for each spec version.
-    """
+    """Finds tasks outdated by a spec change; caches by spec version, for one decision only."""
 
     view: View
     service: Service
@@ -219,10 +216,7 @@ def compare_specs(old: ServiceSpec, new: ServiceSpec) -> tuple[bool, bool]:
 
 
 def comparable_template(spec: ServiceSpec) -> TaskSpec:
-    """Return the task template with its mounts sorted.
-
-    Mount order is irrelevant, and each `docker service update` sorts them by source.
-    """
+    """Return the task template with mounts sorted, as `docker service update` reorders them."""
     template, container = spec.task_template, spec.task_template.container_spec
     if container is None or len(container.mounts) < 2:
         return template

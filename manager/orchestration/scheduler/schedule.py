@@ -88,10 +88,7 @@ class SchedulingPass:
         return SidecarPlacement(self._view, self._load, self._volumes, self._apps)
 
     def schedule_or_report_failure(self, tasks: Sequence[Task]) -> Iterable[Group]:
-        """Call `schedule`.
-
-        On an error, show it in these tasks and keep other services unaffected.
-        """
+        """Call `schedule`; show an error in these tasks without affecting other services."""
         made: list[Group] = []
         try:
             made.extend(self.schedule(tasks))

@@ -287,10 +287,7 @@ class SidecarPlacement:
         return _Member(next_task, demand_of(service.spec, per_node), living)
 
     def _is_reachable(self, task: Task) -> bool:
-        """Whether the task's node is connected.
-
-        One without a session may return before anything has to move.
-        """
+        """Whether the task's node is connected; if not, it may return before anything moves."""
         node = self._view.node(task.node_id) if task.node_id is not None else None
         return node is not None and node.state is NodeState.READY and node.lost_since is None
 

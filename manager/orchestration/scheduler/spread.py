@@ -18,10 +18,7 @@ _ENGINE_LABEL = "engine.labels."
 
 
 def label_readers(placement: Placement | None) -> tuple[Callable[[Node], str], ...]:
-    """Return a function for each spread preference that reads its label from a node.
-
-    Preferences that name no label are ignored, as in Swarm.
-    """
+    """Return a node label reader for each spread preference that names a label, as in Swarm."""
     found: list[Callable[[Node], str]] = []
     for preference in placement.preferences if placement is not None else ():
         text = preference.spread.spread_descriptor if preference.spread is not None else ""

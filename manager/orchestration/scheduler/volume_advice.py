@@ -1,7 +1,4 @@
-"""Suggests commands that unblock a task that is waiting for its volumes' node. Pure.
-
-The command that preserves the data always comes first.
-"""
+"""Suggests commands, data-preserving first, for a task waiting for its volumes' node. Pure."""
 
 import re
 from collections.abc import Mapping, Sequence

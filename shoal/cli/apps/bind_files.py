@@ -198,10 +198,7 @@ class BindFiles:
     async def _chunks(
         self, part: _Part, archive: Archive, *, is_upload: bool
     ) -> AsyncIterator[bytes]:
-        """Read chunks in a thread.
-
-        Progress is throttled because plain output prints every update.
-        """
+        """Read chunks in a thread, throttling progress: plain output prints every update."""
         total = part.content.size
         chunks = archive.chunks(with_headers=is_upload)
         shown_at, shown_cells = monotonic(), -1

@@ -102,10 +102,7 @@ class _Row(NamedTuple):
 
 
 class TerminalDisplay:
-    """Progress in the style of `docker compose up`.
-
-    A rich thread draws it from copies of the state.
-    """
+    """Progress like `docker compose up`, drawn by a rich thread from copies of the state."""
 
     def __init__(self, title: str, console: Console) -> None:
         self.has_ended = False

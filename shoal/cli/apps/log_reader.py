@@ -18,10 +18,7 @@ _QUERY = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1"}
 
 
 class LogLine(NamedTuple):
-    """A log line without its newline.
-
-    The continuation of a very long line has no task or timestamp.
-    """
+    """A log line without its newline; a long line's continuation has no task or timestamp."""
 
     task_id: str
     timestamp: bytes

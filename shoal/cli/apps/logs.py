@@ -112,10 +112,7 @@ class _LogPrinter:
         self._width = max(map(len, self._names.values()), default=0)
 
     async def print_service(self, service: ServiceStatus, query: Query) -> int:
-        """Print a service's log and return the exit status.
-
-        A failure does not stop other services' logs.
-        """
+        """Print a service's log and return the exit status; other logs continue if it fails."""
         try:
             await self.print_kept(service.id, service.name)
             async for lines in read_log(self._client, service, query):

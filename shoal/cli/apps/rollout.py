@@ -58,11 +58,7 @@ def _seconds(text: str) -> int:
 
 
 class RolloutClient:
-    """One deploy or rollback of an app.
-
-    Attributes:
-        has_begun: a manager may already have applied changes.
-    """
+    """One deploy or rollback of an app; `has_begun` once a manager may have applied changes."""
 
     def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
         self.client = client

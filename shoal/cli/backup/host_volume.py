@@ -182,10 +182,7 @@ async def find_restore_target(client: Client, name: str, node: str) -> tuple[Hos
 async def find_volume(
     client: Client, name: str, node: str, choose: Choice = in_use
 ) -> HostVolume:
-    """Find a volume on `node`, or else on the node that `choose` selects.
-
-    Falls back to the client's node if no node has the volume.
-    """
+    """Find a volume on `node` or the one `choose` selects; if none has it, use the client's."""
     info = await client.get("/info", _Info)
     if not info.swarm.control_available:
         if node not in ("", info.name, info.swarm.node_id):

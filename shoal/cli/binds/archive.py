@@ -50,11 +50,7 @@ class Ownership(Struct, frozen=True, kw_only=True):
 
 
 class Archive:
-    """A single pass over the entries. Memory use is independent of file size.
-
-    Attributes:
-        bytes_read: file content read so far.
-    """
+    """One pass over the entries in constant memory; `bytes_read` counts file content so far."""
 
     def __init__(self, source: Source, entries: Sequence[Entry], ownership: Ownership) -> None:
         self.bytes_read = 0

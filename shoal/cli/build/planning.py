@@ -41,11 +41,7 @@ def plan_builds(project: Project, names: Iterable[str]) -> dict[str, BuildSettin
 
 
 def exposes_port(project: Project, name: str) -> bool:
-    """Whether the Dockerfile's target stage or one of its bases has EXPOSE.
-
-    Raises:
-        InvalidArgument: the `build` section is invalid.
-    """
+    """Whether the target stage or a base has EXPOSE; InvalidArgument if `build` is invalid."""
     settings = build_settings(project, name)
     if (dockerfile := _parsed_dockerfile(settings)) is None:
         return False
@@ -180,10 +176,7 @@ def _parsed_dockerfile(settings: BuildSettings) -> Dockerfile | None:
 
 
 def _has_context(service: Mapping[str, Any]) -> bool:
-    """Whether a service can be built here.
-
-    A checkout may lack the context of a pulled image.
-    """
+    """Whether a service can be built here; a checkout may lack a pulled image's context."""
     context = service["build"].get("context", "")
     return is_remote(context) or Path(context).is_dir()
 

@@ -24,10 +24,7 @@ class UnixEndpoint(Struct, frozen=True, kw_only=True):
 
 
 class SshEndpoint(Struct, frozen=True, kw_only=True):
-    """A host's socket over SSH.
-
-    Empty fields use the defaults of `~/.ssh/config` and the host.
-    """
+    """A host's socket over SSH; empty fields default to `~/.ssh/config` and the host's own."""
 
     url: str
     host: str

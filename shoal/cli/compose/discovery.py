@@ -34,10 +34,7 @@ class Discovered(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def discover(options: ProjectOptions, reader: FileReader) -> Discovered:
-    """Find a project.
-
-    The first `.env` may point to files elsewhere, whose `.env` is also read.
-    """
+    """Find a project; if its `.env` points to files elsewhere, read their `.env` too."""
     files = _paths(options, options.files)
     start = _directory(options, files)
     shell = {"PWD": str(options.directory), **options.environment}

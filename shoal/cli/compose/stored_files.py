@@ -57,10 +57,7 @@ class _Recorder(SpecReader):
 
 
 def written_project(project: Project, merged: Sequence[Path], files: Files) -> WrittenProject:
-    """Return what managers store of a project loaded from `merged`.
-
-    Raises if nothing can be stored.
-    """
+    """Return what managers store of a project from `merged`; raise if nothing can be stored."""
     active, inactive = (
         {profile for service in services.values() for profile in service.get("profiles", ())}
         for services in (project.services, project.inactive_services)

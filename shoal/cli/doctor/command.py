@@ -1,7 +1,4 @@
-"""`shoal doctor`: runs all checks. The exit status is 1 if one of them found a problem.
-
-`shoal.cli.__main__` imports this module by name.
-"""
+"""`shoal doctor`, imported by name in `__main__`: runs all checks; exits 1 on a problem."""
 
 import argparse
 import sys

@@ -201,10 +201,7 @@ def _ufw_routes(instance: str) -> str:
 
 
 def forwarding(host: CheckedHost) -> Iterable[Finding]:
-    """Check the sysctls for IP forwarding.
-
-    The agent sets them, but other programs may reset them.
-    """
+    """Check the IP forwarding sysctls, which the agent sets but other programs may reset."""
     running = (Path(host.config.run) / "pids.json").exists()
     addresses = host.run(("ip", "-brief", "-6", "address", "show", "scope", "global")).output
     for name, family, needed in (

@@ -22,10 +22,7 @@ _TMPFILES = Path("/etc/tmpfiles.d/shoal.conf")
 
 
 def command_steps(former: Path | None) -> Iterator[Step]:
-    """Plan the `shoal` and `docker` symlinks.
-
-    `former` is the program that the installed unit starts.
-    """
+    """Plan the `shoal` and `docker` symlinks; `former` is the installed unit's program."""
     for name in ("shoal", "docker"):
         link, target = _COMMANDS / name, own_program(name)
         present = _target(link)

@@ -101,10 +101,7 @@ def _stop(config: HostConfig) -> None:
 
 
 def _clean_up(config: HostConfig) -> None:
-    """Clean up kernel state as a reboot would.
-
-    Containers may still be running if the host was not.
-    """
+    """Clean up kernel state as a reboot would; containers may outlive a stopped host."""
     group = f"shoal/{config.instance}"
     for pid in (left := cgroups.members(group)):
         processes.send_signal(pid, signal.SIGTERM)

@@ -89,10 +89,7 @@ async def _in_swarm(clusters: Clusters, survey: Survey, service: Service) -> Ima
 
 
 async def bring_image(clusters: Clusters, source: ImageSource) -> str:
-    """Copy or pull an image.
-
-    Return its name with a digest, so that all nodes run the same image.
-    """
+    """Copy or pull an image; return its name with a digest, so all nodes run the same one."""
     shoal, name = clusters.shoal, source.name
     if source.is_missing:
         return name.familiar

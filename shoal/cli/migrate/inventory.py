@@ -122,10 +122,7 @@ class Payload(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Inventory(Struct, frozen=True, kw_only=True):
-    """A cluster's objects: nodes keyed by ID, the rest by name.
-
-    Service specs also refer to networks by name.
-    """
+    """A cluster's objects: nodes by ID, the rest by name, as are networks in service specs."""
 
     services: Mapping[str, Service] = {}
     tasks: Mapping[str, list[Task]] = {}

@@ -36,10 +36,7 @@ class Move(Struct, frozen=True):
 
 
 class Mover(Struct, frozen=True, kw_only=True):
-    """Migrates groups. `seconds` is the timeout of each wait.
-
-    With `stay`, a group that fails to start is left in Shoal.
-    """
+    """Migrates groups, `seconds` limiting each wait; `stay` leaves a failed group in Shoal."""
 
     clusters: Clusters
     secrets: Mapping[str, bytes]
@@ -167,10 +164,7 @@ async def _writer(docker: Client, volume: str) -> str:
 
 
 async def _unreported(volume: HostVolume) -> str:
-    """Return "" once the node has reported the volume.
-
-    The scheduler needs that to place tasks there.
-    """
+    """Return "" once the node has reported the volume, so that tasks can be scheduled there."""
     hosts = {place.node_id for place in await places_of(volume.client, volume.name)}
     return "" if volume.node in hosts else f"the managers to learn of {volume.title}"
 

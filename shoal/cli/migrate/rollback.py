@@ -91,10 +91,7 @@ async def _source(
 
 
 def extra_copies(group: Group) -> list[tuple[VolumeCopy, str]]:
-    """Return pairs of a per-slot volume and another node that needs a copy.
-
-    Swarm cannot pin a slot to a node.
-    """
+    """Return each per-slot volume with another node to copy it to: Swarm cannot pin slots."""
     found = set()
     names = Counter(copy.name for copy in (*group.copied, *group.uncopied))
     for member in group.begun:

@@ -52,10 +52,7 @@ def ask_secrets(
 
 
 def _parse(text: str, file: Path) -> dict[str, str]:
-    """Parse the file.
-
-    Reject a pasted multi-line key, which would be truncated to its first line.
-    """
+    """Parse the file, rejecting a pasted multi-line key: only its first line would be kept."""
     for number, line in enumerate(text.split("\n"), 1):
         if "=" not in line and line.strip() and not line.lstrip().startswith("#"):
             raise InvalidArgument(

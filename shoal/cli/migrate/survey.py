@@ -114,10 +114,7 @@ async def read_engine(client: Client) -> Engine:
 def successors(
     swarm: Inventory, shoal: Inventory, renamed: Mapping[str, str]
 ) -> dict[str, Node]:
-    """Map Swarm nodes to Shoal nodes.
-
-    Match by `--node`, name or IP address, or because each cluster has one node.
-    """
+    """Map Swarm nodes to Shoal nodes by `--node`, name, IP address, or as the only nodes."""
     new = sorted(shoal.nodes.values(), key=lambda node: node.is_ready)
     by_name, by_address = (
         {node.name: node for node in new},

@@ -116,10 +116,7 @@ def _environment(plan: SandboxPlan) -> dict[str, str]:
 
 
 def run_inside(host: HostPlan, command: list[str]) -> NoReturn:
-    """Replace this process with a command that runs on the host.
-
-    `docker` then talks to the host's own agent.
-    """
+    """Replace this process with a command on the host, where `docker` uses the host's agent."""
     if not network.netns_exists(host.netns):
         raise FailedPrecondition(
             f"{host.name} is off; "
@@ -141,10 +138,7 @@ def agent_answers(host: HostPlan) -> bool:
 
 
 def wait_until_up(host: HostPlan, seconds: float) -> None:
-    """Wait until the agent responds.
-
-    If the daemons exit first, the error includes the tail of their log.
-    """
+    """Wait until the agent responds; if the daemons exit first, fail with their log's tail."""
     deadline = monotonic() + seconds
     supervisor = processes.supervisor(host)
     while not agent_answers(host):

@@ -1,7 +1,4 @@
-"""Form a cluster of a sandbox's hosts, with the stock `docker` CLI as a user would.
-
-Called by `lifecycle` once all hosts are up.
-"""
+"""Forms a cluster with the stock `docker` CLI once `lifecycle` has started all hosts."""
 
 import os
 import subprocess

@@ -41,10 +41,7 @@ class Lifecycle:
     def up(
         self, name: str, *, managers: int, workers: int, bare: bool, uplink: bool
     ) -> SandboxPlan:
-        """Create the sandbox, or report that it exists.
-
-        If that fails, remove what was created.
-        """
+        """Create the sandbox, or report that it exists; on failure, remove what was created."""
         check_name(name)
         check_size(managers, workers)
         check_path_length(self._registry.base, name)

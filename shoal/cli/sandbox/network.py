@@ -120,10 +120,7 @@ def remove_host_network(plan: SandboxPlan, host: HostPlan) -> None:
 
 
 def set_cable(plan: SandboxPlan, host: HostPlan, state: str) -> None:
-    """Unplug the host's cable (`down`) or plug it in (`up`).
-
-    The host sees the carrier change.
-    """
+    """Unplug the host's cable (`down`) or plug it in (`up`); the host sees a carrier change."""
     _run("ip", "-n", plan.link_netns, "link", "set", host.name, state)
 
 
@@ -252,10 +249,7 @@ def open_uplink(plan: SandboxPlan) -> str:
 
 
 def close_uplink(plan: SandboxPlan, *, others: bool) -> None:
-    """Remove the sandbox's NAT table.
-
-    The last sandbox with an uplink also restores ip_forward.
-    """
+    """Remove the sandbox's NAT table, and restore ip_forward if this was the last uplink."""
     listed = subprocess.run(["nft", "list", "table", "ip", plan.nft_table], capture_output=True)
     if listed.returncode == 0:
         _run("nft", "delete", "table", "ip", plan.nft_table)

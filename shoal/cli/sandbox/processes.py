@@ -23,10 +23,7 @@ DAEMONS = ("host", "agent", "manager", "etcd")
 
 
 def is_alive(pid: int) -> bool:
-    """Whether the process is running and is not a zombie.
-
-    While a process is being killed, its main thread may exit before the others.
-    """
+    """Whether the process runs and is no zombie; if killed, its main thread may exit first."""
     state = _state(pid)
     return state not in ("", "Z", "X") or (state == "Z" and _threads(pid) > 1)
 

@@ -26,10 +26,7 @@ _RECORD = "sandbox.json"
 
 @contextmanager
 def _locked(path: Path) -> Iterator[None]:
-    """Hold an exclusive lock whose file is removed afterwards.
-
-    If the file was removed while waiting for the lock, retry with a new one.
-    """
+    """Hold an exclusive lock, then remove its file; retry if it was removed during the wait."""
     path.parent.mkdir(parents=True, exist_ok=True)
     while True:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -58,10 +58,7 @@ class Container:
         await self._client.send("POST", f"{self._path}/restart")
 
     async def run(self, command: Command) -> None:
-        """Run a command to completion.
-
-        A failure is only printed, since a retry would fail too.
-        """
+        """Run a command to completion; only print a failure, since a retry would fail too."""
         config = {
             "Cmd": command.command,
             "Env": [f"{name}={value}" for name, value in command.environment.items()],

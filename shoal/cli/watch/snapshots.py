@@ -24,9 +24,7 @@ class FileState(NamedTuple):
 
 
 Snapshot = Mapping[str, FileState]
-"""Keyed by relative path, each directory before its content. A single watched file has the key
-"".
-"""
+"""Keyed by relative path ("" for a single watched file), each directory before its content."""
 
 
 class Changes(NamedTuple):
@@ -37,11 +35,7 @@ class Changes(NamedTuple):
 
 
 def take_snapshot(path: Path, filters: Sequence[FileFilter]) -> Snapshot:
-    """Snapshot a file or directory; the result is empty if it does not exist.
-
-    Raises:
-        OSError: it cannot be read.
-    """
+    """Snapshot a file or directory; empty if it is missing, OSError if it is unreadable."""
     found = {"": path.stat()} if path.is_file() else list_files(path, filters)
     return {name: _state(status) for name, status in found.items()}
 

@@ -144,10 +144,7 @@ class StoppableGroup:
             task.cancel()
 
     def stop(self) -> None:
-        """Cancel all tasks of the group and the body of its `async with` block.
-
-        The block then ends without an error.
-        """
+        """Cancel the group's tasks and end its `async with` block without an error."""
         if not self._stopping:
             self._stopping = True
             self._group.create_task(self._stop(), name="stop")

@@ -52,9 +52,6 @@ async def child_process(
 
 
 async def _drain(stream: asyncio.StreamReader | None) -> None:
-    """Read the rest of a killed program's output.
-
-    A full buffer pauses the pipe, and `wait` returns only after all pipes have closed.
-    """
+    """Read a killed program's remaining output, or a full pipe would block `wait`."""
     while stream is not None and await stream.read(1 << 16):
         continue

@@ -19,10 +19,7 @@ _MAX_LOOKUPS = 32  # concurrent lookups
 
 
 async def run_in_dedicated_thread(work: Callable[[], T]) -> T:
-    """Run blocking work in a new thread and return its result.
-
-    It occupies no pool thread and does not delay the program's exit.
-    """
+    """Return the result of blocking work, run in a non-pool thread that does not delay exit."""
     result: Future[T] = Future()
     result.set_running_or_notify_cancel()  # a caller can be cancelled, a running thread cannot
 

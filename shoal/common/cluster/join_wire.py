@@ -142,9 +142,6 @@ def split_address(
 
 
 def joining_address(manager: str) -> tuple[str, int]:
-    """Return the join host and port for a manager's gRPC address.
-
-    It is the port after the gRPC port.
-    """
+    """Return the join host and port for a manager's gRPC address: the gRPC port plus one."""
     host, port = split_address(manager, DEFAULT_MANAGER_PORT)
     return host, port + 1

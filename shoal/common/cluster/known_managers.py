@@ -15,10 +15,7 @@ _FILE = "managers.json"
 
 
 def save_managers(state: str, managers: Sequence[str]) -> None:
-    """Save the managers' gRPC addresses (`host:port`).
-
-    An unchanged list is not written again, so that this works on a full disk.
-    """
+    """Save the managers' gRPC `host:port` list only if it changed, as the disk may be full."""
     if tuple(managers) == load_managers(state):
         return
     path = Path(state) / _FILE

@@ -325,10 +325,7 @@ def _single_error(error: Exception) -> Exception:
 
 
 async def _abort(method: str, context: Any, error: Exception) -> None:
-    """End a call with the status for an error.
-
-    A call that a servicer has ended by `context.abort` keeps its status.
-    """
+    """End a call with an error's status, unless `context.abort` has already ended it."""
     if isinstance(error, grpc.aio.AbortError):
         raise error
     error = _single_error(error)

@@ -56,11 +56,7 @@ class Assembler:
         self._includes = 0
 
     def assemble(self, files: Sequence[Path]) -> dict[str, Any]:
-        """Return the merged document.
-
-        Raises:
-            InvalidArgument: with file and line.
-        """
+        """Return the merged document, or raise InvalidArgument with file and line."""
         return self._project(files, self._main)
 
     def _project(self, files: Sequence[Path], scope: _Scope) -> dict[str, Any]:

@@ -63,11 +63,7 @@ async def decode_paced(data: bytes, model: type[T]) -> T:
 
 
 def parse(data: bytes) -> object:
-    """Decode JSON of any shape.
-
-    Raises:
-        InvalidArgument: it is malformed or has trailing data.
-    """
+    """Decode any JSON; raise InvalidArgument if it is malformed or has trailing data."""
     try:
         return _decode_in_pieces(data, _PIECE_DEPTH)
     except msgspec.DecodeError as error:

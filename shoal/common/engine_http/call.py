@@ -81,11 +81,7 @@ class Call:
             raise InvalidArgument(f"invalid value for '{name}': {error}", field=name) from error
 
     def filters(self, known: Collection[str]) -> Filters:
-        """Return the `filters` of a list request.
-
-        Raises:
-            InvalidArgument: there is a key that is not in `known`.
-        """
+        """Return a list request's `filters`; raise InvalidArgument for a key not in `known`."""
         return query.parse_filters(self.request.query.get("filters"), known)
 
     async def raw_body(self, limit: int = BODY_LIMIT) -> bytes:
@@ -202,10 +198,7 @@ class Call:
 
     @property
     def wants_upgrade(self) -> bool:
-        """Whether the client asks to hijack the connection by an upgrade (101).
-
-        Older clients expect the status 200 instead.
-        """
+        """Whether the client asks to hijack by an upgrade (101); older ones expect 200."""
         headers = self.request.headers  # some clients send only one of these headers
         return "upgrade" in headers.get("Connection", "").lower() or "Upgrade" in headers
 

@@ -19,10 +19,7 @@ def frame(stream: int, payload: bytes) -> bytes:
 
 
 def content_type(version: Version, *, terminal: bool) -> str:
-    """Return the content type of an output stream.
-
-    Before API 1.42 the multiplexed form had the type of the raw one.
-    """
+    """Return an output stream's content type; before API 1.42, raw even if multiplexed."""
     return MULTIPLEXED if not terminal and version >= (1, 42) else RAW
 
 

@@ -42,10 +42,7 @@ class HijackedResponse(web.StreamResponse):
 
 
 class Connection(asyncio.Protocol):
-    """A hijacked connection, for one reader and one writer.
-
-    Both directions are buffered up to a limit.
-    """
+    """A hijacked connection for one reader and one writer, with a bounded buffer each way."""
 
     def __init__(self, transport: asyncio.Transport, aiohttp: asyncio.BaseProtocol) -> None:
         self._transport = transport
@@ -104,11 +101,7 @@ class Connection(asyncio.Protocol):
         return data
 
     async def write(self, data: bytes) -> None:
-        """Send data; wait while the client reads too slowly.
-
-        Raises:
-            ConnectionResetError: the client has disconnected.
-        """
+        """Send data, waiting for a slow client; ConnectionResetError if it has disconnected."""
         if self._lost or self._transport.is_closing():
             raise ConnectionResetError("the client has closed the connection")
         if self._head_sent:

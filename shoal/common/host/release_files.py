@@ -21,8 +21,7 @@ from shoal.model.releases import STATE_FORMAT, Format, MemberFormat, check_forma
 T = TypeVar("T")
 
 REFUSED_STATUS = os.EX_CONFIG
-"""The exit status for an incompatible version; the unit and the package's `preinst` check it.
-"""
+"""Exit status for an incompatible version, checked by the unit and the package's `preinst`."""
 
 
 class LastStart(msgspec.Struct, frozen=True, kw_only=True):

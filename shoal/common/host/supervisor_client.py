@@ -58,10 +58,7 @@ class SupervisorClient:
         env: dict[str, str] | None = None,
         once: Sequence[str] = (),
     ) -> Reply:
-        """Run etcd with this command line; return when it has been started.
-
-        `once` are additional flags for this start only.
-        """
+        """Start etcd and return once it has started; `once` adds flags for this start only."""
         return await self._ask(StartEtcd(tuple(argv), env or {}, tuple(once)))
 
     async def stop_etcd(self, *, purge_state: bool) -> Reply:

@@ -33,10 +33,7 @@ class StartManager(msgspec.Struct, frozen=True, tag=True):
 
 
 class StopManager(msgspec.Struct, frozen=True, tag=True):
-    """Stop the manager and do not run it again. Idempotent.
-
-    The reply is sent once the manager has exited.
-    """
+    """Stop the manager for good, and reply once it has exited. Idempotent."""
 
 
 class StartEtcd(msgspec.Struct, frozen=True, tag=True):

@@ -1,7 +1,4 @@
-"""inotify for asyncio: get an event when a file or directory changes, without polling.
-
-The event only signals a change; callers must check what changed.
-"""
+"""inotify for asyncio: signals that a path changed, without polling; callers check what did."""
 
 import asyncio
 import contextlib

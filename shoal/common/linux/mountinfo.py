@@ -79,9 +79,6 @@ def filesystem_at(path: Path, among: Iterable[Mount]) -> str:
 
 
 def mount_containing(path: Path, among: Iterable[Mount]) -> Mount | None:
-    """Return the mount that a path without symbolic links is on.
-
-    The longest mount point wins; on a tie, the latest mount.
-    """
+    """Return a symlink-free path's mount: the longest mount point, on a tie the latest."""
     holding = [mount for mount in among if mount.mount_point in (path, *path.parents)]
     return max(reversed(holding), key=lambda each: len(each.mount_point.parts), default=None)

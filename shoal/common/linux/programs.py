@@ -1,7 +1,4 @@
-"""Run another program and return its output.
-
-This blocks; `child_processes` has the asyncio form.
-"""
+"""Runs a program and returns its output. Blocking. `child_processes` has the asyncio form."""
 
 import subprocess
 from collections.abc import Sequence

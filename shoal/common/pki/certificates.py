@@ -50,10 +50,7 @@ class Peer(Struct, frozen=True, kw_only=True):
 
 
 def role_name(role: Role) -> str:
-    """Return the TLS server name of any node of a role.
-
-    For joining nodes, which do not know the cluster ID yet.
-    """
+    """Return the TLS server name for a role, for joining nodes that lack the cluster ID."""
     return f"{role}.shoal"
 
 

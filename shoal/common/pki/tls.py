@@ -156,10 +156,7 @@ def server_context_of(identity: Credentials, mode: ssl.VerifyMode) -> ssl.SSLCon
 
 
 def _load_pair(context: ssl.SSLContext, identity: Credentials) -> None:
-    """Load certificate and key into a context.
-
-    Python only loads them from files, so they are written to an anonymous in-memory file.
-    """
+    """Load certificate and key via an anonymous in-memory file: Python only loads files."""
     descriptor = os.memfd_create("node-identity")
     try:
         os.write(descriptor, identity.key_pem + b"\n" + identity.certificate_pem)

@@ -114,10 +114,7 @@ class TlsStream:
             self._writer.close()
 
     async def _run_step(self, step: Callable[[], T], *, default: T) -> T:
-        """Run a step of OpenSSL until it has enough input.
-
-        Return `default` if the peer disconnects before that.
-        """
+        """Run an OpenSSL step until it has enough input; `default` if the peer disconnects."""
         while True:
             try:
                 return step()

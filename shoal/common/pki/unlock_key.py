@@ -1,7 +1,4 @@
-"""The autolock unlock key, in Swarm's format.
-
-That is `SWMKEY-1-` and 32 bytes in base64. Used by managers only.
-"""
+"""The managers' autolock unlock key, in Swarm's format: `SWMKEY-1-` and 32 bytes in base64."""
 
 import base64
 import binascii

@@ -1,7 +1,4 @@
-"""Stored records for access control.
-
-A *stamp* is a random value that sessions carry; replacing it invalidates them.
-"""
+"""Access control records. Sessions carry a random *stamp*; replacing it invalidates them."""
 
 from datetime import datetime
 from typing import ClassVar

@@ -104,10 +104,7 @@ class AlertStatus(FullJSON, frozen=True, kw_only=True):
 
 
 class AlertsStatus(FullJSON, frozen=True, kw_only=True):
-    """Alerts (open ones first), channels and silences.
-
-    Without a quorum, `current` is false and this is the last known state.
-    """
+    """Alerts (open first), channels and silences; last known, not `current`, without quorum."""
 
     alerts: tuple[AlertStatus, ...]
     channels: tuple[ChannelStatus, ...]

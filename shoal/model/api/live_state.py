@@ -16,10 +16,7 @@ KEEP_ALIVE_SECONDS = 5.0
 
 
 class ClusterRow(FullJSON, frozen=True, kw_only=True):
-    """Cluster status; `manager` is the responding node.
-
-    Without a `quorum` the state is as of `known_at`.
-    """
+    """Cluster status from the node `manager`; without a `quorum`, as of `known_at`."""
 
     id: str
     manager: str

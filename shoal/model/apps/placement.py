@@ -1,7 +1,4 @@
-"""The node placement that `shoal deploy` has chosen for an app's tasks.
-
-It is stored outside the service specs, so that a change restarts no task.
-"""
+"""Task placement chosen by `shoal deploy`; kept outside specs, so changes restart no task."""
 
 from collections.abc import Mapping
 from datetime import datetime

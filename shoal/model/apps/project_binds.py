@@ -27,9 +27,7 @@ CONTENT_ROOT = "files"
 """The only top-level entry of an image: the file or directory to mount, or a volume's root."""
 
 CONTAINER_USER = 0x7FFF_FFFE
-"""A uid and gid in a volume's seed that means the container's user. Docker Desktop ignores
-owners.
-"""
+"""A seed's uid and gid that means the container's user, as Docker Desktop ignores owners."""
 
 PATH_LABEL = "io.shoal.bind.path"
 TRACKED_LABEL = "io.shoal.bind.tracked"

@@ -62,10 +62,7 @@ class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
 
 
 def compose_text(specs: Iterable[ServiceSpec]) -> str:
-    """Return the file for the services of at most one app.
-
-    Their specs must refer to networks by name.
-    """
+    """Return the file for services of at most one app, whose specs name networks, not ids."""
     return document_text(compose_document(specs))
 
 

@@ -1,7 +1,4 @@
-"""Rules that convert each Compose element to its long syntax. Pure.
-
-An element that is not listed has only one form, or is unknown, and stays as it is.
-"""
+"""Rules that convert Compose elements to long syntax; unlisted ones stay unchanged. Pure."""
 
 from collections.abc import Mapping
 from typing import Any

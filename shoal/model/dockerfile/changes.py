@@ -21,11 +21,7 @@ _ALLOWED = frozenset(_ALLOWED_NAMES.split())
 
 
 def apply_changes(config: ContainerConfig, changes: Sequence[str]) -> ContainerConfig:
-    """Return the configuration after the changes, applied in order.
-
-    Raises:
-        InvalidArgument: a change is not a permitted instruction, or its arguments are wrong.
-    """
+    """Apply the changes in order; InvalidArgument for a forbidden or malformed instruction."""
     if not any(change.strip() for change in changes):
         return config
     source = lines.read_lines("\n".join(changes))

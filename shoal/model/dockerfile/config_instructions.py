@@ -100,11 +100,7 @@ def _expand_document(
 
 
 def apply_instruction(state: StageState, instruction: Instruction) -> StageState:
-    """Return the state after an instruction whose variables are expanded.
-
-    Raises:
-        InvalidArgument: a value is invalid.
-    """
+    """Return the state after an expanded instruction; InvalidArgument for an invalid value."""
     return _HANDLERS[instruction.name](state, instruction)
 
 

@@ -36,11 +36,7 @@ class FileMode(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_file_mode(text: str) -> FileMode:
-    """Parse an octal or symbolic mode.
-
-    Raises:
-        InvalidArgument: it is neither.
-    """
+    """Parse an octal or symbolic mode, or raise InvalidArgument."""
     if _OCTAL.fullmatch(text):
         return FileMode(mode=int(text, 8))
     changes: list[ModeChange] = []

@@ -164,10 +164,7 @@ class _LineReader:
         return text
 
     def _without_continuation(self, text: str) -> tuple[str, bool]:
-        """Strip a trailing escape character, and return whether there was one.
-
-        An escape character that is escaped itself does not continue the line.
-        """
+        """Strip a trailing, unescaped escape character, and return whether there was one."""
         stripped = text.rstrip(" \t")
         if stripped.endswith(self.escape) and not stripped[:-1].endswith(self.escape):
             return stripped[:-1], True

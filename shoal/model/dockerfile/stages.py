@@ -111,10 +111,7 @@ def _instructions(source: lines.SplitDockerfile, *, is_buildkit: bool) -> Iterat
 
 
 def target_number(dockerfile: Dockerfile, target: str) -> int:
-    """Return the index of the `target` stage, given as a name or number.
-
-    Empty selects the last stage.
-    """
+    """Return the index of the `target` stage, given by name or number; the last if empty."""
     names = [stage.name for stage in dockerfile.stages]
     if not target:
         return len(names) - 1

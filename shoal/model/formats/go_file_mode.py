@@ -1,7 +1,4 @@
-"""The bits of Go's `os.FileMode`, as BuildKit's protocol sends them. Pure.
-
-The lowest nine are the permissions, as on Unix.
-"""
+"""The bits of Go's `os.FileMode` as BuildKit sends them; the low nine are as on Unix. Pure."""
 
 DIRECTORY, SYMLINK, DEVICE, FIFO, SOCKET = 1 << 31, 1 << 27, 1 << 26, 1 << 25, 1 << 24
 CHARACTER_DEVICE = 1 << 21

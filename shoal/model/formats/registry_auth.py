@@ -40,10 +40,7 @@ class RegistryAuth(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
     @property
     def has_credentials(self) -> bool:
-        """Whether there are any credentials.
-
-        Clients that are logged out send an empty object.
-        """
+        """Whether there are any credentials; logged-out clients send an empty object."""
         return bool(self.username or self.identity_token or self.registry_token)
 
     @override
@@ -72,11 +69,7 @@ def _encode(value: object) -> str:
 
 
 def decode_auth(header: str) -> RegistryAuth | None:
-    """Return the credentials of `X-Registry-Auth`; None if the client is logged out.
-
-    Raises:
-        InvalidArgument: the header cannot be decoded.
-    """
+    """Decode `X-Registry-Auth`; None if logged out, InvalidArgument if it is malformed."""
     auth = _decode(header, RegistryAuth, "X-Registry-Auth")
     return auth if auth is not None and auth.has_credentials else None
 

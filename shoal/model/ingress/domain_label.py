@@ -25,11 +25,7 @@ class DomainRoute(msgspec.Struct, frozen=True):
 
 
 def parse_routes(text: str) -> tuple[DomainRoute, ...]:
-    """Parse the value of the label.
-
-    Raises:
-        ValueError: the message is for the user.
-    """
+    """Parse the label's value, or raise ValueError with a message for the user."""
     entries = text.removeprefix("\ufeff").replace(",", " ").split()
     if not entries:
         raise ValueError(_FORM)

@@ -24,11 +24,7 @@ def is_proxy(service: str, container: ContainerSpec | None) -> bool:
 
 
 def traefik_image(source: str) -> str:
-    """Return the image that a source names; the official one for all other sources.
-
-    Raises:
-        InvalidArgument: the source is invalid.
-    """
+    """Return the source's image, or else the official one; InvalidArgument if it is invalid."""
     if source in (AUTO, IMAGE, HOST, PYPI) or source.startswith("/"):
         return OFFICIAL_IMAGE
     kind, _, name = source.partition(":")

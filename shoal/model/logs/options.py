@@ -65,10 +65,7 @@ class LogSource(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def logging_fault(driver: str, options: Mapping[str, str]) -> LoggingFault | None:
-    """Return why a driver or its options are refused; None if they are valid.
-
-    An empty driver is `json-file`.
-    """
+    """Return why a driver (default: `json-file`) or its options are refused; None if valid."""
     if driver in _UNSUPPORTED_DRIVERS:
         valid = ", ".join(DRIVERS)
         sentence = f"log driver {driver!r} is not supported; there are {valid}"

@@ -1,4 +1,1 @@
-"""Specs: the desired state that users submit.
-
-Each type is both a REST body and the stored JSON, with Docker's field names.
-"""
+"""Specs: users' desired state, as both REST body and stored JSON, with Docker's field names."""

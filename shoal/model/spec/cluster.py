@@ -75,10 +75,7 @@ class ClusterSpec(SwarmJSON, frozen=True, kw_only=True):
 
 
 class InitRequest(SwarmJSON, frozen=True, kw_only=True):
-    """The body of `POST /swarm/init`.
-
-    `force_new_cluster` has no effect on a host that is not in a cluster.
-    """
+    """The body of `POST /swarm/init`; `force_new_cluster` has no effect outside a cluster."""
 
     listen_addr: str = ""
     advertise_addr: str = ""

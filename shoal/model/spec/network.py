@@ -21,10 +21,7 @@ _ALIAS = re.compile(rf"(?=.{{1,253}}$){_LABEL}(?:\.{_LABEL})*", re.ASCII)
 
 HOST = "host"
 HOST_NETWORK = "hostnetworkofeverynode000"
-"""The id of the predefined network `host`: the network of each task's node.
-
-It is not stored.
-"""
+"""The id of the predefined, unstored network `host`: the network of each task's node."""
 BRIDGE = "bridge"
 BRIDGE_NETWORK = "bridgenetworkofeverynode0"
 """The id of the predefined network `bridge`: outgoing traffic, which all tasks have anyway."""

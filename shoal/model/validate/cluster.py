@@ -1,7 +1,4 @@
-"""Validate cluster settings. Pure.
-
-Called by `manager.control.cluster`, and for `docker swarm init`.
-"""
+"""Validates cluster settings for `manager.control.cluster` and `docker swarm init`. Pure."""
 
 from collections.abc import Sequence
 from ipaddress import IPv4Network

@@ -122,10 +122,7 @@ def _needs_no_check(name: str, value: str) -> bool:
 
 
 def local_warnings(spec: NetworkSpec) -> tuple[str, ...]:
-    """Return warnings for options that have no effect.
-
-    They are kept like labels, as in Docker.
-    """
+    """Return warnings for options without effect, which are kept like labels, as in Docker."""
     driver = spec.driver or "bridge"
     known = (PARENT, *DRIVER_OPTIONS.get(driver, ()))
     return (

@@ -26,11 +26,7 @@ def parent_of(spec: NetworkSpec) -> str:
 
 
 def check_parent_and_options(spec: NetworkSpec) -> None:
-    """Refuse a parent interface or driver options that are invalid.
-
-    Raises:
-        InvalidArgument: names the option.
-    """
+    """Raise InvalidArgument, naming the option, for an invalid parent or driver option."""
     choices = DRIVER_OPTIONS[spec.driver]
     parent = spec.options.get(PARENT, "")
     if len(parent) > MAX_INTERFACE_NAME or parent == "lo":
