@@ -129,10 +129,7 @@ class Container:
 
     @property
     def restarting_by_user(self) -> bool:
-        """Whether a user is restarting it.
-
-        If so, its exit neither ends its task nor triggers `--rm`.
-        """
+        """Whether a user is restarting it, so its exit ends no task and triggers no `--rm`."""
         return self._user_restarts > 0
 
     @contextmanager

@@ -96,10 +96,7 @@ class SharedNamespaces:
         return str(_shm_directory(other))
 
     def _running_container(self, namespace: str, mode: str) -> Container:
-        """Return the other container.
-
-        Like Docker, raise an internal error if it is not running.
-        """
+        """Return the other container; like Docker, raise Internal if it is not running."""
         try:
             other = self._find(mode.removeprefix(_CONTAINER))
         except NotFound as error:

@@ -15,10 +15,7 @@ from shoal.model.access.image_names import NameChanges
 
 
 class NameGuard:
-    """Checks image names.
-
-    `admit` and `admit_use` query the manager and raise `PermissionDenied`.
-    """
+    """Checks image names; `admit` and `admit_use` ask the manager and raise if it refuses."""
 
     def __init__(self, catalog: Callable[[], Catalog]) -> None:
         self._catalog = catalog

@@ -30,10 +30,7 @@ _UNFINISHED = "new"
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """Retention limits.
-
-    Logs are also deleted while free disk space is below both `free_*` limits.
-    """
+    """Retention limits; logs are also deleted if free space is below both `free_*` limits."""
 
     seconds: int = 7 * 24 * 3600
     size: int = 10**9

@@ -8,11 +8,7 @@ from shoal.model.errors import InvalidArgument
 
 
 def check_gateway_network(network: GatewayNetwork, local_subnet: IPv4Network) -> None:
-    """Validate the gateway network's addresses and subnets.
-
-    Raises:
-        InvalidArgument: a malformed address, or subnets that overlap.
-    """
+    """Raise InvalidArgument for a malformed gateway network address or overlapping subnets."""
     try:
         IPv4Address(network.underlay)
         subnets = [IPv4Network(network.subnet)]

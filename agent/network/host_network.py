@@ -283,10 +283,7 @@ class HostNetwork:
         return await self._call(self._require_started().port_publisher.list_rules)
 
     async def run(self) -> None:
-        """Repair after external changes and every 30 s, and run the userland proxy.
-
-        Runs until cancelled, in the owner's TaskGroup.
-        """
+        """Until cancelled, run the userland proxy; repair on outside changes and every 30 s."""
         port_publisher = self._require_started().port_publisher
         proxy = UserlandProxy(
             port_publisher.listeners,

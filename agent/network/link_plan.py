@@ -390,10 +390,7 @@ def _local_bridge(names: KernelNames, subnet: IPv4Network, facts: HostFacts) -> 
 
 
 def _user_bridge(names: KernelNames, network: LocalNetwork, facts: HostFacts) -> Bridge:
-    """Return a local network's bridge.
-
-    Internal networks also get a gateway, to reach the host.
-    """
+    """Return a local network's bridge; even internal ones get a gateway, to reach the host."""
     addresses = [f"{p.gateway}/{p.network.prefixlen}" for p in network.pools if p.gateway]
     default_mtu = facts.bridge_mtu
     if len(network.pools) > 1:

@@ -23,10 +23,7 @@ def open_current() -> int:
 
 @contextlib.contextmanager
 def new_namespace() -> Iterator[int]:
-    """Create a namespace and stay in it for the block.
-
-    Yields its descriptor, which the caller must close.
-    """
+    """Enter a new namespace for the block; yield its descriptor for the caller to close."""
     own = open_current()
     try:
         libc.unshare(libc.CLONE_NEWNET)

@@ -39,10 +39,7 @@ class MountChildren(TaskOwner):
         self._running: dict[str, asyncio.Task[None]] = {}
 
     async def bind(self, plugin: str, request: Bind) -> None:
-        """Bind a plugin's mount.
-
-        Raises `InvalidAnswer` if it is unusable, `Unavailable` if it hangs.
-        """
+        """Bind a plugin's mount; InvalidAnswer if it is unusable, Unavailable if it hangs."""
         what = f"plugin {plugin}: the mount of volume {request.volume}"
         try:
             async with asyncio.timeout(LONG_SECONDS):

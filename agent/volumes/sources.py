@@ -79,11 +79,7 @@ def source_of(
     resolve: Resolve,
     has_helper: Callable[[str], bool] = lambda kind: shutil.which(f"mount.{kind}") is not None,
 ) -> MountSource:
-    """Return the mount that a volume's options describe.
-
-    Raises:
-        OSError: the server's name cannot be resolved.
-    """
+    """Return the mount for a volume's options; OSError if the server name does not resolve."""
     kind, device = options["type"] or "none", options["device"]
     pattern = _CIFS_OPTION if kind in _CIFS_TYPES else _OPTION
     mount_options: tuple[str, ...] = tuple(pattern.findall(options.get("o", "")))

@@ -12,10 +12,7 @@ _VERIFICATION_CLAIMS = ("email_verified", "xms_edov")
 
 
 def with_user_info(claims: Claims, info: Claims) -> Claims:
-    """Merge in the UserInfo claims.
-
-    A verification claim applies only to the email from the same source.
-    """
+    """Merge in UserInfo claims; a verification applies only to the email from its source."""
     if info.get("sub") != claims["sub"]:
         return claims
     merged = info | claims

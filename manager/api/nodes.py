@@ -31,11 +31,7 @@ _Context = tuple[Cluster | None, NodeID | None, RouteConflicts]
 
 
 class NodeUpdate(SwarmJSON, frozen=True, kw_only=True):
-    """The body of a node update.
-
-    An update without a role is refused; with the defaults of `NodeSpec` it would demote a
-    manager.
-    """
+    """A node update's body. Requires a role: `NodeSpec`'s default would demote a manager."""
 
     name: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)

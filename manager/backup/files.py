@@ -55,10 +55,7 @@ class BackupFiles:
 
 
 async def _delete_if_allowed(storage: Storage, name: str) -> None:
-    """Delete a file unless it is locked.
-
-    Failing would make each retry add another locked file.
-    """
+    """Delete a file unless it is locked; failing would add a locked file on each retry."""
     try:
         await storage.delete(name)
     except FailedPrecondition as error:

@@ -39,10 +39,7 @@ def new_tokens(root: x509.Certificate, random_bytes: RandomBytes) -> TokenPair:
 
 
 def role_of_token(text: str, tokens: TokenPair) -> Role:
-    """Return the role that a token grants; Unauthenticated if it is not valid.
-
-    Both comparisons always run, and in constant time.
-    """
+    """Return a token's role or raise Unauthenticated; both comparisons run in constant time."""
     given = text.encode()
     is_worker = hmac.compare_digest(given, str(tokens.worker).encode())
     is_manager = hmac.compare_digest(given, str(tokens.manager).encode())

@@ -49,9 +49,6 @@ def _open(sealer: Sealer, service: Service) -> str:
 
 
 def read_header(text: str) -> str:
-    """Return the header's credentials in the form that agents of every version can read.
-
-    Empty if the client is not logged in.
-    """
+    """Return the header's credentials, readable by all agent versions; "" if logged out."""
     auth = decode_auth(text)
     return encode_auth(auth) if auth is not None else ""

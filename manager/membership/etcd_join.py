@@ -32,10 +32,7 @@ STANDING_SECONDS = 5.0
 
 
 class RemoteMemberAPI:
-    """Implements `etcd_member.MemberAPI` by gRPC calls to the other managers.
-
-    Each call tries one manager after another until one answers.
-    """
+    """Implements `MemberAPI` by gRPC, trying each other manager until one answers."""
 
     def __init__(
         self,

@@ -80,10 +80,7 @@ _ERRORS_BY_CODE: dict[grpc.StatusCode, type[errors.ClusterError]] = {
 
 @asynccontextmanager
 async def connect(directory: Path) -> AsyncIterator["EtcdKV"]:
-    """Open a channel to the etcd with this working directory.
-
-    Does not wait for the connection; the first call fails if there is none.
-    """
+    """Open a channel to the etcd in `directory`; connection errors show at the first call."""
     socket = directory / SOCKET_NAME
     if len(bytes(socket)) > 107:
         raise errors.InvalidArgument(

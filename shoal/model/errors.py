@@ -66,10 +66,7 @@ class Conflict(ClusterError):
 
 
 class OutOfSequence(Conflict):
-    """An update based on a stale version.
-
-    A separate class because Docker returns 500 for it.
-    """
+    """An update based on a stale version; a separate class, as Docker returns 500 for it."""
 
 
 class FailedPrecondition(ClusterError):

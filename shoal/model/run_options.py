@@ -68,11 +68,7 @@ def run_options(labels: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def with_run_options(host: HostConfig, options: Mapping[str, str]) -> HostConfig:
-    """Return a container's host config with these flags applied.
-
-    Raises:
-        InvalidArgument: the flag is unknown, or its value is invalid.
-    """
+    """Apply the flags to a host config; InvalidArgument for an unknown flag or a bad value."""
     for flag, value in options.items():
         change = _FLAGS.get(flag)
         if change is None:

@@ -44,10 +44,7 @@ def is_terminal(state: TaskState) -> bool:
 
 
 class RotationStep(StrEnum):
-    """The current step of a CA rotation.
-
-    First all nodes trust the new CA (`TRUST`), then it signs their certificates (`SIGN`).
-    """
+    """A CA rotation step: all nodes `TRUST` the new CA, then it can `SIGN` certificates."""
 
     NONE = ""
     TRUST = "trust"

@@ -92,10 +92,7 @@ class KeptDescriptors:
             os.close(descriptor)
 
     def list_after(self, name: str) -> list[tuple[str, int]]:
-        """Return the descriptors after `name`, in order of name.
-
-        Returns only as many as fit into one message.
-        """
+        """Return the descriptors after `name`, in name order, as many as fit in a message."""
         chosen: list[tuple[str, int]] = []
         room = MAX_MESSAGE // 2
         for kept_name in sorted(key for key in self._descriptors if key > name)[

@@ -37,10 +37,7 @@ class ContextFiles(Protocol):
     """Provides the files of a build context."""
 
     async def directory(self, paths: Sequence[str] = ()) -> Origin | None:
-        """Return a directory that has at least these paths; without any, all of them.
-
-        Returns None if the build has no context.
-        """
+        """Return a directory with at least `paths` (default: all); None without a context."""
         ...
 
     def plan(self, paths: Collection[str] | None) -> None:

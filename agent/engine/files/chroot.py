@@ -38,11 +38,7 @@ async def run(
     descriptors: Sequence[int] = (),
     stdin: int = asyncio.subprocess.DEVNULL,
 ) -> None:
-    """Run a program for one request; kill it if the caller is cancelled.
-
-    Raises:
-        ClusterError: the error that the program reported.
-    """
+    """Run a program for one request and kill it if cancelled; its error is a ClusterError."""
     async with start(program, request, descriptors=descriptors, stdin=stdin) as process:
         _, stderr = await process.communicate()
     parse_outcome(stderr, Outcome, program.stem)

@@ -172,10 +172,7 @@ def _is_deleted(path: str) -> bool:
 
 
 def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) -> None:
-    """Add one path to a layer.
-
-    Overlayfs whiteouts and opaque directories become whiteout files.
-    """
+    """Add a path to a layer, writing overlayfs whiteouts and opaque directories as files."""
     name = path.lstrip("/")
     if _is_deleted(path):
         directory, _, hidden = name.rpartition("/")

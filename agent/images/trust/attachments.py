@@ -99,10 +99,7 @@ async def read_tagged(repository: Repository, digest: str) -> tuple[Signature, .
 
 
 async def read_referring(repository: Repository, digest: str) -> tuple[Signature, ...]:
-    """Return the signatures that refer to a digest.
-
-    Each referrer is read, because their list may have the wrong artifact types.
-    """
+    """Return a digest's signatures, reading all referrers, as listed types may be wrong."""
     index = _decode(await repository.referrers(digest) or b"{}", _Referrers, digest)
     layers: list[_Layer] = []
     for entry in (index.manifests or ())[-_MAX_SIGNATURES:]:

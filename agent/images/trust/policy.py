@@ -96,11 +96,7 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class Rule(msgspec.Struct, frozen=True, kw_only=True):
-    """The requirements for an image, all of which it must meet.
-
-    Attributes:
-        scope: the rule's key in the file, for messages.
-    """
+    """An image's requirements, all mandatory; `scope` is the key in the file, for messages."""
 
     scope: str
     requirements: tuple[Requirement, ...]

@@ -48,11 +48,7 @@ class PullCheck:
             await self._trust.check_before_pull(self._reference)
 
     async def check(self, image_id: str, digests: Sequence[str]) -> Evidence:
-        """Check the image against the policy; return the evidence to store with it.
-
-        Raises:
-            PermissionDenied: the policy rejects it; the message says why.
-        """
+        """Return evidence to store with the image, or raise PermissionDenied with a reason."""
         if not self._is_checked:
             return Evidence()
         sources = (self._attachments(digests), self._simple_signatures(digests))

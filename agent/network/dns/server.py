@@ -85,10 +85,7 @@ class DnsServer:
         zones: Sequence[Zone],
         upstream: Upstream | None,
     ) -> None:
-        """Start to answer a container's queries, or change its zones and its upstream.
-
-        Without an upstream, unknown names are answered with SERVFAIL.
-        """
+        """Start or update a container's DNS; with no upstream, unknown names get SERVFAIL."""
         client = self._clients.get(container)
         if client is None:
             client = self._clients[container] = _Client(sockets)

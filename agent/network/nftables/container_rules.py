@@ -109,10 +109,7 @@ class ContainerRules:
         raise OSError(errno.EAGAIN, "a container's rules change all the time")
 
     def repair(self, wanted: Callable[[], Mapping[str, Backends]]) -> bool:
-        """Undo changes by other programs; return whether there were any.
-
-        `wanted` is called only if needed.
-        """
+        """Undo other programs' changes and return whether any exist. Calls `wanted` lazily."""
         if self._table is not None:
             generation = nft.read_generation(self._channel)
             if generation == self._generation:

@@ -99,10 +99,7 @@ class OtherFirewalls:
     def apply(
         self, links: Collection[str], *, changed: bool, custom_bridges: Collection[str] = ()
     ) -> None:
-        """Correct our settings.
-
-        `changed` means that another firewall changed since the last call.
-        """
+        """Correct our settings; `changed` if another firewall changed since the last call."""
         for program in _PROGRAMS:
             self._set_rules(program, wanted_rules(self._names, links, custom_bridges))
         bridges = _bridges(self._names, custom_bridges)

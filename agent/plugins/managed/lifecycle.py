@@ -198,10 +198,7 @@ class ManagedPlugins:
             self.publish(record, "remove")
 
     async def stop_for_shutdown(self) -> None:
-        """Stop all plugins so that they flush their data.
-
-        They stay enabled for the next boot.
-        """
+        """Stop all plugins so they flush their data; they stay enabled for the next boot."""
         async with asyncio.TaskGroup() as group:
             for record in self:
                 group.create_task(self._stop(record), name=f"stop {record.name}")

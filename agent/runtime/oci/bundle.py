@@ -138,10 +138,7 @@ def _sysctls(host: HostConfig) -> dict[str, str]:
 
 
 def check_supported(host: HostConfig, *, init: bool) -> None:
-    """Refuse options that this runtime does not support.
-
-    `init`: whether the host has an init program.
-    """
+    """Refuse options that this runtime lacks; `init` is set if the host has an init program."""
     refusals = (
         (bool(host.init) and not init, "Init: no static init program (tini) is installed"),
         (host.userns_mode not in {"", "host"}, f"user namespace mode {host.userns_mode!r}"),

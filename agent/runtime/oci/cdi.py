@@ -118,11 +118,7 @@ def read_devices(directories: Iterable[Path] = DIRECTORIES) -> Devices:
 
 
 def edits_for(requests: Iterable[DeviceRequest], devices: Devices) -> ContainerEdits:
-    """Return the combined container edits for all requested devices.
-
-    Raises:
-        InvalidArgument: a device does not exist.
-    """
+    """Return the requested devices' combined edits; InvalidArgument if a device is missing."""
     names = [name for request in requests for name in _device_names(request, devices)]
     if missing := [name for name in names if name not in devices]:
         raise InvalidArgument(

@@ -182,11 +182,7 @@ def bind_subpath(directory: Path, path: str, mountpoint: Path) -> None:
 
 
 def bind_inside(rootfs: Path, path: str, mountpoint: Path) -> None:
-    """Bind-mount `path` at `mountpoint`, resolved with `rootfs` as the root.
-
-    Raises:
-        OSError: the path does not exist.
-    """
+    """Bind-mount `path`, resolved in `rootfs`, at `mountpoint`; OSError if it is missing."""
     held = _open_inside(rootfs, path, os.O_PATH)
     try:
         _bind_opened(held, mountpoint)

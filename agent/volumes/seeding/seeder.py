@@ -101,10 +101,7 @@ class Seeder:
 
     @asynccontextmanager
     async def replacing(self, volume: Volume, labels: Mapping[str, str]) -> AsyncIterator[None]:
-        """Drop the record of a volume whose files are being replaced.
-
-        The caller holds the lock.
-        """
+        """Drop the record of a volume whose files are being replaced. Requires the lock."""
         file, origin = RecordFile(Path(volume.mountpoint)), Seed.of_labels(labels)
         await asyncio.to_thread(file.delete)
         yield

@@ -42,10 +42,7 @@ def network_json(network: Network) -> Json:
 
 
 def predefined_json(view: View, name: str) -> Json:
-    """Return a predefined node-local network, such as `host` or `bridge`.
-
-    Services can use it, but lists do not show it.
-    """
+    """Return a predefined network, like `host` or `bridge`: usable by services but unlisted."""
     cluster = view.cluster()
     epoch = datetime.fromtimestamp(0, UTC)
     created = cluster.created_at if cluster is not None else epoch

@@ -78,10 +78,7 @@ class LocalCopy:
     async def update(
         self, memory: Memory, told: Iterable[Alert], waiting_since: datetime | None = None
     ) -> None:
-        """Rewrite the file if it changed.
-
-        Errors are only logged: a full disk must not block alerts.
-        """
+        """Rewrite the file if changed. Only logs errors: a full disk must not block alerts."""
         known = LastKnown(
             epoch=memory.epoch,
             clusters=list(filter(None, [memory.cluster()])),

@@ -24,10 +24,7 @@ _NO_OUTPUT = TaskOutput()
 
 
 class Trouble(Struct, frozen=True):
-    """What is wrong with one service, and the task that shows it.
-
-    `is_early` marks a trouble that may still be a normal start.
-    """
+    """A service's problem and the task showing it; `is_early` if it may be a normal start."""
 
     standing: Standing
     cause: Cause

@@ -96,10 +96,7 @@ class TaskMaker(msgspec.Struct, frozen=True):
         return found[-1] if found else None
 
     def task_to_wait_for(self, task: Task) -> Task:
-        """Return the task that a successor of `task` must wait for.
-
-        That is `task`, or the older task that `task` itself still waits for.
-        """
+        """Return the task that a successor waits for: `task`, or the one it still awaits."""
         if task.desired_state is not TaskState.READY or task.replaces is None:
             return task
         before = self.view.task(task.replaces)

@@ -201,10 +201,7 @@ class OutdatedTasks(msgspec.Struct):
 
 
 def compare_specs(old: ServiceSpec, new: ServiceSpec) -> tuple[bool, bool]:
-    """Compare specs.
-
-    Return whether their tasks are equal, and whether they are equal apart from constraints.
-    """
+    """Return whether two specs' tasks are equal: fully, and apart from constraints."""
     if endpoint_of(old) != endpoint_of(new):
         return False, False
     if run_options(old.labels) != run_options(new.labels):

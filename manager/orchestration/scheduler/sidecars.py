@@ -198,10 +198,7 @@ class SidecarPlacement:
         return refusals
 
     def _refusals(self, members: Sequence[_Member]) -> dict[NodeID, str]:
-        """Return why each node cannot run all members.
-
-        Members already there need no extra resources.
-        """
+        """Return why each node cannot run all members; those already on it need no room."""
         nodes, found = list(self._view.nodes()), dict[NodeID, str]()
         for member in members:
             required = self._volumes.required(member.task, spreads=False)

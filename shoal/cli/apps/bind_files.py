@@ -112,10 +112,7 @@ class BindFiles:
         return self._binds()
 
     async def _roots(self, request: DeployRequest) -> list[BindRoot]:
-        """Fetch the bind roots.
-
-        Even a file that fits in a config may be in a volume from an earlier deploy.
-        """
+        """Fetch the bind roots: an earlier deploy may have put even small files in a volume."""
         project = self._project
         binds = list(relative_binds(project.document))
         sources = [b.source for b in binds if not (b.read_only and b.source in project.files)]

@@ -89,10 +89,7 @@ class RolloutClient:
         return await self._retrying(step, display)
 
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
-        """Prompt for new risky changes.
-
-        Without a prompt, the manager sends warnings instead.
-        """
+        """Prompt for new risky changes; with no prompt, the manager sends warnings instead."""
         if self._confirmed is None:
             return
         if new := [risk for risk in risks if risk.message not in self._confirmed]:

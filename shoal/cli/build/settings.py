@@ -68,11 +68,7 @@ class BuildSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def build_settings(project: Project, name: str) -> BuildSettings:
-    """Return the settings of a service that has `build`, whether it is active or not.
-
-    Raises:
-        InvalidArgument: names the key.
-    """
+    """Return the `build` settings, even of an inactive service; InvalidArgument names a key."""
     service = project.services.get(name) or project.inactive_services[name]
     place = ("services", name, "build")
     with errors_at(*place):

@@ -178,10 +178,7 @@ async def _create(shoal: Client, kind: str, name: str, spec: object) -> None:
 
 
 async def _create_network(shoal: Client, network: Network) -> None:
-    """Create a network, keeping its subnet if it is free.
-
-    Docker does not report whether the user chose it.
-    """
+    """Create a network, keeping its subnet if free: Docker hides whether the user chose it."""
     try:
         await _create(shoal, "network", network.name, network)
     except Unavailable:

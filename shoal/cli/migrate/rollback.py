@@ -122,10 +122,7 @@ def data_constraints(survey: Survey, member: Member) -> list[str]:
 
 
 async def go_back(clusters: Clusters, plan: Return, seconds: float) -> None:
-    """Move a group back without waiting for its tasks.
-
-    Shoal keeps its volumes, networks and secrets.
-    """
+    """Move a group back without awaiting tasks; its volumes, networks and secrets remain."""
     members = plan.group.begun
     copied = [member for member in members if member.is_copied]
     # If this command is interrupted from here on, an import recreates the services.

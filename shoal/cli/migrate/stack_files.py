@@ -81,10 +81,7 @@ def export(cluster: Inventory, names: Sequence[str]) -> Export:
 
 
 class _Writer:
-    """Writes stack files.
-
-    The first stack that uses a network creates it; later ones declare it external.
-    """
+    """Writes stack files; a network's first stack creates it, later ones mark it external."""
 
     def __init__(self, cluster: Inventory) -> None:
         self.result = Export()

@@ -67,10 +67,7 @@ class Advertised(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RequestedAddresses(msgspec.Struct, frozen=True, kw_only=True):
-    """The addresses in a request to init or join.
-
-    `manager` is the address of the manager to join; empty for init.
-    """
+    """The addresses in an init or join request; `manager` is the one to join, "" for init."""
 
     listen: str = ""
     advertise: str = ""

@@ -35,11 +35,7 @@ def is_own_address(address: str) -> bool:
 
 
 def only_address(found: Sequence[Interface]) -> str:
-    """Return the host's only address.
-
-    Raises:
-        InvalidArgument: there is none or more than one; the messages are Swarm's.
-    """
+    """Return the host's only address; if none or several, raise Swarm's InvalidArgument."""
     for interface in found:
         if len(interface.addresses) > 1:
             raise InvalidArgument(

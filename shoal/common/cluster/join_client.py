@@ -44,10 +44,7 @@ Answer = TypeVar("Answer")
 
 
 class JoiningHost(Struct, frozen=True, kw_only=True):
-    """Information that a joining host sends to the manager.
-
-    If `address` is empty, the manager uses the connection's source address.
-    """
+    """What a joining host sends the manager; `address` defaults to the connection's source."""
 
     hostname: str
     address: str = ""

@@ -46,10 +46,7 @@ class CertificateRequest(Struct, frozen=True, kw_only=True):
 
 
 class RenewalRequest(Struct, frozen=True, kw_only=True):
-    """Request to `RENEWALS_PATH`: a node requests a replacement for an expired certificate.
-
-    `certificate` is the expired one, and its key signed `csr`.
-    """
+    """Request to `RENEWALS_PATH` to renew an expired `certificate`, whose key signed `csr`."""
 
     csr: str
     certificate: str

@@ -110,11 +110,7 @@ class Call:
         return b"".join(chunks)
 
     async def keep_json(self) -> None:
-        """Read the body and keep it for the handler.
-
-        Raises:
-            InvalidArgument: it is not JSON; an empty body is accepted.
-        """
+        """Read and keep the body for the handler; InvalidArgument unless JSON or empty."""
         if (data := await self.json_body()).strip():
             await in_thread_if_large(len(data), lambda: body.parse(data))
 

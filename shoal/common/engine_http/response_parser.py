@@ -80,11 +80,7 @@ class BodyDecoder:
         self._after_chunk = self._in_trailers = False
 
     def feed(self, data: bytes) -> bytes:
-        """Return the content in the next bytes of the connection.
-
-        Raises:
-            ValueError: the framing is invalid, or there are bytes after the end.
-        """
+        """Return the next bytes' content; ValueError for bad framing or trailing bytes."""
         if self.ends_with_connection:
             return data
         content, at = [], 0

@@ -30,11 +30,7 @@ HEADERS = {
 
 
 def split_path(path: str) -> tuple[Version, str]:
-    """Split a path into its API version, by default the newest, and the rest.
-
-    Raises:
-        InvalidArgument: the version is not supported.
-    """
+    """Split off a path's API version (default: newest); InvalidArgument if unsupported."""
     match = _PATH.fullmatch(path)
     if match is None:
         return MAXIMUM, path

@@ -51,10 +51,7 @@ def refuse(subject: str, privileges: Iterable[str]) -> None:
 
 
 def of_host_config(host: HostConfig) -> Iterator[str]:
-    """Yield a `HostConfig`'s privileges.
-
-    The caller checks the volumes and containers it references.
-    """
+    """Yield a `HostConfig`'s privileges; callers check referenced volumes and containers."""
     yield from (
         f"the setting {f.encode_name}" for f in _REFUSED_FIELDS if getattr(host, f.name)
     )

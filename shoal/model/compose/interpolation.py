@@ -16,11 +16,7 @@ _INVALID = "invalid interpolation: write ${NAME} or ${NAME:-default}, or $$ for 
 
 
 class Interpolator:
-    """Interpolates variables in all strings of one project.
-
-    Attributes:
-        unset: the variables that were used without a value or a default.
-    """
+    """Interpolates a project's strings; `unset` lists variables with no value or default."""
 
     def __init__(self) -> None:
         self.unset: set[str] = set()

@@ -108,10 +108,7 @@ def expand_document(text: str, variables: Mapping[str, str]) -> str:
 
 
 class _WordReader:
-    """Reads one text from left to right.
-
-    Each method begins at `_at` and leaves `_at` after the text that it has read.
-    """
+    """Reads a text left to right; each method starts at `_at` and advances it as it reads."""
 
     def __init__(
         self,

@@ -21,11 +21,7 @@ _MAX_DURATION = 1 << 63
 
 
 def parse_size(text: str) -> int:
-    """Parse a size in bytes: `10m`, `1.5GiB`, `512`. Units are powers of 1,024, as in Docker.
-
-    Raises:
-        ValueError: not a size.
-    """
+    """Parse `10m`, `1.5GiB` or `512` to bytes (base 1,024, like Docker) or raise ValueError."""
     match = _SIZE.fullmatch(text.strip())
     if match is None:
         raise ValueError(f"invalid size: '{text}'")

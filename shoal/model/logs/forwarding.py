@@ -68,10 +68,7 @@ def _journald_address(options: Mapping[str, str]) -> Address:
 def _parse_address(
     text: str, ports: Mapping[str, int], sockets: tuple[str, ...] = ()
 ) -> Address:
-    """Parse an address with one of these schemes.
-
-    A default port of 0 means that one is required.
-    """
+    """Parse an address with one of these schemes; a port is required if the default is 0."""
     kinds = ", ".join(f"{kind}://" for kind in (*ports, *sockets))
     try:
         url = urlsplit(text)
