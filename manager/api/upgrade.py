@@ -89,6 +89,6 @@ def rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]
     record = msgspec.structs.replace(
         before or ClusterFormat(id=ClusterFormat.id_for(CLUSTER_FORMAT)),
         format=target,
-        rotation=f"the store format was raised: this manager needs Shoal {__version__}",
+        rotation=f"the format has risen: this manager needs Shoal {__version__}",
     )
     return Group((Update(record) if before else Create(record),), "format raised")

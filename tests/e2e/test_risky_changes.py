@@ -109,7 +109,7 @@ def check_manual_edits(shell: Shell) -> None:
     plan = shell.run("deploy --dry-run")
     assert plan.count("undoes an edit") == 2, plan
     assert "variable HOTFIX, set by root through the API" in plan
-    assert "Nothing of risky was changed" in shell.run("deploy", status=1, typed="n\n")
+    assert "No changes were made to risky" in shell.run("deploy", status=1, typed="n\n")
     assert shell.environment() == "[HOTFIX=1]"
     assert shell.run("deploy", typed="y\n").count("replicas, scaled to 2") == 1
     assert shell.environment() == "[]"

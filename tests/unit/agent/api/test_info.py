@@ -46,4 +46,4 @@ async def test_worker_builds_info_from_local_state(tmp_path: Path) -> None:
     worker.reached = ("10.129.7.0/24", "192.168.1.0/24")
     (said,) = (await ClusterGateway(tmp_path / "none.sock", worker, worker).info()).warnings
     assert "10.129.7.0/24" in said
-    assert "meets 10.129.4.0/22 of this host's containers" in said
+    assert "overlaps 10.129.4.0/22 of this host's containers" in said

@@ -102,7 +102,7 @@ async def test_deploy_updates_selected_services_and_removes_orphans(shop: AppClu
     )
     document = project(db="db:2", web=after("web:2", "db"), mail="mail:2")
     await shop.deploy(document, services=("web",), no_deps=True, inactive_services=("off",))
-    assert "lacks: shop_old;" in shop.notices
+    assert "not in the project: shop_old;" in shop.notices
     assert sorted(shop.images().values()) == ["db", "mail", "off", "old", "web:2"]
     await shop.deploy(
         document, services=("web",), inactive_services=("off",), remove_orphans=True
@@ -169,7 +169,7 @@ async def test_newer_deploy_supersedes_running_deploy(shop: AppCluster) -> None:
         await asyncio.sleep(5)
         assert (await shop.deploy(project(db="slow", web="web:2"))).succeeded
     assert not older.result().succeeded
-    assert "version 2 (shoal deploy) has taken over" in older.result().summary
+    assert "superseded by version 2 (shoal deploy)" in older.result().summary
     assert shop.images()["web"] == "web:2"
     assert shop.versions() == {1: "superseded", 2: "deployed"}
 

@@ -130,7 +130,7 @@ async def test_dry_run_refuses_impossible_addresses(cluster: AppCluster) -> None
         "belongs to service shop_b": app(a=on_lan(DNS), b=on_lan(DNS)),
         "deploy.replicas: a fixed IP": app(dns=on_lan(DNS) | {"scale": 2}),
         "belongs to one task": app(dns=on_lan(DNS) | {"deploy": {"mode": "global"}}),
-        "ipv4_address: give an IPv4 address": app(dns=on_lan(f"{DNS}/24")),
+        "ipv4_address: expected an IPv4 address": app(dns=on_lan(f"{DNS}/24")),
         "expected a unicast MAC address": app(dns=on_lan(mac_address="01:00:00:00:00:01")),
         f"MAC address {MAC}": app(a=on_lan(mac_address=MAC), b=on_lan() | {"mac_address": MAC}),
         "a subnet under ipam.config": project(dns=on_lan(DNS)) | {"networks": {"lan": {}}},

@@ -111,7 +111,7 @@ async def test_paths_that_cannot_be_provided_are_refused(shop: AppCluster) -> No
 @simulated
 async def test_path_is_not_created_while_unreachable_node_may_have_it(shop: AppCluster) -> None:
     shop.node_files.silent = {"m2"}
-    assert "m2 could not be checked (it does not answer)" in await refusal(shop, DATABASE)
+    assert "m2 could not be checked (it does not respond)" in await refusal(shop, DATABASE)
     assert (await shop.deploy(app(db=service(bind(DATA), on="w1")))).succeeded
     assert "is created on w1" in shop.notices
     assert "m2 could not be checked" in shop.notices

@@ -70,6 +70,6 @@ def test_each_overlapping_route_gets_one_warning() -> None:
     assert said.startswith("10.1.2.0/24, which this host has a route to, overlaps 10.1.0.0/16")
     assert "network a and 1 more" in said
     (said,) = found.of(("10.1.200.0/24", "172.16.0.0/16"))
-    assert "meets 10.1.0.0/16 of network a:" in said
+    assert "overlaps 10.1.0.0/16 of network a:" in said
     assert len(found.of(("10.1.0.0/20", "fd00::/48"))) == 2
     assert RouteConflicts({}).of(("10.1.2.0/24",)) == []

@@ -37,5 +37,5 @@ def test_each_overlapping_route_is_reported() -> None:
     assert (
         "10.64.69.0/24, which this host has a route to, overlaps 10.64.68.0/22" in found[0].says
     )
-    assert "meets 172.18.5.0/24 of network a" in found[1].says
-    assert "meets 172.29.0.0/16 of this host's network bridge" in found[2].says
+    assert "overlaps 172.18.5.0/24 of network a" in found[1].says
+    assert "overlaps 172.29.0.0/16 of this host's network bridge" in found[2].says

@@ -86,7 +86,7 @@ def test_missing_credential_helper_is_reported() -> None:
         ("crun version 1.8.1", "runc", True, ["/x/runc is 1.1.5"]),
         ("crun version 1.8.1", "crun", False, ["/x/crun is 1.8.1"]),
         ("crun version 0.17", "", True, ["Shoal needs 1.8.1 or newer: runc", "/x/runc is"]),
-        ("", "", True, ["there is no crun on this host: runc takes", "/x/runc is 1.1.5"]),
+        ("", "", True, ["crun is not installed on this host: runc is", "/x/runc is 1.1.5"]),
         ("", "", False, ["/x/runc is 1.1.5"]),
     ],
 )
