@@ -150,7 +150,7 @@ def _exit_after(seconds: float) -> None:
 async def _serve(
     config: AgentConfig, control_fd: int, stack: AsyncExitStack
 ) -> Callable[[], Awaitable[None]]:
-    """Start all components in dependency order; the stack stops them in reverse.
+    """Start all components in dependency order; `stack` stops them in reverse.
 
     Returns the function that stops all containers, for a shutdown of the machine.
     """
@@ -266,7 +266,7 @@ def _connect(
     dns: DnsServiceDiscovery,
     endpoints: HostNetworkEndpoints,
 ) -> None:
-    """Wire DNS and the cluster into engine and images, which are created first."""
+    """Give the engine and the image store access to DNS and the cluster."""
     images.other_hosts.find_cluster = lambda: _cluster_images(membership)
     engine.network_endpoints.dns, engine.network_endpoints.cluster = dns, endpoints
     engine.networks.in_cluster = lambda: membership.identity is not None
@@ -374,7 +374,7 @@ async def _open_sockets(
 
 
 def _runtimes(requested: str, hierarchies: cgroups.Hierarchies) -> Mapping[str, str]:
-    """Return the versions of the installed OCI runtime programs by name, the default first."""
+    """Map installed OCI runtimes to their versions, default runtime first."""
     found = oci_runtimes.installed_versions()
     default = oci_runtimes.choose_default(found, v2=hierarchies.v2, configured=requested)
     if requested and requested != default:

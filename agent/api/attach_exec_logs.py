@@ -164,8 +164,8 @@ class StreamHandlers:
     async def _container_end(self, container: Container) -> AsyncIterator[asyncio.Event]:
         """Yield an event that is set once the container is not running.
 
-        A task's container may also be waiting for its start: `docker service logs --follow`
-        shows it from the beginning.
+        For a task's container that has not started yet, wait for it to run and exit, so `docker
+        service logs --follow` shows all output.
         """
         ended = asyncio.Event()
         awaited = ("created",) if container.record.owner else ()

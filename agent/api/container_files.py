@@ -85,7 +85,7 @@ class ArchiveHandlers:
 async def _send_archive(
     call: Call, archive: AsyncIterator[bytes], headers: dict[str, str]
 ) -> web.StreamResponse:
-    """Stream the archive; an error before the first byte is a normal response."""
+    """Stream a tar archive; errors before its first byte become HTTP errors."""
     first = await anext(archive, b"")
     stream = await call.stream(_TAR, headers)
     await stream.write(first)

@@ -21,11 +21,11 @@ from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.volumes.local_volumes import is_network_filesystem
 
 _SECONDS = 6.0
-"""Timeout for a file system; managers wait longer for the whole request."""
+"""Timeout for checking one path; shorter than the manager's request timeout."""
 
 
 class HostPathHandlers:
-    """Describes paths of this host."""
+    """Handler that reports whether host paths exist, and their file type."""
 
     def __init__(self, plugins: HostPlugins) -> None:
         self._plugins = plugins
@@ -46,7 +46,7 @@ async def path_states(plugins: HostPlugins, paths: Sequence[str]) -> dict[str, P
 
 
 async def _state(plugins: HostPlugins, remote: RemoteMounts, path: str) -> PathState:
-    """Inspect a path. On a remote mount, a child process only checks existence."""
+    """Inspect a path; on a remote mount, only test existence, in a subprocess."""
     try:
         async with asyncio.timeout(_SECONDS):
             if not await run_in_dedicated_thread(partial(remote.hold, path)):

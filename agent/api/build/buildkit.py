@@ -10,7 +10,7 @@ from shoal.model.api import docker_routes
 
 
 class BuildKitHandlers:
-    """Handlers for BuildKit clients."""
+    """Handlers for the gRPC and session connections that BuildKit clients open."""
 
     def __init__(self, server: BuildKitServer) -> None:
         self._server = server

@@ -37,7 +37,7 @@ class BuildCacheHandlers:
 
     @handles(docker_routes.BUILD_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:
-        """Remove unused caches. `all` is ignored: Shoal has no such cache types."""
+        """Prune the build cache. `all` is ignored: it would select nothing extra."""
         filters, now = call.filters(_FILTERS), self._clock.now()
         rules = PruneRules(
             filters=_selectors(filters),
@@ -57,7 +57,7 @@ class BuildCacheHandlers:
 
 
 def cache_row(usage: CacheUsage) -> dict[str, Any]:
-    """Return a cache as Docker's JSON."""
+    """Convert a build cache entry to Docker's JSON format."""
     return {
         "ID": usage.id,
         "Type": usage.kind,

@@ -48,7 +48,7 @@ class BuildProgress:
         self.stream: Stream | None = None
 
     def for_stage(self) -> "BuildProgress":
-        """Return this same output, since stages are built sequentially."""
+        """Return `self`: stages build sequentially, so they share one reporter."""
         return self
 
     async def write(self, text: str) -> None:
@@ -58,10 +58,10 @@ class BuildProgress:
         await self.write(f"Step {step.number}/{step.count} : {step.text}\n")
 
     async def step_ended(self, *, is_cached: bool = False, error: str = "") -> None:
-        """Do nothing: the next step or the end of the build implies it."""
+        """Do nothing: the classic build output has no end-of-step message."""
 
     async def step_cancelled(self) -> None:
-        """Do nothing, as for `step_ended`."""
+        """Do nothing: the classic build output has no cancellation message."""
 
     async def warn(self, text: str) -> None:
         await self.write_command_output(f"[WARNING]: {text}\n", is_error=True)

@@ -21,18 +21,18 @@ _VERSIONS = ("", "1", BUILDKIT)
 
 
 class BuildOutputOption(msgspec.Struct, frozen=True, rename="pascal"):
-    """One `--output`."""
+    """The exporter type and attributes of one `docker build --output` flag."""
 
     type: str = ""
     attrs: Mapping[str, str] | None = None
 
 
 def parse_build_request(call: Call) -> BuildRequest:
-    """Return the requested build.
+    """Parse the query and headers of `POST /build` into a `BuildRequest`.
 
     Raises:
         InvalidArgument: a parameter is wrong; the error names it.
-        Unimplemented: it needs a feature that is not supported.
+        Unimplemented: the build needs an unsupported feature.
     """
     _check(call)
     platform = call.text("platform") if call.version >= (1, 32) else ""

@@ -13,7 +13,7 @@ from shoal.common.clock import Clock
 
 
 class Builds:
-    """The builder of a host, with both of its protocols."""
+    """Lazily loads this host's builder, for both classic and BuildKit builds."""
 
     def __init__(
         self, config: AgentConfig, engine: Engine, images: ImageStore, clock: Clock
@@ -37,7 +37,7 @@ class Builds:
         await self._stack.aclose()
 
     async def load(self) -> tuple[object, ...]:
-        """Start the builder, once; return the objects with its handlers."""
+        """Start the builder on first use, and return its route handlers."""
         await import_in_thread("agent.api.build.handlers", "agent.api.build.buildkit")
         from agent.api.build.buildkit import BuildKitHandlers
         from agent.api.build.handlers import BuildHandlers

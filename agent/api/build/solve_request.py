@@ -12,7 +12,7 @@ from proto.buildkit import control_pb2
 from shoal.model.validate.container_settings import HOST_GATEWAY
 
 UPLOAD_REQUEST = "upload-request"
-"""A `remote` value: the context follows in a second request, with this build id prefix."""
+"""The `remote` value and build id prefix for a context uploaded in a separate request."""
 
 _CLIENT_SESSION = "client-session"
 _NAMED_OUTPUTS = ("moby", "image", "docker", "oci")

@@ -1,6 +1,7 @@
 """Pairs a build with the second request in which its client uploads the context.
 
-Docker's CLI up to 20.10 does that for `docker build - < context.tar`. Either may come first.
+Docker CLI 20.10 and older does this for `docker build - < context.tar`. The two requests may
+arrive in either order.
 """
 
 import asyncio

@@ -92,7 +92,7 @@ class NewImageHandlers:
         return stream.response
 
     def _publish(self, action: str, image: Image, tag: str) -> None:
-        """Publish the events of a new image, and of its name if it has one."""
+        """Publish the `action` event for a new image, and `tag` if it is tagged."""
         publish, labels = self._engine.events.publish_image, image.config.labels
         if tag:
             publish("tag", image.id, familiar(tag), labels)

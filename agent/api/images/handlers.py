@@ -202,7 +202,7 @@ class ImageHandlers:
 def _made_at(image: Image) -> datetime | None:
     """Return the creation time, or a later tag time for a locally built image.
 
-    Images from BuildKit clients report the age of their inputs.
+    BuildKit images carry the creation time of their inputs, not of the build.
     """
     named = parse_rfc3339(image.tagged_at) if image.parent else None
     created = parse_rfc3339(image.created)
