@@ -28,7 +28,7 @@ _READING_AT_ONCE = 4
 
 
 class LogSearchHandler:
-    """Runs a limited number of searches."""
+    """Serves log searches, and limits how many run at once."""
 
     def __init__(self, engine: Engine, hostname: str) -> None:
         self._engine = engine
@@ -113,7 +113,7 @@ async def _relay(
 ) -> None:
     """Relay pages to the client and changes to the search process, until one ends.
 
-    A following manager then retries, and receives a persistent error as the response.
+    A manager that follows the logs then retries; a persistent error is returned to that retry.
     """
 
     async def pass_changes() -> None:

@@ -31,7 +31,7 @@ _CHUNK = 1 << 18
 
 
 class _Lists(Struct, frozen=True):
-    """The bodies that are JSON arrays; errors name these fields."""
+    """Wraps request bodies that are JSON arrays, so that errors can name a field."""
 
     privileges: tuple[Privilege, ...] = ()
     settings: tuple[str, ...] = ()

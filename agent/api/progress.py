@@ -8,7 +8,7 @@ from shoal.common.engine_http.call import Call, Stream
 
 
 class ProgressStream:
-    """A progress stream that starts at the second step, once the registry has responded.
+    """A progress stream whose response is delayed until the registry has responded.
 
     As in Docker, an earlier error becomes an ordinary error response.
     """

@@ -14,7 +14,7 @@ from shoal.model.releases import HostRelease
 
 
 class ReleaseHandlers:
-    """The handler; `state` is the host's state directory."""
+    """Reports this host's versions; `state` is the host's state directory."""
 
     def __init__(self, state: str, manager_version: Callable[[], str]) -> None:
         self._state = state

@@ -85,7 +85,7 @@ class RestoreHandlers:
 
 
 async def _snapshot(call: Call) -> bytes:
-    """Read the whole upload first, so that a broken one never stops a manager."""
+    """Read the whole backup first, so that a failed upload never stops a manager."""
     # Not `raw_body`: a large backup over a slow link would exceed its timeout.
     chunks, size = [], 0
     async for chunk in call.chunks(1 << 16):

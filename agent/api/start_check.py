@@ -56,7 +56,7 @@ def _parse(text: str) -> NodeNeeds:
 
 
 def _obstacles(needs: NodeNeeds, cpus: int) -> Iterator[str]:
-    """Run a container start's checks, and yield the failures."""
+    """Yield the reasons why a container with these needs could not start here."""
     checks: list[Callable[[], object]] = [partial(check_cpu_limit, needs.nano_cpus, cpus)]
     if needs.device_requests:
         checks.append(lambda: cdi.edits_for(needs.device_requests, cdi.read_devices()))

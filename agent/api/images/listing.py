@@ -97,7 +97,7 @@ def shared_sizes(images: Sequence[Image]) -> dict[str, int]:
 
 
 def _stacks(image: Image) -> list[tuple[str, ...]]:
-    """Return each layer's chain; only identical chains share storage."""
+    """Return each layer with those below it; only equal chains share storage."""
     return [image.layers[: number + 1] for number in range(len(image.layers))]
 
 

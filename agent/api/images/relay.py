@@ -23,7 +23,7 @@ _RESPONSE_HEADERS = ("Content-Length", "Content-Range", "Content-Type", "Docker-
 async def relay(
     request: web.BaseRequest, path: str, holder: Endpoint, reader: str
 ) -> web.StreamResponse:
-    """Proxy a request for `path` from the node `reader` to the holder."""
+    """Proxy the `reader` node's request to the node that holds the image."""
     headers = {READER_HEADER: reader}
     if "Range" in request.headers:
         headers["Range"] = request.headers["Range"]

@@ -36,7 +36,7 @@ _DIGEST = "Docker-Content-Digest"
 
 
 class ImageSharingHandlers:
-    """Handlers for other nodes, and for the managers that direct them here."""
+    """Handlers that serve images to other nodes, and let managers arrange the transfers."""
 
     def __init__(self, images: ImageStore, access: ReadAccess) -> None:
         self._images = images
@@ -46,10 +46,10 @@ class ImageSharingHandlers:
 
     @handles(shoal_routes.IMAGE_ALLOW)
     async def allow(self, call: Call) -> web.StreamResponse:
-        """Give a manager an image's digest, and this host's time for the ticket.
+        """Prepare to share an image: return its digest and this host's current time.
 
-        With `soon`, the image may be one that this host is about to pull. If the manager signs
-        no `ticket`, the `node` gets a grant instead.
+        The manager needs the time to sign a ticket. Without `ticket`, this host grants `node`
+        access itself. With `soon`, the image may not be pulled yet.
         """
         name = call.text("image")
         try:
@@ -74,7 +74,7 @@ class ImageSharingHandlers:
 
     @handles(shoal_routes.IMAGE_ALLOW_RELAY)
     async def allow_relay(self, call: Call) -> web.StreamResponse:
-        """Confirm that this node relays; a node without a `ticket` gets grants."""
+        """Agree to relay images for a node; grant it access if it has no `ticket`."""
         if not call.flag("ticket"):
             for holder in call.request.query.getall("holder", ()):
                 self._access.granted_relays.add(call.text("node"), holder)
@@ -167,7 +167,7 @@ class ImageSharingHandlers:
     ) -> web.StreamResponse:
         """Send a file, possibly while this host is still downloading it.
 
-        aiohttp's `FileResponse` takes four times as long with TLS: it reads 16 kB at a time.
+        Avoids aiohttp's `FileResponse`, which reads 16 kB at a time and is 4x slower with TLS.
         """
         try:
             begin, end, _ = call.request.http_range.indices(size)

@@ -35,7 +35,7 @@ class Membership(Protocol):
         ...
 
     async def wait_until_left(self, current: CurrentIdentity) -> None:
-        """Wait until the host is no longer that node."""
+        """Wait until this host leaves the cluster or gets another node identity."""
         ...
 
 

@@ -95,7 +95,7 @@ class TcpAccess(TaskOwner):
     async def _listen(self, host: TcpHost) -> None:
         """Listen on one address; retry until the address and the certificate files exist.
 
-        A missing one must not keep the agent, and so the containers, from starting.
+        A missing address or file must not block the start of the agent and its containers.
         """
         last_reason = ""
         while True:

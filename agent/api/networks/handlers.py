@@ -94,7 +94,7 @@ class NetworkHandlers:
 
 
 def _for_cluster(spec: NetworkSpec) -> bool:
-    """Whether a manager creates the network; all others exist on this host only."""
+    """Whether the network is cluster-wide rather than local to this host."""
     return spec.driver == "overlay" or spec.scope in _OF_CLUSTER or spec.ingress
 
 
