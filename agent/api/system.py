@@ -233,7 +233,7 @@ class SystemHandlers:
         ]
 
     async def _volumes(self) -> list[dict[str, Any]]:
-        """Return the volumes with their sizes; like Docker, skip those with options."""
+        """Return the volumes with their sizes. Like Docker, skip volumes with options."""
         users = self._engine.volume_users()
         return [
             volume.to_wire()
@@ -303,7 +303,7 @@ def _registries(settings: RegistrySettings) -> dict[str, Any]:
 
 
 _NO_BRIDGE_FILTER = {"BridgeNfIptables": True, "BridgeNfIp6tables": True}
-"""Older clients warn if these are missing; this host's network does not need that filter."""
+"""Older clients warn if these fields are missing. Shoal does not need bridge netfilter."""
 
 _DOCKER_FILESYSTEM_NAMES = {
     "ext2": "extfs",

@@ -1,4 +1,4 @@
-"""Handles `/shoal/v1/volume`: reads and replaces all files of a volume, here or on `?node=`."""
+"""Handles `/shoal/v1/volume`: backs up and restores volumes, locally or on `?node=`."""
 
 import asyncio
 import shutil
@@ -84,7 +84,7 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_RESTORE)
     async def replace(self, call: Call) -> web.StreamResponse:
-        """Replace a volume's files atomically. A new volume gets the labels."""
+        """Replace a volume's files atomically, creating it with `?label=` if needed."""
         name = call.text("name")
         labels = {
             key: value
@@ -113,7 +113,7 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        """Remove a volume even if a service claims it, with the containers of ended tasks."""
+        """Remove a volume and its stopped task containers, even if a service claims it."""
         name, users_of = call.text("name"), self._engine.users_of
         of_plugin = self._engine.plugins.records.get(name)
         if of_plugin is None:

@@ -113,7 +113,7 @@ class VolumeHandlers:
         return call.empty()
 
     async def _wait_for_release(self, name: str) -> None:
-        """Wait briefly: `docker service rm` returns before this node is notified."""
+        """Wait briefly for the volume's release, which lags behind `docker service rm`."""
         for _ in range(_RELEASE_POLLS):
             if not self._volumes.services_of(name) or self._engine.users_of(name):
                 return

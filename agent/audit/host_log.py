@@ -22,14 +22,14 @@ _MAX_UNWRITTEN = 1000
 
 
 class _OldPart(msgspec.Struct):
-    """The already scanned start of a file: its size and its newest entry's time."""
+    """The part of a log file already scanned: its size and its newest entry's time."""
 
     size: int = 0
     newest: datetime = EPOCH
 
 
 class HostLog:
-    """Appends and reads entries. While the disk is full, they are buffered in memory."""
+    """Appends and reads audit entries. Buffers new entries in memory while the disk is full."""
 
     def __init__(self, directory: Path) -> None:
         self._current = directory / "actions.jsonl"
@@ -79,7 +79,7 @@ class HostLog:
 
 
 def _entries(file: BinaryIO, old: _OldPart, since: datetime) -> Iterator[Entry]:
-    """Yield entries, skipping the part that an earlier read found too old."""
+    """Yield a file's entries, skipping the part known to be older than `since`."""
     at, newest = (old.size, old.newest) if old.newest < since else (0, EPOCH)
     file.seek(at)
     for line in file:

@@ -1,4 +1,4 @@
-"""Runs each request of the agent's API, and records those that are actions on this host.
+"""Wraps the agent's API handlers and records actions on this host in the audit log.
 
 A forwarded request is recorded on the node that executes it.
 """
@@ -24,7 +24,7 @@ from shoal.model.audit import SHOAL, Entries, Entry
 from shoal.model.errors import ClusterError
 
 _STREAM_SECONDS = 1.0
-"""A stream may last for days, so after this time it is recorded without its outcome."""
+"""Streaming requests may last for days, so they are logged after this time, unfinished."""
 
 
 class Recorder:
@@ -44,7 +44,7 @@ class Recorder:
         return call.json(Entries(entries=tuple(entries)))
 
     async def run(self, route: BoundRoute, call: Call) -> web.StreamResponse:
-        """Run the route's handler."""
+        """Run the route's handler, and add an audit entry if the request is an action."""
         entry = self._begin(route, call)
         if entry is None:
             return await route.handler(call)
@@ -86,7 +86,7 @@ class Recorder:
                 record()
 
     def _begin(self, route: BoundRoute, call: Call) -> Entry | None:
-        """Start the entry before the request runs, while its container still exists."""
+        """Create the audit entry before the request runs, since it may remove its container."""
         found, caller = action_of(route), current_caller()
         if found is None or (caller == SHOAL and found[0] in ("shoal", "swarm")):
             return None

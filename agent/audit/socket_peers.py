@@ -71,7 +71,7 @@ class SocketPeers:
         return self._peers[transport]
 
     def _is_manager(self, pid: int) -> bool:
-        """Whether the process is the one that listens on the manager's socket."""
+        """Whether the process is the local manager: the listener on the manager's socket."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as probe:
             is_listening = probe.connect_ex(str(self._manager_socket)) == 0
             return is_listening and _peer_of(probe)[0] == pid

@@ -23,7 +23,7 @@ _ID = "sha256:"
 
 
 class BaseImages:
-    """The images that one build uses. They cannot be removed before `release`."""
+    """The base images of one build, protected from removal until `release`."""
 
     def __init__(self, images: ImageStore, request: BuildRequest) -> None:
         self._images = images
@@ -37,7 +37,7 @@ class BaseImages:
     async def find_or_pull(
         self, name: str, platform: Platform | None, output: BuildOutput
     ) -> Image:
-        """Return a local image, else one built on a manager, else pull it."""
+        """Find a base image locally, else copy it from a manager, else pull it."""
         wanted = platform or (self.platform if self._request.platform else None)
         async with self._pulls[name]:
             image = self._find(name, wanted)
@@ -53,7 +53,7 @@ class BaseImages:
         return image
 
     async def _copy_from_manager(self, name: str) -> str:
-        """Copy a manager's image and return its pinned name; a tag would hide later builds."""
+        """Copy an image from a manager; return its name by digest, as a tag would go stale."""
         if self._request.pull:
             return ""
         others = self._images.other_hosts
@@ -66,7 +66,7 @@ class BaseImages:
     def _expected_of(self, image: Image) -> Platform | None:
         """Return the platform that an image must have when the client specifies none.
 
-        A build for another platform may have pulled it and moved the tag to it.
+        A build for another platform may have moved the tag to that platform's image.
         """
         return self.platform if self._request.is_buildkit and image.is_in_registry else None
 

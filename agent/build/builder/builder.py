@@ -80,8 +80,8 @@ class Builder:
     async def open(self) -> Self:
         """Clean up after the builds of an earlier agent process.
 
-        Call it after the engine has recovered its containers: those of such builds are removed
-        too.
+        Call this after the engine has recovered its containers, so that leftover build
+        containers are removed too.
         """
 
         def clean() -> None:

@@ -110,7 +110,7 @@ async def find_owner(
 async def find_sources(
     files: BuildFiles, instruction: Instruction, client: BuildClient
 ) -> AsyncIterator[FoundSources]:
-    """Find ADD or COPY sources; InvalidArgument if one is missing or rejects an option."""
+    """Find ADD or COPY sources; InvalidArgument for a missing source or a bad option."""
     origin = instruction.flags.get("from")
     if origin is not None and "$" in origin:
         raise InvalidArgument(
@@ -145,7 +145,7 @@ class _Finder:
         self._checksum = self._flags.get("checksum", "")
 
     async def find(self, wanted: str, origin: Origin | None) -> list[LocatedSource]:
-        """Return the files of a source in the context, of a URL or of a git repository."""
+        """Resolve one source argument (context path, URL or git repository) to its files."""
         name = self._instruction.name
         repository = parse_source(wanted)
         is_remote = repository is not None or http_sources.is_url(wanted)

@@ -1,9 +1,9 @@
 """The build cache: finds the image that an earlier build made with the same step.
 
-The cache has no storage of its own: it consists of the images that builds leave, each with its
-parent and its step, until they are removed. Images from registries and archives lack both. If
-`--cache-from` names such an image, its history is compared instead, and the matching step's
-image is recreated from the source's layers.
+The cache has no storage of its own: it consists of the intermediate images of builds, which
+record their parent and step. Pulled and loaded images record neither. If `--cache-from` names
+such an image, its history is compared instead, and the matching step's image is recreated from
+the source's layers.
 """
 
 import asyncio
@@ -22,15 +22,15 @@ from shoal.model.errors import NotFound
 
 
 class BuildCache:
-    """Finds steps of one stage that were built before.
+    """Looks up cached results for the steps of one build stage.
 
     Args:
         images: the store to search.
         maker: creates images from a source's layers.
-        sources: if not None, only steps of these images count.
+        sources: the `--cache-from` images; if not None, only their steps can match.
         remote: finds steps in remote images.
         managers: finds steps on other managers, unless there are `sources`.
-        fresh: with `--no-cache`: the only steps that count, as in `SharedSteps.fresh`.
+        fresh: with `--no-cache`, the only steps that can match (`SharedSteps.fresh`).
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class BuildCache:
     async def find(
         self, parent: Image | None, draft: Draft, *, is_constant: bool = False
     ) -> Image | None:
-        """Return the newest image that the draft's step has made from the parent, or None.
+        """Return the newest cached image for this step and parent image, or None.
 
         A step that `is_constant` always gives the same result, so `--no-cache` does not rerun
         it.
@@ -87,11 +87,11 @@ class BuildCache:
         return None
 
     def _is_allowed(self, image: Image) -> bool:
-        """Whether the image may be used: it is a source, or a source was built on it."""
+        """Whether `--cache-from` is unset, or names this image or one built on it."""
         return self._sources is None or any(_is_built_on(s, image) for s in self._sources)
 
     async def _find_in_history(self, parent: Image | None, draft: Draft) -> Image | None:
-        """Find the step in a source's history, recreating its image if necessary."""
+        """Find the step in a `--cache-from` image's history; recreate its image if needed."""
         length = len(parent.history) if parent is not None else 0
         for source in self._sources or ():
             if len(source.history) <= length or not _is_built_on(source, parent):

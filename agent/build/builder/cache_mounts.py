@@ -1,9 +1,9 @@
 """The directories of `RUN --mount=type=cache`, which outlive builds, restarts and reboots.
 
-A cache has a key derived from the step's options. Several have the same key if builds that must
-not share one ran concurrently. Commands write freely to these directories, so nothing here
-follows symlinks in them. `agent.build.builder.run_mounts` mounts them. Copies of build contexts
-are stored the same way, as caches of another kind.
+A cache's key is derived from the step's options. Concurrent builds that must not share a cache
+get separate caches with the same key. Commands write freely to these directories, so nothing
+here follows symlinks in them. `agent.build.builder.run_mounts` mounts them. Copies of build
+contexts are stored the same way, as caches of another kind.
 """
 
 import asyncio
@@ -127,9 +127,9 @@ class CacheMounts:
     ) -> AsyncIterator[Path]:
         """Yield a cache's directory, creating and filling it if necessary.
 
-        Steps with `shared` use the same directory concurrently. With `locked`, a step waits
-        until no other uses it. With `private`, it gets another one instead. Deployers have
-        separate caches, so they cannot write into admins' builds.
+        `shared` steps use the same directory concurrently. A `locked` step waits until the
+        cache is free; a `private` step gets a separate cache instead. Deployers have their own
+        caches, so they cannot write into admins' builds.
         """
         key = f"deployer:{key}" if caller_is_limited() else key
         now = self._clock.now()
@@ -149,7 +149,7 @@ class CacheMounts:
 
     @asynccontextmanager
     async def changing(self, files: Path) -> AsyncIterator[None]:
-        """Remove a private cache if the block fails, or if the agent dies in it."""
+        """Guard a write to a private cache: discard the cache on an error or a crash."""
         cache = self._caches[files.parent.name]
         marker = cache.directory / _CHANGING
         try:

@@ -38,12 +38,12 @@ class CacheUsage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PruneRules(msgspec.Struct, frozen=True, kw_only=True):
-    """What to remove.
+    """The options of a build cache prune.
 
     Attributes:
-        filters: only caches that match one of them; empty: all.
+        filters: remove only caches that match any of these filters; empty: all.
         unused_for: keep caches that were used more recently.
-        reserved_space: never go below this many bytes.
+        reserved_space: stop pruning when the caches total less than this many bytes.
         max_used_space: remove caches, least recently used first, until they take less than this
             many bytes; 0: no limit.
         min_free_space: remove caches in the same order until the disk has this many free bytes.
@@ -96,7 +96,7 @@ def _bytes_to_keep(total: int, rules: PruneRules, free: int) -> int:
 
 
 def matches(cache: CacheUsage, filters: Iterable[str]) -> bool:
-    """Whether a cache matches one of the filters, or there are none."""
+    """Whether a cache matches any filter; True if there are no filters."""
     given = [text for text in filters if text.strip()]
     if any(len(text) > _MAX_LENGTH for text in given):
         raise InvalidArgument(f"a filter can have {_MAX_LENGTH} characters at most")

@@ -57,7 +57,7 @@ class BuildCacheUsage:
         return removed
 
     async def _describe(self, image: Image) -> CacheUsage:
-        """Describe a step. Uses the blob's mtime: the image's time may be SOURCE_DATE_EPOCH."""
+        """Return a step's cache record, dated by blob mtime because of SOURCE_DATE_EPOCH."""
         status = await asyncio.to_thread(self._images.blob_path(image.id).stat)
         made_at = datetime.fromtimestamp(status.st_mtime, UTC)
         below = len(self._images.find(image.parent).layers) if image.parent else 0
@@ -90,7 +90,7 @@ def _is_listed(image: Image) -> bool:
 
 
 def _unneeded_steps(images: Sequence[Image]) -> list[Image]:
-    """Return the unlisted images that no listed image depends on."""
+    """Return the intermediate images that no image in `docker images` depends on."""
     left = {image.id: image for image in images}
     needed = [image.id for image in images if _is_listed(image)]
     while needed:

@@ -13,16 +13,16 @@ _ENTRY_SIZE = 48
 
 
 class ConfigLimit:
-    """Counts what the steps of one build change. An image shares the rest with its parent."""
+    """Limits the total size of the config fields that the steps of one build change."""
 
     def __init__(self) -> None:
         self._total = 0
 
     def check(self, parent: Image | None, draft: Draft) -> None:
-        """Count a step before it runs.
+        """Add a step's config changes to the total, before the step runs.
 
         Raises:
-            InvalidArgument: its image, or all of the build's together, would be too large.
+            InvalidArgument: the step's config, or the build's total, would be too large.
         """
         encode = msgspec.json.encode
         before = msgspec.to_builtins(parent.config) if parent is not None else {}

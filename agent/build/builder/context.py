@@ -46,7 +46,7 @@ class ContextFiles(Protocol):
 
 
 class ReceivedFiles:
-    """A context that is complete from the start."""
+    """A build context whose files were all received before the build started."""
 
     def __init__(self, root: Path | None) -> None:
         self._root = root
@@ -59,7 +59,7 @@ class ReceivedFiles:
 
 
 NamedContext = ContextFiles | Image | str
-"""Files, an image that has already passed the trust policy, or an image name."""
+"""A `--build-context`: files, an image that passed the trust policy, or an image name."""
 
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,7 +68,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         root: directory of the files for ADD and COPY; None if there is only a Dockerfile.
         files: provides the files instead of `root` if they are transferred on demand.
-        dockerfile: its text.
+        dockerfile: the text of the Dockerfile.
         name: path of the Dockerfile in the context.
         named: additional contexts by name.
     """
@@ -84,7 +84,8 @@ async def receive(archive: AsyncIterable[bytes], directory: Path, dockerfile: st
     """Unpack a context, plain or compressed, into a new directory and read its Dockerfile.
 
     Raises:
-        InvalidArgument: it is not an archive, points outside itself, or lacks the Dockerfile.
+        InvalidArgument: the archive is invalid, has paths that escape it, or lacks the
+            Dockerfile.
     """
     root = directory / "context"
     await receive_files(archive, root)
@@ -182,7 +183,7 @@ def _add_end_marker(file: Path) -> None:
 
 
 def open_context(root: Path, dockerfile: str) -> Context:
-    """Read the Dockerfile; remove it and `.dockerignore` if they are ignored."""
+    """Read the Dockerfile; remove it and `.dockerignore` if `.dockerignore` lists them."""
     name = dockerfile
     text = read_text(root, name)
     if text is None and name == _DOCKERFILE:
