@@ -40,10 +40,10 @@ _NEEDS_BUILDKIT = (
 
 
 class BuildTools(msgspec.Struct, frozen=True, kw_only=True):
-    """The tools for building a stage.
+    """The dependencies that `StageBuilder` needs to build a stage.
 
     Attributes:
-        step_lock: as `SharedSteps.lock`.
+        step_lock: returns a lock that identical steps share (`SharedSteps.lock`).
         keep_image: protects an image from removal until the build ends.
     """
 
@@ -106,7 +106,6 @@ class StageBuilder:
             await self.run(parse_trigger(trigger))
 
     async def run(self, instruction: Instruction) -> None:
-        """Run one instruction."""
         self.is_cached = False
         async with self._step_end:
             await self._run(instruction)
@@ -295,12 +294,12 @@ class StageBuilder:
         self._tools.keep_image(image)
 
     def _draft_without_command(self, text: str, inputs: object = None) -> Draft:
-        """Return the draft for an instruction without a command, `#(nop)` in the history."""
+        """Describe the image for a non-RUN instruction, shown as `#(nop)` in history."""
         shell = config_instructions.shell_of(self._state.config)
         return self._draft((*shell, f"#(nop) {text}"), inputs)
 
     def _draft(self, command: Sequence[str], inputs: object) -> Draft:
-        """Return a step's draft. `inputs` are its other cache key inputs."""
+        """Describe the image that a step will create; `inputs` go into its cache key."""
         state, is_buildkit = self._state, self._tools.request.is_buildkit
         step = {**image_config(state.config), "Cmd": command}
         platform = platform_of(self.image) if self.image is not None else self._tools.platform

@@ -37,7 +37,7 @@ _MAX_COMMANDS = 8
 
 
 class _StageSteps:
-    """A stage's output and the count of its steps; `is_cached` is about the last step."""
+    """A stage's output and step counts; `is_cached`: its last step was a cache hit."""
 
     def __init__(self, name: str, count: int, output: BuildOutput) -> None:
         self.name = name
@@ -245,7 +245,7 @@ class StageRunner:
         return builder.image
 
     def _triggers(self, builder: StageBuilder, start: Instruction) -> list[Instruction]:
-        """Return the triggers of a base image that are steps of their own, as in BuildKit."""
+        """With BuildKit, return the base image's ONBUILD triggers as separate steps."""
         if not self._request.is_buildkit:
             return []
         return [

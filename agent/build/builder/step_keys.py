@@ -26,7 +26,7 @@ def cache_key(*inputs: object) -> str:
 
 
 def keys_of_draft(draft: Draft) -> tuple[str, ...]:
-    """Return a step's acceptable cache keys; for admins, none that a deployer could forge."""
+    """Return the cache keys a step may match; admins never reuse deployers' steps."""
     key = cache_key(draft.base, draft.cache_key)
     return (key, _BY_DEPLOYER + key) if caller_is_limited() else (key,)
 
@@ -40,7 +40,7 @@ def key_of_image(image: Image) -> str:
 
 
 class OwnSteps:
-    """Lists this host's steps for other managers."""
+    """Lists this host's cached build steps, so that other managers can reuse them."""
 
     def __init__(self, images: ImageStore) -> None:
         self._images = images

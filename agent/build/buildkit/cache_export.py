@@ -1,6 +1,6 @@
 """`--cache-to`: writes the images of a build's stages into a registry or a client's directory.
 
-Their histories identify the steps, so another host needs nothing else (`cache_import`).
+The images' histories identify the steps, so they suffice as a cache (`cache_import`).
 """
 
 import asyncio

@@ -25,7 +25,7 @@ def usage_record(usage: CacheUsage) -> Any:
 
 
 def prune_rules(request: Any) -> PruneRules:
-    """Convert a `PruneRequest`. Its `all` only affects kinds that Shoal lacks."""
+    """Convert a `PruneRequest`; `all` is ignored: Shoal has no internal cache records."""
     return PruneRules(
         filters=tuple(request.filter),
         unused_for=timedelta(microseconds=request.keepDuration // 1000),

@@ -1,4 +1,4 @@
-"""A content store on the client, for images and the build cache."""
+"""Reads and writes image and build cache blobs in a content store on the client."""
 
 import asyncio
 import hashlib

@@ -98,7 +98,7 @@ class ClientDirectory:
 
 
 async def receive_texts(source: LocalSource, names: Sequence[str], root: Path) -> None:
-    """Copy small files, as far as the client has them, into a new directory."""
+    """Copy the named small files to a new directory, skipping any the client lacks."""
     async with source.session.directory(source.name, only=names) as transfer:
         files = await transfer.read_list()
         if sum(file.size for file in files) > len(names) * _MAX_TEXT_SIZE:

@@ -38,7 +38,7 @@ _GET_CREDENTIALS = "/moby.filesync.v1.Auth/Credentials"
 
 
 class ClientSession:
-    """The services of one client.
+    """Calls the gRPC services that a build client offers: files, secrets, SSH and logins.
 
     Attributes:
         channel: None for a client of `POST /build` that has opened no session.
@@ -112,7 +112,7 @@ class ClientSession:
     async def write_file(
         self, output: int, chunks: AsyncIterable[bytes], facts: Mapping[str, str]
     ) -> None:
-        """Write the client's file for one of its outputs. Its name may depend on `facts`."""
+        """Stream a file to a client output; `facts` is metadata that may set its name."""
         metadata = [
             header
             for name, value in facts.items()
@@ -188,7 +188,7 @@ class ClientSession:
 
 
 async def _send(reader: asyncio.StreamReader, call: Any) -> None:
-    """Forward a command's writes to the SSH agent. The call's reader reports errors."""
+    """Forward a command's writes to the SSH agent; the caller reports errors."""
     with contextlib.suppress(ConnectionError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
         while data := await reader.read(_CHUNK):
             await call.write(ssh_pb2.BytesMessage(data=data))

@@ -22,7 +22,7 @@ from shoal.common.engine_http.reverse_proxy import Downstream, PlainUpstream, co
 from shoal.model.errors import InvalidArgument, NotFound
 
 OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1))
-"""Messages hold whole files."""
+"""No limit on message size: gRPC messages can hold whole files."""
 
 _OPEN_SECONDS = 10.0
 HTTP2 = "h2c"

@@ -30,7 +30,7 @@ _KEEP_GIT_DIRECTORY = "BUILDKIT_CONTEXT_KEEP_GIT_DIR"  # a build argument
 
 
 class BuildInput:
-    """One build's input, with its client `session` and `work` for temporary files."""
+    """Loads one build's Dockerfile and contexts; `work` is its temporary directory."""
 
     def __init__(
         self,
@@ -70,10 +70,10 @@ class BuildInput:
         return Context(files=files, dockerfile=text, name=name)
 
     async def check_policy(self) -> None:
-        """Handle a client that offers a source policy for the build.
+        """Reject a source policy file, which is unsupported; only warn if there is none.
 
-        buildx also offers one when the user has no policy: for its built-in one, and for every
-        remote context. So the offer alone cannot be refused.
+        buildx announces a policy even when the user has none (its built-in one, or for a remote
+        context), so the announcement alone cannot be refused.
         """
         if not self._options.dockerfile_directory:
             return
@@ -181,4 +181,4 @@ class _RemoteFiles:
         return Origin(root=self._root)
 
     def plan(self, paths: Collection[str] | None) -> None:
-        """Do nothing: a server sends all files."""
+        """Do nothing: a remote context is always downloaded in full."""

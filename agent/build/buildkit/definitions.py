@@ -53,7 +53,7 @@ def image_of(definition: Any) -> str:
 
 
 def remote_source_of(definition: Any) -> RemoteSource:
-    """Parse a graph for a repository, its subdirectory, a download, or its content.
+    """Parse an LLB graph that only fetches files from a Git repository or a URL.
 
     Raises:
         InvalidArgument: it is not a valid graph.

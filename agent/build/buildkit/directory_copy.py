@@ -30,7 +30,7 @@ async def update_copy(
 ) -> None:
     """Update a directory from `before` to `now`.
 
-    If `before` is empty, it is emptied or created first.
+    If `before` is empty, the directory is emptied or created first.
 
     Raises:
         ClusterError: the list is invalid, or a file cannot be received or written.

@@ -176,7 +176,7 @@ class Exporter:
     async def _to_files(
         self, session: ClientSession, output: Output, image: Image
     ) -> dict[str, str]:
-        """Send the image's files, not the image."""
+        """Send the image's filesystem to the client as a tar archive or a directory."""
         async with self._builder.temporary_directory() as work:
             layers = await self._images.layers(image.id)
             async with (

@@ -85,7 +85,7 @@ def unverified_paths(files: Sequence[ListedFile]) -> set[str]:
 
 
 def unchanged_paths(before: Sequence[ListedFile], now: Sequence[ListedFile]) -> set[str]:
-    """Return the paths that a copy can keep. Never hard links: their target may be new."""
+    """Return the paths that need no transfer; hard links are always recreated."""
     directories = {file.path for file in before if file.is_directory}
     known, unverified = set(before), unverified_paths(now)
     return {

@@ -77,7 +77,7 @@ def _open(
 async def _send_requested(
     call: Any, files: Sequence[tarfile.TarInfo], content: IO[bytes]
 ) -> None:
-    """Send each file that the client requests, until it finishes."""
+    """Send the files that the client requests, until it ends the transfer."""
     while (packet := await call.read()) is not grpc.aio.EOF:
         if packet.type == _Packet.PACKET_ERR:
             reason = packet.data.decode(errors="replace")
@@ -109,10 +109,10 @@ async def _finish(call: Any) -> None:
 
 @asynccontextmanager
 async def _errors_of(call: Any) -> AsyncIterator[None]:
-    """Raise the client's error if it ends the call early, unless it has the result already.
+    """Raise the client's error if it aborts the call; ignore ALREADY_EXISTS.
 
-    A write that fails for that reason sets its own status, before or after the real one. So all
-    statuses are collected.
+    A write to an aborted call adds a generic status, before or after the client's real one, so
+    all statuses are collected.
     """
     found: list[tuple[grpc.StatusCode, str]] = []
     call.add_done_callback(

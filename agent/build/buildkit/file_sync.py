@@ -105,7 +105,7 @@ class FileTransfer:
 
 
 def _listed_file(stat: Any) -> ListedFile:
-    """Convert a list entry. Other xattrs are dropped: they vary between checkouts."""
+    """Convert a protobuf `Stat`, dropping xattrs that vary between checkouts."""
     attributes = stat.xattrs
     extra = (
         (attributes.get(CAPABILITY, b""), attributes.get(CHANGE_ID, b"")) if attributes else ()
