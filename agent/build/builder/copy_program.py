@@ -42,7 +42,7 @@ _PERMISSIONS: Final = {
 
 
 class Failure(Exception):
-    """An error for the caller: the name of its class and the message."""
+    """A copy error, reported to the parent process as an error class name and a message."""
 
     def __init__(self, kind: str, message: str) -> None:
         super().__init__(message)
@@ -55,7 +55,7 @@ class Copier:
     Args:
         owner: the owner for all files; None: each keeps its own.
         mode: the mode for all files; None: each keeps its own, with `changes` applied.
-        changes: as `shoal.model.dockerfile.file_modes.ModeChange`.
+        changes: symbolic `chmod` changes; see `shoal.model.dockerfile.file_modes.ModeChange`.
         is_buildkit: follow BuildKit's rules: a file never replaces a directory, a directory
             never replaces anything else, and a copied directory keeps its mode.
     """
@@ -78,7 +78,7 @@ class Copier:
     def copy(
         self, source: int, name: str, destination: str, selected: frozenset[str] | None = None
     ) -> None:
-        """Copy the content of a directory, or a file, to the destination.
+        """Copy a file, or a directory's contents, to `destination`.
 
         If the destination is a directory, a file is copied into it under its own name. For a
         directory, only the `selected` paths are copied, or all if that is None.
@@ -300,7 +300,7 @@ def _failure_of(error: OSError) -> Failure:
 
 
 def main() -> NoReturn:
-    """Confine the process, copy, and report one JSON object.
+    """Chroot into the image, copy the files, and write the result as JSON.
 
     Exits with `os._exit`, because exit handlers might need files outside the new root.
     """

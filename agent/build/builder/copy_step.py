@@ -39,7 +39,7 @@ _NOT_IN_CONTEXT = "file not found in build context or excluded by .dockerignore:
 
 
 class LocatedSource(msgspec.Struct, frozen=True, kw_only=True):
-    """A source and its directory; `is_archive` means that ADD must unpack it."""
+    """An ADD or COPY source and its root directory; `is_archive`: ADD must unpack it."""
 
     root: Path
     source: Source
@@ -135,7 +135,7 @@ class BuildFiles:
     ) -> AsyncIterator[Origin | None]:
         """Yield the root of a `--from`, or of the build context if `origin` is None.
 
-        `paths` are those that will be read there; empty: possibly all.
+        `paths` lists the context paths that will be read; empty means any.
 
         Raises:
             ClusterError: there is no such stage or image.
@@ -148,7 +148,7 @@ class BuildFiles:
 
     @asynccontextmanager
     async def mount_origin(self, origin: str) -> AsyncIterator[Origin]:
-        """Mount the stage or image that a `from` names. Writes are discarded."""
+        """Mount the stage or image named by `--from`. Writes are discarded."""
         try:
             image = await self._resolve_from(origin)
         except ClusterError as error:
@@ -227,7 +227,7 @@ class BuildFiles:
             raise InvalidArgument(f"{instruction.name} failed: {error}") from error
 
     async def download(self, url: str, target: str, authorization: str = "") -> LocatedSource:
-        """Download a source of ADD. A directory `target` requires a file name."""
+        """Download an ADD source. For a directory `target`, it needs a file name."""
         directory = self.new_directory()
         name = await http_sources.download(url, directory, authorization)
         if not name and target.endswith("/"):

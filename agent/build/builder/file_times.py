@@ -1,7 +1,7 @@
 """File times in built images: the real ones, unless the build has SOURCE_DATE_EPOCH.
 
-`make`, cargo and web servers rely on real times. SOURCE_DATE_EPOCH makes a build reproducible:
-it is the time of the image and of every file that is newer.
+`make`, cargo and web servers rely on real times. For reproducible builds, SOURCE_DATE_EPOCH
+sets the image's creation time and caps file times.
 """
 
 from collections.abc import Iterable
@@ -13,7 +13,7 @@ _VARIABLE = "SOURCE_DATE_EPOCH"
 
 
 def command_times(epoch: int | None, now: datetime) -> LayerTimes:
-    """Return the times for the layer of a command that starts now.
+    """Return the file timestamp rules for the layer of a RUN starting now.
 
     The previous step may have ended in the same second. Files written in that second keep their
     exact time, so that they are newer than that step's files.
@@ -29,7 +29,7 @@ def creation_time(epoch: int | None) -> str:
 
 
 def time_variable(epoch: int | None, environment: Iterable[str]) -> tuple[str, ...]:
-    """Return SOURCE_DATE_EPOCH for a command, unless it is unset or already there.
+    """Return the SOURCE_DATE_EPOCH variable to add to a RUN's environment, if any.
 
     Compilers write it into their output instead of the current time. Python needs this: it
     ignores compiled modules whose recorded time differs from that of their sources in the

@@ -22,8 +22,8 @@ _SSH = (
     "ssh -F /dev/null -o BatchMode=yes -o IdentityFile=none -o LogLevel=ERROR"
     " -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=accept-new"
 )
-"""Does not use the host's own keys. A server listed in /etc/ssh/ssh_known_hosts must present
-that key; others are accepted, as in BuildKit.
+"""The ssh command for git; it ignores the host's own keys. As in BuildKit, only servers listed
+in /etc/ssh/ssh_known_hosts have their key verified.
 """
 
 

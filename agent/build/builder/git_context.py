@@ -1,4 +1,4 @@
-"""Contexts and sources of ADD from git repositories: `https://HOST/NAME.git#REF:DIRECTORY`.
+"""Checks out git URLs (`https://HOST/NAME.git#REF:DIRECTORY`) for contexts and ADD.
 
 Uses the host's `git`, without the configuration of the host's users, without hooks, and with
 remote repositories only, also for submodules. `git_access` has the credentials.
@@ -45,13 +45,13 @@ _ENVIRONMENT = {
 
 
 class GitRepository(msgspec.Struct, frozen=True, kw_only=True):
-    """A directory of a repository at a reference.
+    """A parsed git URL: the repository, ref and subdirectory to check out.
 
     Attributes:
         ref: a branch, a tag, or any other reference that the server offers.
         commit: the required prefix of the commit ID.
         keeps_git_directory: keep `.git`.
-        has_submodules: check them out, too.
+        has_submodules: also check out submodules.
     """
 
     address: str
@@ -108,7 +108,7 @@ def _with_option(repository: GitRepository, pair: str) -> GitRepository:
 
 
 def parse_source(url: str) -> GitRepository | None:
-    """Parse a source of ADD as a repository. `github.com/` is a local path there."""
+    """Parse an ADD source as a git URL; `github.com/...` counts as a local path."""
     return None if url.startswith("github.com/") else parse_repository(url)
 
 

@@ -83,7 +83,7 @@ async def write_chunks(file: Path, chunks: AsyncIterator[bytes]) -> None:
 async def download(url: str, directory: Path, authorization: str = "") -> str:
     """Download a file into a new directory and return its name, which may be empty.
 
-    The file gets the time that the server reports, so that the same file gives the same layer.
+    The file's mtime is the server's Last-Modified, so the same file gives the same layer.
     """
     async with http_get(url, authorization) as response:
         name = _file_name(url, response.headers.get("Content-Disposition", ""))

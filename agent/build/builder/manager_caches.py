@@ -1,8 +1,8 @@
 """Shares build caches between managers, so that all build the same image from a source.
 
 Commands are seldom reproducible, so a step runs once and the other managers reuse its result.
-The newest result wins, even over a local one: otherwise a deploy from here would undo a
-`--no-cache` elsewhere.
+The newest result wins, even over a local one, or a deploy would undo another manager's
+`--no-cache` rebuild.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ _log = structlog.get_logger(__name__)
 
 
 class ManagerCaches:
-    """One build's remote caches. Managers are queried once; a failed host is not retried."""
+    """Looks up a build's steps in other managers' caches, skipping hosts that have failed."""
 
     def __init__(self, images: ImageStore, maker: ImageMaker) -> None:
         self._images = images

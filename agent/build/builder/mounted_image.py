@@ -85,7 +85,7 @@ class MountedImage:
     ) -> AsyncIterator[AsyncIterator[bytes] | None]:
         """Yield the written files as an archive for a layer, or None if nothing was written.
 
-        `latest` is as in `LayerTimes`.
+        `latest` caps file modification times; see `LayerTimes`.
         """
         upper = self._directory / rootfs.UPPER
         paths = await asyncio.to_thread(_paths_below, upper)
@@ -96,7 +96,7 @@ class MountedImage:
             yield archive
 
     def written_files(self, latest: int | None) -> WrittenFiles:
-        """Return the files of `layer`, for the image store to take over after reading it."""
+        """Return the layer's directory, so the image store can adopt its files."""
 
         def packed_time(nanoseconds: int) -> int:
             seconds = int(nanoseconds / 10**9)  # rounded like the float that tarfile reads
@@ -176,7 +176,7 @@ async def mount_layers(directory: Path, layers: Sequence[Path]) -> AsyncIterator
 
 
 def _paths_below(upper: Path) -> list[str]:
-    """Return all paths, sorted so that a directory comes before its content."""
+    """List all paths under `upper`, each directory before its contents."""
     found, waiting = [], [""]  # no recursion: a Dockerfile controls the directory depth
     while waiting:
         parent = waiting.pop()

@@ -43,7 +43,7 @@ class RemoteCache:
         self._images = images
 
     async def find(self, parent: Image | None, draft: Draft) -> Image | None:
-        """Return the cached result of the draft's step on the parent, or None."""
+        """Return the cached image for running step `draft` on `parent`, or None."""
         for cached in self._images:
             if not _has_step(cached.config, parent, draft):
                 continue
@@ -76,7 +76,7 @@ async def read_chunks(file: Path) -> AsyncIterator[bytes]:
 
 
 def _has_step(cached: ImageDocument, parent: Image | None, draft: Draft) -> bool:
-    """Whether an image was built on the parent, and the draft's step came next."""
+    """Whether `cached` has `parent`'s history, followed by the step `draft`."""
     history, layers = cached.history or (), cached.rootfs.diff_ids or ()
     base_history = parent.history if parent is not None else ()
     base_layers = parent.layers if parent is not None else ()

@@ -28,16 +28,16 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
         pull: pull base images even if they exist locally.
         remove: remove the containers of successful steps.
         always_remove: remove the containers of failed steps, too.
-        host_config: limits, network and names for the containers.
+        host_config: resource limits, network and extra hosts for RUN containers.
         platform: of the result; empty: this host's.
         auths: credentials by registry.
         credentials: fetches one registry's credentials from the client, instead of `auths`.
         is_buildkit: the client uses the BuildKit protocol: only the stages that the target
             needs are built, concurrently, and BuildKit-only features are allowed.
-        epoch: SOURCE_DATE_EPOCH: the image's timestamp, and the upper limit for those in it.
+        epoch: SOURCE_DATE_EPOCH: the image's creation time, and the cap on its file times.
         client: provides the secrets and SSH agents for `RUN --mount`.
         confined: the caller is a deployer, so commands cannot use the host's network or cgroup.
-        entitlements: what the client allows the Dockerfile's commands, such as `network.host`.
+        entitlements: privileges that the client grants to RUN, such as `network.host`.
     """
 
     tags: tuple[str, ...] = ()
@@ -68,12 +68,12 @@ class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         number: counted over the whole build, from 1.
-        count: of all steps of the build.
+        count: the total number of steps in the build.
         stage: the name of its stage, or `stage-0` and so on; empty before the first FROM, and
             in a Dockerfile with one stage.
-        number_in_stage: counted over the steps of its stage that change files or pull an
-            image, from 1; 0 if this one does neither.
-        count_in_stage: of all such steps of its stage.
+        number_in_stage: its position, from 1, among the stage's steps that change files or pull
+            an image; 0 for other steps.
+        count_in_stage: how many of the stage's steps change files or pull an image.
         text: the instruction as written.
         lines: its first and last line in the Dockerfile.
     """
@@ -90,8 +90,7 @@ class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
 class BuildOutput(Protocol):
     """Receives the output of a build.
 
-    `agent.api.build.handlers` sends it to clients of the classic builder,
-    `agent.build.buildkit` to others.
+    Implemented in `agent.api.build.handlers` (classic builder) and `agent.build.buildkit`.
     """
 
     def for_stage(self) -> "BuildOutput":
@@ -107,7 +106,7 @@ class BuildOutput(Protocol):
         ...
 
     async def step_cancelled(self) -> None:
-        """Report that the step was cancelled: another failed, or the client disconnected."""
+        """Report a step cancelled by another step's failure or a client disconnect."""
         ...
 
     async def write(self, text: str) -> None:

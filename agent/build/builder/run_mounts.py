@@ -1,8 +1,8 @@
 """Creates the mounts of `RUN --mount`: stage and context files, caches, secrets, sockets.
 
-None of them becomes part of the image. Secrets are in-memory files, or variables that are not
-stored with the container. Paths in the context and in images are untrusted: they are resolved
-as if their top directory were the root directory.
+Mounts never become part of the image. Secrets are in-memory files, or variables that are not
+stored with the container. Paths in the context and in images are untrusted, so they are
+resolved as in a chroot.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class CommandMounts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _OpenMount(msgspec.Struct, frozen=True, kw_only=True):
-    """A mount with its source files, if it has an origin."""
+    """A `RUN --mount` with its resolved source files, if it has any."""
 
     mount: RunMount
     origin: Origin | None = None
@@ -66,10 +66,10 @@ class _OpenMount(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RunMounts:
-    """The mounts of one build's commands.
+    """Resolves the `RUN --mount` options of one build.
 
     Args:
-        files: of the context, of stages and images.
+        files: access to the files of the context, stages and images.
         caches: the cache mounts of this host.
         client: provides the secrets and SSH agents.
         namespace: separates the caches of builds that must not share them.
@@ -118,7 +118,7 @@ class OpenMounts:
     """The mounts of one RUN, with their sources resolved.
 
     Attributes:
-        digests: of the files that are mounted or fill a cache; they are inputs of the step.
+        digests: digests of the mounted files and cache seeds; part of the step's cache key.
     """
 
     def __init__(
@@ -238,7 +238,7 @@ class OpenMounts:
 
 
 class _Made:
-    """The mounts created so far. `stack` removes them."""
+    """Collects the mounts and variables of one RUN; closing `stack` unmounts them."""
 
     def __init__(self, stack: AsyncExitStack, memory: Path, working_dir: str) -> None:
         self.stack = stack
@@ -257,7 +257,7 @@ class _Made:
         )
 
     def new_file(self) -> Path:
-        """Return a path in memory, which never reaches a disk."""
+        """Return a new file path on a tmpfs, so the content never reaches a disk."""
         self._files += 1
         return self._memory / str(self._files)
 

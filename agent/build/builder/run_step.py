@@ -110,7 +110,7 @@ class BuildContainers:
         return container
 
     async def create_unstarted(self, image: str, config: ContainerConfig, command: str) -> None:
-        """Create a container for a step without a command, if `--rm=false` keeps them all."""
+        """With `--rm=false`, create an unstarted container for a non-RUN step."""
         if self._keep_all:
             unstarted = replace(config, cmd=(command,), entrypoint=("",))
             await self._create(image, unstarted, self._host_config)
@@ -125,7 +125,7 @@ class BuildContainers:
         return container_id
 
     async def _create_recorded(self, request: ContainerCreate) -> tuple[str, list[str]]:
-        """Create a container. Unlike its id, its name can be recorded before it exists."""
+        """Create a container, recording its name first for cleanup after a crash."""
         name = "" if self._keep_all else f"{_TEMPORARY}{new_hex_id()[:_SHORT_ID_LENGTH]}"
         if name:
             await asyncio.to_thread(self._record, name)
@@ -201,7 +201,7 @@ async def remove_abandoned(engine: Engine, records: Sequence[Path]) -> None:
 
 
 async def _remove_running(engine: Engine, containers: Iterable[str]) -> None:
-    """Remove the running containers; the others were kept on purpose."""
+    """Remove these containers if running; stopped ones were kept on purpose."""
     for container_id in containers:
         with contextlib.suppress(NotFound):
             if engine.find(container_id).state.running:

@@ -111,7 +111,7 @@ def _walk(
 ) -> bool:
     """Add the selected paths below an open directory; return whether there are any.
 
-    `is_included` and `above` are the match results for the directory itself.
+    `is_included` and `above` are the directory's own include and exclude match results.
     """
     count = len(found)
     if path.count("/") > _MAX_DEPTH:

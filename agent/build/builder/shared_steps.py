@@ -1,7 +1,7 @@
 """Runs a step that several stages or builds share only once.
 
-Two runs of a step produce two images, because their timestamps differ. The next build would use
-one of them for both, rebuild everything after the other, and restart the services that run it.
+Running a step twice yields two images with different timestamps. The next build would pick one,
+rebuild the steps based on the other, and needlessly restart services.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ class SharedSteps:
         return self._locks.setdefault((scope, draft.base, draft.cache_key), asyncio.Lock())
 
     def fresh(self, request: BuildRequest) -> dict[str, str]:
-        """Return the image IDs, by key, of the steps that a build or its group has rebuilt."""
+        """Map cache keys to image IDs for steps this build's group already rebuilt."""
         if not request.group:
             return {}
         found = self._groups.setdefault((request.confined, request.group), {})

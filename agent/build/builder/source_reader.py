@@ -45,7 +45,7 @@ class SourceReader:
     async def find(
         self, origin: Origin, query: Hashable, find: Callable[[Path], list[Source]]
     ) -> list[Source]:
-        """Return the cached result of `find` on an origin; `query` is the rest of the key."""
+        """Run `find` on an origin's files, caching by origin version and `query`."""
         key = (origin.version, query)
         if key in self._answers:
             return self._answers.setdefault(key, self._answers.pop(key))

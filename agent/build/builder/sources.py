@@ -1,7 +1,7 @@
 """Finds the sources of ADD and COPY in a context or an image, and computes their digests.
 
-The build cache compares digests. They cover all that a copy keeps except times: content, names,
-modes, owners, links and extended attributes.
+The build cache compares digests. They cover content, names, modes, owners, links and extended
+attributes, but not timestamps.
 
 Contexts and images are not trusted: paths are resolved as if the tree were the root directory,
 and symbolic links inside a source are not followed. Functions block: call them in threads.
@@ -35,7 +35,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         path: from the root of its tree.
         kind: `file` or `dir`.
-        digest: without the source's own name and its hard links; see `combined_digest`.
+        digest: the content hash, excluding its name and hard links; see `combined_digest`.
         selected: the paths below a directory that are copied; None: all.
         hard_links: the inode and source path of each hard-linked file.
     """
@@ -99,7 +99,7 @@ def combined_digest(sources: Sequence[Source]) -> str:
 
 
 def _matches(root: Path, parts: Sequence[PathPattern]) -> list[str]:
-    """Return the paths whose parts all match, sorted by name."""
+    """Return the sorted paths that match a glob, given one pattern per segment."""
     found = [""]
     for part in parts:
         found = [
@@ -152,7 +152,7 @@ def find_path(root: Path, path: str, selected: frozenset[str] | None = None) -> 
 
 
 class _TreeDigest:
-    """The digest of a file, or of a directory and what is selected below it."""
+    """Computes the digest of a file, or of a directory and its selected contents."""
 
     def __init__(self, selected: frozenset[str] | None) -> None:
         self.digest = hashlib.sha256()
