@@ -42,7 +42,7 @@ from shoal.model.formats.registry_auth import RegistryAuth
 _log = structlog.get_logger(__name__)
 
 _STEPS_SECONDS = 6.0
-"""Longer than a manager's timeout for one node, so that the other nodes' steps arrive."""
+"""Timeout for listing cached build steps; exceeds a manager's timeout for one node."""
 
 _ON_A_MANAGER = "; to do without a registry, build or load the image on a manager"
 
@@ -184,7 +184,7 @@ class NodeImages:
         return await self._images.pull(name, None, None, progress, peers)
 
     async def describe(self, name: str) -> RemoteDescriptor | None:
-        """Implement `agent.images.other_hosts.ClusterImages`."""
+        """Describe an image that other nodes have; None if a registry must be queried."""
         reference, holders = parse_reference(name), await self._find_holders(name)
         if not holders.digest or (reference.digest and not holders.peers.made_here):
             return None
@@ -195,7 +195,7 @@ class NodeImages:
         return await self._images.puller.describe(pinned, peers=holders.peers)
 
     async def last_copies(self, digests: Collection[str]) -> LastCopies:
-        """Implement `agent.images.other_hosts.ClusterImages`."""
+        """Return, by digest, the services that need this node's last copy of an image."""
         request = images_pb2.FindLastCopiesRequest(digests=digests)
         try:
             reply = await self._ask(lambda stub: stub.FindLastCopies, request)
@@ -205,12 +205,11 @@ class NodeImages:
         return {copy.digest: tuple(copy.services) for copy in reply.copies}
 
     async def needed_digests(self, digests: Collection[str]) -> set[str]:
-        """Implement `agent.images.other_hosts.ClusterImages`."""
+        """Return the digests among these that the cluster still needs."""
         request = images_pb2.FindNeededRequest(digests=digests)
         return set((await self._ask(lambda stub: stub.FindNeeded, request)).digests)
 
     async def named_uploads(self, digests: Collection[str]) -> dict[str, bool]:
-        """Implement `agent.images.other_hosts.ClusterImages`."""
         request = images_pb2.FindNeededRequest(digests=digests)
         reply = await self._ask(lambda stub: stub.FindNeeded, request)
         if not reply.knows_seeds:
@@ -218,7 +217,7 @@ class NodeImages:
         return {digest: digest not in reply.seeded for digest in reply.digests}
 
     async def is_elsewhere(self, digest: str) -> bool:
-        """Implement `agent.images.other_hosts.ClusterImages`."""
+        """Whether another node has the image; False if the managers cannot be queried."""
         try:
             return bool((await self._find(f"image@{digest}")).addresses)
         except ClusterError as error:
@@ -226,7 +225,7 @@ class NodeImages:
             return False
 
     async def are_shared(self) -> bool:
-        """Implement `agent.images.other_hosts.ClusterImages`."""
+        """Whether all nodes support sharing images; True if no manager is reachable."""
         request = images_pb2.CheckSharingRequest()
         try:
             return (await self._ask(lambda stub: stub.CheckSharing, request)).by_all
@@ -237,7 +236,7 @@ class NodeImages:
             return False
 
     async def built_steps(self) -> Sequence[BuiltStep]:
-        """Implement `agent.images.other_hosts.ClusterImages`."""
+        """List the build steps cached on other managers; empty on a worker."""
         if self._current.get().role is not Role.MANAGER:
             return ()
         try:
@@ -273,13 +272,13 @@ class NodeImages:
         return images_pb2.ListBuiltStepsResponse()
 
     def endpoint(self, address: str) -> Endpoint:
-        """Implement `agent.images.other_hosts.ClusterImages`."""
+        """Return the endpoint for pulling images from the node at `address`."""
         context = client_context(self._current.get())
         context.check_hostname = False  # any node will do: content is verified by digest
         return Endpoint(url=URL(f"https://{address}"), is_mirror=True, peer_tls=context)
 
     def signers(self) -> Signers:
-        """Implement `agent.images.other_hosts.ClusterImages`."""
+        """Return this node's identity and the manager IDs, for verifying tickets."""
         return Signers(self._current.get(), frozenset(self._manager_ids()))
 
     async def _find(
@@ -304,7 +303,7 @@ class NodeImages:
         )
 
     async def _find_holders(self, name: str) -> _Holders:
-        """Query a manager; no peers if no node has the image or the query fails."""
+        """Ask a manager which nodes have an image; no peers if the query fails."""
         try:
             return await self._ask_for_holders(name)
         except NotFound as error:

@@ -67,7 +67,7 @@ class _Settings(SwarmJSON, frozen=True, kw_only=True):
 
 
 class LocalManager:
-    """This host's manager, running or not."""
+    """Starts and stops this host's manager process, and sends it setup requests."""
 
     def __init__(self, config: HostConfig, control: SupervisorClient | None) -> None:
         self._config = config
@@ -97,7 +97,7 @@ class LocalManager:
     async def restore_anew(
         self, target: str, snapshot: bytes, own: HostState, address: str
     ) -> bytes:
-        """Restore on a host outside any cluster; on failure it stays outside."""
+        """Restore a backup on a host in no cluster; undo the setup on failure."""
         wanted = advertise.RequestedAddresses(advertise=address)
         config = await asyncio.to_thread(advertise.choose_addresses, self._config, wanted)
         try:
@@ -113,7 +113,7 @@ class LocalManager:
     async def restore_in_place(
         self, target: str, snapshot: bytes, own: HostState, address: str
     ) -> bytes:
-        """Restore on a manager, which keeps its store if the backup is rejected."""
+        """Restore a backup on this manager; its store is kept if that is rejected."""
         config = advertise.with_advertised_addresses(self._config)
         if address not in ("", config.address, config.manager_address):
             raise InvalidArgument(f"a manager keeps its address, {config.address}")

@@ -22,7 +22,7 @@ async def ask_in_turn(
     method: Callable[[grpc.aio.Channel], UnaryMethod[Request, Response]],
     request: Request,
 ) -> Response:
-    """Return the first response; `managers` are addresses, `method` is a stub's.
+    """Call a gRPC method on each manager address in turn; return the first response.
 
     Only Unavailable moves on to the next manager. Any other error is final and is raised.
 

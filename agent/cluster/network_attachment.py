@@ -35,7 +35,7 @@ class Attachment(Struct, frozen=True, kw_only=True):
 
 
 class AttachmentClient:
-    """Tries each manager in turn; `managers` returns their addresses, best first."""
+    """Attaches containers to cluster networks; `managers` returns addresses, best first."""
 
     def __init__(self, current: CurrentIdentity, managers: Callable[[], Sequence[str]]) -> None:
         self._current = current

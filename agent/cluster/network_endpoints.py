@@ -37,7 +37,7 @@ class EngineEndpoints(Protocol):
 
 
 class HostNetworkEndpoints:
-    """`until_known` waits until this host's network knows a cluster network."""
+    """Gets cluster network endpoints; `until_known` waits until a network is set up here."""
 
     def __init__(self, cluster: Cluster, until_known: Callable[[str], Awaitable[None]]) -> None:
         self._cluster = cluster
@@ -51,7 +51,7 @@ class HostNetworkEndpoints:
         aliases: Sequence[str],
         addresses: Sequence[str],
     ) -> ClusterEndpoint:
-        """Get an endpoint; see the engine's interface."""
+        """Get a container's endpoint on a cluster network; wait for the network's setup."""
         wanted = AttachRequest(
             network=network,
             container_id=container,
@@ -82,7 +82,7 @@ class HostNetworkEndpoints:
         await self._cluster.detach_network(TaskID(task))
 
     def held(self) -> Mapping[str, str]:
-        """Return all endpoints of this host's containers, with the container's id."""
+        """Return the container ID of each endpoint on this host, by task ID."""
         return {str(task): container for task, container in self._cluster.endpoints().items()}
 
     async def run(self, engine_endpoints: EngineEndpoints) -> None:
@@ -97,7 +97,8 @@ class HostNetworkEndpoints:
     ) -> frozenset[str]:
         """Release endpoints in `earlier` that are still unused; return all unused ones.
 
-        Two checks are needed because a container that is being created gets its endpoint first.
+        An endpoint must be unused twice in a row: a new container gets its endpoint before it
+        exists.
         """
         without_container = frozenset(self.held().keys() - engine_endpoints.tasks())
         for task in sorted(without_container & earlier):

@@ -44,7 +44,7 @@ class Listener(Protocol):
 
     @property
     def stamp(self) -> Stamp:
-        """The highest stamp applied."""
+        """The version (stamp) of the newest assignments applied."""
         ...
 
     @property
@@ -58,7 +58,7 @@ class Listener(Protocol):
 
 
 class Session:
-    """One session; `run` it once.
+    """One session with a manager; call `run` only once.
 
     `time_limit`: seconds in which the manager has to welcome this node; `routes`: returns the
     host's own routes.
@@ -193,7 +193,7 @@ class Session:
                 raise self._end_reason
 
     def _merge_message(self, message: dispatcher_pb2.AssignmentsMessage, known: Stamp) -> Stamp:
-        """Merge one message into the assignments; return the stamp reached."""
+        """Merge one message into the assignments; return their resulting stamp."""
         stamp = from_message(message.stamp, Stamp)
         if stamp < known:
             raise Unavailable(

@@ -23,7 +23,7 @@ def confine(
     flags: int = libc.MS_NODEV,
     namespaces: int = 0,
 ) -> None:
-    """Enter the root for good, in a new mount namespace. No module can be imported afterwards.
+    """Chroot permanently, in a new mount namespace. No module can be imported afterwards.
 
     Args:
         root: the new root directory.
@@ -62,7 +62,7 @@ def confine(
 
 
 def _is_file(path: str) -> bool | None:
-    """Return None if the path is missing. Unlike stat, this does not block on a hung mount."""
+    """Whether a path is a file, None if missing; does not block on a hung mount."""
     try:
         os.close(os.open(path, os.O_PATH | os.O_DIRECTORY))
     except FileNotFoundError:

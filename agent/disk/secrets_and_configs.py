@@ -24,7 +24,7 @@ from shoal.model.spec.task import ReferenceFile
 
 SECRETS = "/run/secrets"
 CONFIG_FILE = "config"
-"""The `name` of a config's mount in a container's record; a secret's has none."""
+"""The mount `name` that marks a config in a container's record; secrets have no name."""
 _NO_SWAP = "mode=0700,noswap"
 _PLAIN = "mode=0700"
 
