@@ -1,4 +1,4 @@
-"""Writes this host's state files, and keeps them in memory while the disk is full or read-only.
+"""Writes this host's state files, buffering them while the disk is full or read-only.
 
 Two ways to write a record:
 
@@ -43,7 +43,7 @@ class _PendingRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StateFiles:
-    """Reads and writes records; thread-safe.
+    """Reads and writes state files ("records"); thread-safe.
 
     `directory` is on a tmpfs and holds the records that are not on disk yet.
     """
@@ -61,7 +61,7 @@ class StateFiles:
         return self._reason if self._pending else ""
 
     def read(self, file: Path) -> bytes:
-        """Return the latest content of a record, on disk or pending; OSError without one."""
+        """Return a record's latest content, even if unwritten; OSError if missing."""
         pending = self._pending.get(file)
         return file.read_bytes() if pending is None else pending
 
@@ -75,7 +75,7 @@ class StateFiles:
             self._drop_pending(file)
 
     def keep(self, file: Path, content: bytes, write: Write) -> None:
-        """Write a record to disk by calling `write`, or keep it pending until that succeeds.
+        """Write a record using `write`; if the disk is full, queue it for a retry.
 
         Raises:
             OSError: for other reasons than a full, read-only or failing disk.
@@ -165,7 +165,7 @@ def replace(file: Path, content: bytes) -> None:
 
 
 def empty(directory: Path) -> None:
-    """Create or empty a directory. It is reused, since a full disk may refuse a new one."""
+    """Create a directory, or empty it in place, which works on a full disk."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     for entry in tuple(directory.iterdir()):
         if entry.is_dir() and not entry.is_symlink():

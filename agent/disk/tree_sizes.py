@@ -17,7 +17,7 @@ _MAX_THREADS = 2
 
 
 class _Measurement:
-    """The last measurement of a requested directory, and when it started."""
+    """A directory's last measured size, and the time that measurement started."""
 
     def __init__(self) -> None:
         self.lock = asyncio.Lock()
@@ -26,7 +26,7 @@ class _Measurement:
 
 
 class TreeSizes:
-    """Measures directories; a result is never older than the request."""
+    """Measures directory sizes; each result comes from a scan begun after its request."""
 
     def __init__(self) -> None:
         self._threads = asyncio.Semaphore(_MAX_THREADS)

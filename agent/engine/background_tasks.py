@@ -31,7 +31,7 @@ _log = structlog.get_logger(__name__)
 
 
 class BackgroundTasks:
-    """Starts and stops these tasks with each run of a container."""
+    """Runs health checks, log rotation and OOM detection while a container runs."""
 
     def __init__(
         self,
@@ -52,9 +52,9 @@ class BackgroundTasks:
     def reset_health(self, container: Container) -> None:
         """Reset the container's health before a run.
 
-        With a health check it begins as "starting".
+        A container with a health check begins as "starting".
 
-        This happens before the container is reported as running: a task gets a DNS name only
+        Call this before reporting the container as running, since a task gets a DNS name only
         once it is healthy.
         """
         config = container.record.config
@@ -156,10 +156,10 @@ class BackgroundTasks:
 
 
 async def _runs_setup_server(container: Container) -> bool:
-    """Whether a container that exposes ports listens only on a Unix socket or loopback address.
+    """Whether a container exposes ports but listens only on local sockets.
 
-    Images of PostgreSQL, MySQL and MongoDB run such a server during their first start. It
-    passes the usual checks, but other services cannot connect yet.
+    PostgreSQL, MySQL and MongoDB images run a temporary setup server on a Unix socket or
+    loopback at first start. It passes health checks, but other services cannot connect yet.
     """
     return bool(container.record.config.exposed_ports) and await asyncio.to_thread(
         listens_only_locally, container.state.pid

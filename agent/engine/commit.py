@@ -17,13 +17,13 @@ from shoal.model.errors import ClusterError, Conflict
 
 
 class CommitRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """The requested image.
+    """The options of `docker commit`.
 
     Attributes:
         config: replaces the container's configuration; unset fields are inherited from it.
         changes: Dockerfile instructions that are applied to the configuration.
         tag: full name of the image, or "" for none.
-        pause: whether to pause the container meanwhile.
+        pause: whether to pause the container during the commit.
     """
 
     config: ContainerConfig | None = None

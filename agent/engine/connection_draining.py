@@ -1,11 +1,11 @@
 """Stop a task's container without losing requests. Used by `controller`.
 
-By now no host sends it new connections (`agent.task.manager` has waited for that). Open
-connections get up to half of the stop grace period to end. Then its `pre_stop` hooks run, and
-it gets its stop signal and the whole grace period.
+`agent.task.manager` has already waited until no host routes new connections to the container.
+Open connections get up to half the stop grace period to close. Then the `pre_stop` hooks run,
+followed by the stop signal and the full grace period.
 
-If no other task of the service is serving, new connections are refused during that wait. So it
-then waits only for requests in progress, not for idle pooled connections.
+If no other task of the service is serving, clients are refused during draining. In that case
+only requests in progress are awaited, not idle pooled connections.
 """
 
 import asyncio

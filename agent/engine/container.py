@@ -30,12 +30,12 @@ class Container:
     Attributes:
         directory: data that must survive a reboot: record, root file system, logs.
         bundle: the runtime files of one run; a reboot empties it.
-        delays: why a volume or the log is waiting for a plugin while the container runs.
+        delays: why the running container's volume or log is waiting for a plugin.
         execs: ids of its execs.
         secret_env: secret variables, which must be left out of the record on disk.
         restart_delay: the last delay before a restart by restart policy.
-        task_over: its task has ended or is being stopped, so it must not be started again.
-        stops_sidecars: it is about to stop, and waits for the tasks in its namespaces to stop.
+        task_over: the container's task has ended or is stopping, so it must not restart.
+        stops_sidecars: the container is waiting for its sidecar tasks to stop before it does.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class Container:
 
     @property
     def service_name(self) -> str:
-        """Empty for a standalone container, regardless of labels; so is `task_name`."""
+        """The service's name; "" for a standalone container, whatever its labels."""
         return self.record.owner and self.record.config.labels.get(SERVICE_NAME_LABEL, "")
 
     @property
@@ -86,7 +86,7 @@ class Container:
         return {**config.labels, "image": config.image, "name": self.record.name}
 
     def change(self, **fields: Any) -> None:
-        """Record something that has already happened; this works on a full disk too."""
+        """Update the record after an event such as an exit; works on a full disk."""
         self._change(self._files.keep, fields)
 
     def change_on_disk(self, **fields: Any) -> None:
@@ -108,7 +108,7 @@ class Container:
         self.change(state=replace(self.record.state, **fields))
 
     def set_delay(self, part: str, reason: str) -> None:
-        """Record why a part of the container is waiting; "" clears it."""
+        """Record why a volume or the log is waiting for a plugin; "" clears it."""
         if reason != self.delays.get(part, ""):
             self.delays[part] = reason
             self.notify_change()
@@ -129,12 +129,12 @@ class Container:
 
     @property
     def restarting_by_user(self) -> bool:
-        """Whether a user is restarting it, so its exit ends no task and triggers no `--rm`."""
+        """Whether `docker restart` is running: exits skip `--rm` and keep the task."""
         return self._user_restarts > 0
 
     @contextmanager
     def user_restart(self) -> Iterator[None]:
-        """Mark a restart by a user, from before the stop until after the start."""
+        """Set `restarting_by_user` during the block, which spans stop and start."""
         self._user_restarts += 1
         try:
             yield

@@ -17,7 +17,7 @@ async def inspect(view: ContainerView) -> dict[str, Any]:
 async def list_entries(
     views: Sequence[ContainerView], now: datetime, image_id: Callable[[str], str]
 ) -> Iterable[dict[str, Any]]:
-    """An entry shows the image id if the name now refers to another image."""
+    """Return `docker ps` entries, showing the image id where its tag has moved."""
     ids = {view.record.config.image: image_id(view.record.config.image) for view in views}
 
     def entry(view: ContainerView) -> dict[str, Any]:

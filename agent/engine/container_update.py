@@ -17,7 +17,7 @@ _SWAP_BELOW_MEMORY = (
 
 
 class UnchangeableSettings(EngineJSON, frozen=True, kw_only=True):
-    """Settings that a client may send, but that are fixed at creation."""
+    """Update fields that clients may send, but that cannot change after creation."""
 
     blkio_weight_device: Any = None
     blkio_device_read_bps: Any = None
@@ -88,7 +88,7 @@ def unchanged_warnings(update: ContainerUpdate) -> list[str]:
 
 
 def _conflicts(host: HostConfig, update: ContainerUpdate) -> Iterator[tuple[object, str]]:
-    """Yield each forbidden combination: whether it applies, and its message."""
+    """Yield (is violated, error message) for each forbidden option combination."""
     changed = "Conflicting options: {} cannot be updated as {} has already been set"
     yield update.nano_cpus and host.cpu_period, changed.format("Nano CPUs", "CPU Period")
     yield update.nano_cpus and host.cpu_quota, changed.format("Nano CPUs", "CPU Quota")
