@@ -1,13 +1,12 @@
 """Builds the route table of the agent's API."""
 
 from functools import partial
-from typing import Protocol
 
 from agent.api import cluster
 from agent.api.attach_exec_logs import StreamHandlers
 from agent.api.build.cache import BuildCacheHandlers
 from agent.api.build.routes import Builds
-from agent.api.cluster import Cluster, ManagerClient
+from agent.api.cluster import ClusterGateway
 from agent.api.container_files import ArchiveHandlers
 from agent.api.containers import ContainerHandlers
 from agent.api.events import EventHandlers
@@ -39,19 +38,11 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.router import Router
 
 
-class ClusterAPI(Cluster, ManagerClient, Protocol):
-    """The cluster interface for handlers; see `agent.api.cluster.ClusterGateway`."""
-
-    def manager_version(self) -> str:
-        """Return the version of the manager that has this node's session; "" without one."""
-        ...
-
-
 def build(
     engine: Engine,
     images: ImageStore,
     builds: Builds,
-    gateway: ClusterAPI,
+    gateway: ClusterGateway,
     host: HostInfo,
     subnet: tuple[str, str],
     clock: Clock,

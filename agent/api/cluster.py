@@ -99,28 +99,6 @@ class Cluster(Protocol):
         ...
 
 
-class ManagerClient(Protocol):
-    """Requests to the manager on this host, if there is one, and this node's assignments."""
-
-    @property
-    def is_manager(self) -> bool:
-        """Whether a manager runs on this host."""
-        ...
-
-    async def ask(self, method: str, target: str, body: bytes = b"") -> Any:
-        """Send a request to this host's manager; return the decoded response.
-
-        Raises:
-            Unavailable: this node is not a manager; with Docker's message.
-            ClusterError: the manager's error.
-        """
-        ...
-
-    def assignments(self) -> Assignments:
-        """Return this node's last assignments; empty outside of a cluster."""
-        ...
-
-
 class MembershipCommands(Protocol):
     """How this host joins and leaves a cluster; implemented by `JoinAndLeave`."""
 
@@ -222,6 +200,7 @@ class ClusterGateway:
 
     @property
     def is_manager(self) -> bool:
+        """Whether a manager runs on this host."""
         return self._membership.is_manager
 
     def _check_is_manager(self) -> None:
@@ -233,6 +212,12 @@ class ClusterGateway:
         raise Unavailable(WORKER if section["NodeID"] else NOT_IN_SWARM)
 
     async def ask(self, method: str, target: str, body: bytes = b"") -> Any:
+        """Send a request to this host's manager; return the decoded response.
+
+        Raises:
+            Unavailable: this node is not a manager; with Docker's message.
+            ClusterError: the manager's error.
+        """
         self._check_is_manager()
         request = Request(method, target, [JSON_CONTENT] if body else [], body)
         try:
@@ -242,6 +227,7 @@ class ClusterGateway:
             raise no_answer(LOCAL_MANAGER) from error
 
     def assignments(self) -> Assignments:
+        """Return this node's last assignments; empty outside of a cluster."""
         return self._membership.last_assignments()
 
     async def forward(self, call: Call, not_found: ClusterError) -> web.StreamResponse:
@@ -302,6 +288,7 @@ class ClusterGateway:
             yield response.lines()
 
     def manager_version(self) -> str:
+        """Return the version of the manager that has this node's session; "" without one."""
         agent = self._membership.agent
         return agent.state().manager_version if agent is not None else ""
 

@@ -7,7 +7,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from agent.api.cluster import ManagerClient
+from agent.api.cluster import ClusterGateway
 from agent.metrics.exposition import content_type_for, exposition
 from agent.metrics.recorder import Counters
 from agent.metrics.samples import host_samples
@@ -26,7 +26,7 @@ _FRESH_SECONDS = 1.0
 class MetricsHandler:
     """Serves scrapes. They are unauthenticated, so the response is cached for a second."""
 
-    def __init__(self, meter: Counters, manager: ManagerClient, hostname: str) -> None:
+    def __init__(self, meter: Counters, manager: ClusterGateway, hostname: str) -> None:
         self._meter = meter
         self._manager = manager
         self._hostname = hostname

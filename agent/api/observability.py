@@ -7,7 +7,7 @@ from typing import Any
 
 from aiohttp import web
 
-from agent.api.cluster import ManagerClient
+from agent.api.cluster import ClusterGateway
 from agent.api.log_search import LogSearchHandler
 from agent.api.metrics import MetricsHandler
 from agent.config import AgentConfig
@@ -28,7 +28,7 @@ from shoal.model.api.charts import ChartQuery
 def observe_host(
     config: AgentConfig,
     engine: Engine,
-    manager: ManagerClient,
+    manager: ClusterGateway,
     router: Router,
     activity: RecentActivity,
     clock: Clock,

@@ -6,8 +6,8 @@ the host's configuration.
 
 import os
 import platform
-from typing import Protocol
 
+from agent.network.host_network import HostNetwork
 from agent.plugins.host import HostPlugins
 from shoal.common.engine_http import versions
 from shoal.common.host.config import HostConfig, label_map
@@ -17,8 +17,6 @@ from shoal.model.objects import (
     EngineDescription,
     NodeDescription,
     NodeReport,
-    TakenPort,
-    TunnelKey,
 )
 from shoal.model.resources import parse_generic_resources
 from shoal.model.spec.task import Platform, Resources
@@ -37,23 +35,13 @@ _PLUGINS = (
 )
 
 
-class NetworkState(Protocol):
-    """The part of the host's network that managers need to know."""
-
-    @property
-    def tunnel_keys(self) -> tuple[TunnelKey, ...]: ...
-
-    @property
-    def taken_ports(self) -> tuple[TakenPort, ...]: ...
-
-
 class NodeDescriber:
     """Describes this host and the state of its network."""
 
     def __init__(
         self,
         config: HostConfig,
-        network: NetworkState,
+        network: HostNetwork,
         current: CurrentIdentity,
         plugins: HostPlugins,
     ) -> None:

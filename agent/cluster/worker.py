@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from agent.cluster.assignments import NOTHING
 from agent.cluster.journal import Entry, Journal, without_secrets
 from agent.cluster.status_report import Reports
+from agent.ingress.proxies import Proxies
 from agent.runtime.task_controller import Controller
 from agent.task import state_machine
 from agent.task.manager import TaskManager
@@ -85,25 +86,6 @@ class Payloads(Protocol):
         ...
 
 
-class Ingress(Protocol):
-    """Configures this host's Traefik, if it has one."""
-
-    @property
-    def loaded(self) -> bool:
-        """Whether Traefik has loaded the routes of the last assignments."""
-        ...
-
-    async def restore(self, assignments: Assignments) -> None:
-        """Keep the journaled Traefik's state unchanged until `update` is called."""
-        ...
-
-    def update(self, assignments: Assignments) -> None: ...
-
-    async def run(self, on_change: Callable[[], None]) -> None:
-        """Work until cancelled; `on_change` is called when `loaded` may have changed."""
-        ...
-
-
 class Worker:
     """All tasks of this node."""
 
@@ -140,7 +122,7 @@ class Worker:
         self._has_failed_updates = False
         self._ended = asyncio.Event()
         self._strays_removed = False
-        self.proxies: Ingress | None = None
+        self.proxies: Proxies | None = None
         self.assign_volumes: Callable[[AssignedVolumes], Awaitable[None]] | None = None
 
     @property

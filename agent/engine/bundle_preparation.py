@@ -16,7 +16,6 @@ import msgspec
 
 from agent.engine import hosts_and_resolv_conf, shared_namespaces
 from agent.engine.container import Container
-from agent.engine.interfaces import Images
 from agent.engine.limits import Machine
 from agent.engine.log_settings import is_kept
 from agent.engine.mounts import project_volumes, propagation, requests
@@ -25,6 +24,7 @@ from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.networks.links import Links
 from agent.engine.records import Record
 from agent.engine.shared_namespaces import SharedNamespaces
+from agent.images.store import ImageStore
 from agent.network.desired_state import Endpoint
 from agent.runtime.oci import cdi, resources, rootfs
 from agent.runtime.oci.bundle import oci_config
@@ -81,7 +81,7 @@ class BundlePreparer:
     def __init__(
         self,
         host_features: HostFeatures,
-        images: Images,
+        images: ImageStore,
         volumes: VolumeMounts,
         shared: SharedNamespaces,
         links: Links,

@@ -12,7 +12,6 @@ from agent.engine import image_defaults, monitor_files, records, shared_namespac
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container, Directories
 from agent.engine.container_index import Registry
-from agent.engine.interfaces import Images
 from agent.engine.limits import Machine, without_unsupported
 from agent.engine.log_settings import with_log_defaults
 from agent.engine.mounts import requests
@@ -31,6 +30,7 @@ from agent.engine.request_validation import check
 from agent.engine.usable_defaults import usable_defaults
 from agent.images.image import Image, platform_of
 from agent.images.platforms import fits, parse_platform
+from agent.images.store import ImageStore
 from agent.network.desired_state import Attachment
 from agent.runtime.oci.bundle import MASKED_PATHS, READONLY_PATHS, restricted_paths
 from agent.runtime.oci.security import security
@@ -57,7 +57,7 @@ class ContainerCreator:
         self,
         directories: Directories,
         registry: Registry,
-        images: Images,
+        images: ImageStore,
         mount_points: MountPoints,
         host_features: HostFeatures,
         network_endpoints: NetworkEndpoints,

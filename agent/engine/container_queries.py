@@ -13,10 +13,11 @@ from agent.engine.container import Container
 from agent.engine.container_index import Registry
 from agent.engine.container_inspect import ContainerView
 from agent.engine.execs import Execs
-from agent.engine.interfaces import Images, Networking
 from agent.engine.local_networks import HostNetworks
 from agent.engine.networks.links import Links
 from agent.engine.networks.network_settings import INGRESS, KnownNetworks
+from agent.images.store import ImageStore
+from agent.network.host_network import HostNetwork
 from agent.runtime.oci import rootfs
 from shoal.common.clock import Clock
 from shoal.common.engine_http.query import Filters
@@ -27,8 +28,8 @@ class ContainerQueries(msgspec.Struct, frozen=True, kw_only=True):
     """Reads containers, and changes nothing."""
 
     registry: Registry
-    images: Images
-    networking: Networking
+    images: ImageStore
+    networking: HostNetwork
     networks: HostNetworks
     links: Links
     execs: Execs

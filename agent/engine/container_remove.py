@@ -11,9 +11,9 @@ from agent.engine import monitor_files
 from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container
 from agent.engine.container_index import Registry
-from agent.engine.interfaces import Images
 from agent.engine.log_settings import is_readable
 from agent.engine.mounts import images_and_subpaths
+from agent.images.store import ImageStore
 from agent.logs.archive import LogArchive
 from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs
@@ -27,7 +27,7 @@ class ContainerRemover:
     def __init__(
         self,
         registry: Registry,
-        images: Images,
+        images: ImageStore,
         volumes: Volumes,
         logs: LogArchive,
         plugins: HostPlugins,

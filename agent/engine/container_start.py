@@ -12,12 +12,12 @@ import structlog
 
 from agent.engine.bundle_preparation import BundlePreparer
 from agent.engine.container import Container
-from agent.engine.interfaces import Networking
 from agent.engine.log_forwarding import LogForwarding
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks import published_ports
 from agent.engine.networks.endpoint_settings import with_container_settings
 from agent.network.desired_state import Attachment, Endpoint
+from agent.network.host_network import HostNetwork
 from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.engine_http.error_responses import disk_full_error
@@ -37,7 +37,7 @@ class ContainerStarter:
     def __init__(
         self,
         runtime: Runtime,
-        networking: Networking,
+        networking: HostNetwork,
         preparer: BundlePreparer,
         network_endpoints: NetworkEndpoints,
         log_forwarding: LogForwarding,

@@ -42,7 +42,6 @@ from agent.engine.container_update import ContainerUpdate
 from agent.engine.events import EventBus
 from agent.engine.execs import Execs
 from agent.engine.files.copy import ContainerFiles
-from agent.engine.interfaces import Images, Networking
 from agent.engine.lifecycle import Lifecycle
 from agent.engine.limits import check_limits, without_unsupported
 from agent.engine.local_networks import HostNetworks
@@ -61,9 +60,11 @@ from agent.engine.shared_namespaces import SharedNamespaces
 from agent.images.image import platform_of
 from agent.images.platforms import fits, parse_platform
 from agent.images.repository_check import find_in_repository
+from agent.images.store import ImageStore
 from agent.logs.archive import LogArchive
 from agent.logs.reader import LogReader
 from agent.network import desired_state
+from agent.network.host_network import HostNetwork
 from agent.plugins.discovery import locations_of
 from agent.plugins.host import HostPlugins
 from agent.runtime.runtime import Attachment, Runtime
@@ -106,8 +107,8 @@ class Engine:
         self,
         settings: EngineSettings,
         runtime: Runtime,
-        images: Images,
-        networking: Networking,
+        images: ImageStore,
+        networking: HostNetwork,
         volumes: Volumes,
         files: StateFiles,
         clock: Clock,

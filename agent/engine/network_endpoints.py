@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from agent.engine import hosts_and_resolv_conf, task_containers
 from agent.engine.container import Container
-from agent.engine.interfaces import ClusterEndpoint, ClusterEndpoints, LocalDNS, Networking
+from agent.engine.interfaces import ClusterEndpoint, ClusterEndpoints, LocalDNS
 from agent.engine.local_networks import DRIVERS, HostNetworks
 from agent.engine.networks import published_ports
 from agent.engine.networks.dns_names import SHORT_ID, link_aliases, named_container
@@ -36,6 +36,7 @@ from agent.engine.records import JoinedNetwork, NetworkKind, Record
 from agent.network.desired_state import ANY_ADDRESS, BRIDGE, GWBRIDGE, Attachment, Endpoint
 from agent.network.dns.network_views import NetworkView, local_view
 from agent.network.dns.zones import alias_zone
+from agent.network.host_network import HostNetwork
 from shoal.model.container import EndpointSettings
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, PermissionDenied
 from shoal.model.validate.local_network import HOST_BINDING, INTERFACE_PREFIX
@@ -54,7 +55,7 @@ class NetworkEndpoints:
         dns: the DNS server for this host's networks, or None.
     """
 
-    def __init__(self, networks: HostNetworks, networking: Networking, links: Links) -> None:
+    def __init__(self, networks: HostNetworks, networking: HostNetwork, links: Links) -> None:
         self._networks = networks
         self._networking = networking
         self.links = links

@@ -1,6 +1,6 @@
 """This node's Traefik tasks: at most one, or two during a replacement.
 
-Implements `Controllers` and `Ingress` of `agent.cluster.worker`.
+Implements `agent.cluster.worker.Controllers`.
 """
 
 import asyncio
@@ -58,9 +58,11 @@ class Proxies:
 
     @property
     def loaded(self) -> bool:
+        """Whether Traefik has loaded the routes of the last assignments."""
         return not any(proxy.serves_old_routes for proxy in self._proxies.values())
 
     async def restore(self, assignments: Assignments) -> None:
+        """Keep the journaled Traefik's state unchanged until `update` is called."""
         for task in _proxy_tasks(assignments):
             await self._proxy(task.id).restore()
 
@@ -84,6 +86,7 @@ class Proxies:
             self._proxy(task.id).want(Wanted(routing, certificates, stopping))
 
     async def run(self, on_change: Callable[[], None]) -> None:
+        """Work until cancelled; `on_change` is called when `loaded` may have changed."""
         running: dict[Proxy, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:

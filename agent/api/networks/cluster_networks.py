@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 import structlog
 
-from agent.api.cluster import ManagerClient
+from agent.api.cluster import ClusterGateway
 from agent.api.networks.assigned_networks import (
     containers_on,
     network_json,
@@ -31,7 +31,7 @@ _log = structlog.get_logger(__name__)
 class ClusterNetworks:
     """The cluster's networks; `containers` are this host's."""
 
-    def __init__(self, cluster: ManagerClient, containers: Iterable[Container]) -> None:
+    def __init__(self, cluster: ClusterGateway, containers: Iterable[Container]) -> None:
         self._cluster = cluster
         self._containers = containers
 

@@ -20,8 +20,8 @@ from agent.engine import hosts_and_resolv_conf
 from agent.engine.bundle_preparation import ROOT, BundlePreparer
 from agent.engine.container import Container
 from agent.engine.files import chroot, diff
-from agent.engine.interfaces import Images
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
+from agent.images.store import ImageStore
 from agent.runtime.oci import rootfs
 from agent.task_delays import cancelled_at_stop, mount_deadline
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -71,7 +71,7 @@ class _Outcome(chroot.Outcome):
 class ContainerFiles:
     """Reads and writes the files of containers."""
 
-    def __init__(self, preparer: BundlePreparer, images: Images) -> None:
+    def __init__(self, preparer: BundlePreparer, images: ImageStore) -> None:
         self._preparer = preparer
         self._images = images
 

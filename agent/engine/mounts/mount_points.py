@@ -12,10 +12,10 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from agent.engine.container_index import Registry
-from agent.engine.interfaces import Images
 from agent.engine.mounts import requests
 from agent.engine.mounts.requests import RequestedMount
 from agent.engine.records import MountPoint
+from agent.images.store import ImageStore
 from agent.plugins.host import HostPlugins
 from agent.volumes.local_driver import Volumes
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
@@ -36,7 +36,7 @@ class MountPoints:
         self,
         registry: Registry,
         volumes: Volumes,
-        images: Images,
+        images: ImageStore,
         root: Path,
         plugins: HostPlugins,
     ) -> None:

@@ -14,7 +14,8 @@ from agent.disk.tree_sizes import TreeSizes
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container
 from agent.engine.engine import Engine, EngineSettings
-from agent.engine.interfaces import Images, Networking
+from agent.images.store import ImageStore
+from agent.network.host_network import HostNetwork
 from agent.runtime.runtime import Runtime
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
@@ -76,8 +77,8 @@ async def engine(tmp_path: Path, host: Host) -> AsyncIterator[Engine]:
     async with Engine(
         settings,
         cast("Runtime", host),
-        cast("Images", host),
-        cast("Networking", SimpleNamespace(network_names={}, detach=host.detach)),
+        cast("ImageStore", host),
+        cast("HostNetwork", SimpleNamespace(network_names={}, detach=host.detach)),
         Volumes(tmp_path / "volumes", clock),
         StateFiles(tmp_path / "records"),
         clock,

@@ -14,8 +14,8 @@ from agent.engine.container_index import Registry
 from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.events import EventBus
-from agent.engine.interfaces import Images
 from agent.engine.lifecycle import Lifecycle
+from agent.images.store import ImageStore
 from agent.logs.archive import LogArchive
 from agent.runtime.runtime import Exit, Runtime
 from agent.volumes.local_driver import Volumes
@@ -57,7 +57,7 @@ class Bench:
             cast("BackgroundTasks", None),
             ContainerRemover(
                 self.registry,
-                cast("Images", NoImages()),
+                cast("ImageStore", NoImages()),
                 volumes,
                 LogArchive(path / "logs", clock),
                 make_plugins(path),
