@@ -132,7 +132,7 @@ class Worker:
 
     @property
     def stamp(self) -> Stamp:
-        """The highest stamp applied."""
+        """The version (stamp) of the newest assignments applied."""
         return self._journal_content.stamp
 
     @property
@@ -186,7 +186,7 @@ class Worker:
             self._remove_unknown_containers()
 
     async def raise_stamp(self, stamp: Stamp, managers: ManagerSet) -> None:
-        """Reject older assignments and other managers from now on; tasks keep running."""
+        """Save a newer stamp and manager list, so older assignments are rejected."""
         self._assignments = replace(self._assignments, managers=managers)
         self._journal_content = replace(self._journal_content, stamp=stamp)
         await self._save()
@@ -331,10 +331,10 @@ class Worker:
         self._ended.set()
 
     def _waits_for_forgotten_task(self, task: AssignedTask) -> bool:
-        """Whether a task unknown to the managers still writes to a new task's mounts.
+        """Whether a task must wait for an unassigned task that writes to its mounts.
 
-        Managers serialize the tasks of one volume, but after a restore they know only one of
-        them.
+        Managers run one task per volume at a time, but a restored backup may lack the older
+        task.
         """
         sources = _written_sources(task)
         if not sources or self._statuses[task.id].state >= TaskState.STARTING:
@@ -462,5 +462,5 @@ def _written_sources(task: AssignedTask) -> set[str]:
 
 
 def _to_remove(task: AssignedTask) -> AssignedTask:
-    """Return the task marked for removal and drained: no manager will do that."""
+    """Return the task marked as drained and to be removed, without a manager."""
     return replace(task, desired_state=TaskState.REMOVE, drained=True)

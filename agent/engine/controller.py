@@ -184,7 +184,7 @@ class EngineController:
         return self._latest_task().routed_ports
 
     async def _check_owners(self, container: Container) -> None:
-        """Stop a sidecar if the owner of its namespaces is gone."""
+        """Stop a sidecar if the task whose namespaces it shares has ended."""
         if reason := self._owners.why_gone(container):
             container.task_over = True
             await self._before_stop(container)
@@ -213,7 +213,7 @@ class EngineController:
         return True
 
     async def _check_first_health(self, container: Container) -> None:
-        """Like `_check_health`, but allow more time after an unhealthy start."""
+        """Fail an unhealthy starting task once its allowed start time has passed."""
         health, started_at = container.health, container.state.started_at
         if health is None or health.status != "unhealthy" or not health.log or not started_at:
             return
@@ -231,7 +231,7 @@ class EngineController:
         raise RuntimeFailure("dockerexec: unhealthy container")
 
     async def _post_start(self, container: Container) -> None:
-        """Run the hooks; stop the container and fail the task if one fails."""
+        """Run the post-start hooks; stop the container and fail the task on an error."""
         started_at = container.state.started_at
         try:
             await lifecycle_hooks.post_start(self._engine.execs, self._task, container)

@@ -23,7 +23,7 @@ _INVENTORY_ACTIONS = {
     "network": {"create", "connect", "disconnect", "destroy"},
     "volume": {"create", "destroy"},
 }
-"""Events that change the host's images, networks and volumes, or their users."""
+"""Events that change the host's images, networks and volumes, or which containers use them."""
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):

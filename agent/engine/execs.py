@@ -52,7 +52,7 @@ class Exec:
         run_started_at: start time of the container run that it belongs to.
         start_finished: set when the process runs or has failed to start.
         exit_code: None until the process has exited or failed to start.
-        ended_at: the time of that, on the event loop's clock.
+        ended_at: when `exit_code` was set, on the event loop's clock.
     """
 
     def __init__(self, exec_id: str, container: Container, requested: ExecCreate) -> None:
@@ -247,8 +247,8 @@ class Execs(TaskOwner):
     async def resize(self, instance: Exec, height: int, width: int) -> None:
         """Change the size of the exec's terminal.
 
-        Clients request this before they know that the process is running, so this waits for its
-        start.
+        Waits for the exec to start, because clients send the size before the process is
+        running.
 
         Raises:
             Conflict: the exec has exited, or was not started in time.

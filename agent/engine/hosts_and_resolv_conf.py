@@ -27,7 +27,7 @@ FILE_NAMES = ("hosts", "hostname", "resolv.conf")
 
 
 def directory(container: Container) -> Path:
-    """Return the files directory of the container whose network namespace this one uses."""
+    """Return the directory of the /etc files; containers in one network namespace share it."""
     other = container.record.files_of
     return container.bundle.with_name(other) if other else container.bundle
 

@@ -1,4 +1,4 @@
-"""Forwards the checks of `agent.images.name_guard` to this host's manager."""
+"""Asks this host's manager to authorize image tags and uses (`agent.images.name_guard`)."""
 
 import asyncio
 
@@ -17,13 +17,16 @@ _ANSWER_SECONDS = 3.0
 
 
 async def admit_names(manager: ClusterGateway, changes: NameChanges) -> None:
-    """Check name changes. On a worker they come from commits, checked already."""
+    """Ask the manager to authorize changes to image names.
+
+    Does nothing on a worker, where changes come only from commits that are already authorized.
+    """
     if manager.is_manager:
         await manager.ask("POST", IMAGE_NAMES_CHECK.path(), msgspec.json.encode(changes))
 
 
 async def admit_use(manager: ClusterGateway, image: str, use: str) -> None:
-    """Check an image's use; allow it if the manager is down, so root can repair."""
+    """Authorize use of an image; allow it for repairs if the manager is down."""
     if not manager.is_manager:
         return
     try:

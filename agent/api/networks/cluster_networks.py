@@ -55,7 +55,7 @@ class ClusterNetworks:
         ]
 
     async def find(self, text: str, scope: str = "", *, verbose: bool) -> list[Json]:
-        """Look up a network via the manager, or else return all assigned matches."""
+        """Find a network via the manager, or else in this node's assignments."""
         if not self._cluster.is_manager:
             return self._matching_assigned(text, verbose=verbose)
         query = {"verbose": "1" if verbose else "0", "scope": scope}

@@ -38,7 +38,7 @@ async def run(
     descriptors: Sequence[int] = (),
     stdin: int = asyncio.subprocess.DEVNULL,
 ) -> None:
-    """Run a program for one request and kill it if cancelled; its error is a ClusterError."""
+    """Run a helper program, kill it if cancelled, and raise its error as a ClusterError."""
     async with start(program, request, descriptors=descriptors, stdin=stdin) as process:
         _, stderr = await process.communicate()
     parse_outcome(stderr, Outcome, program.stem)

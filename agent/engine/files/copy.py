@@ -51,10 +51,10 @@ class Listing(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class LayerTimes(msgspec.Struct, frozen=True, kw_only=True):
-    """Exceptions to the rule that a layer's modification times are whole Unix seconds.
+    """Options for a layer's modification times, which are otherwise whole Unix seconds.
 
     Attributes:
-        latest: newer files get this time.
+        latest: later modification times are clamped to this one.
         exact_second: files modified in this second keep their sub-second time.
     """
 
@@ -177,7 +177,7 @@ class ContainerFiles:
         return await asyncio.to_thread(diff.find_changes, upper, layers, destinations)
 
     async def _unmount(self, container: Container) -> None:
-        """Unmount the root even if the caller is cancelled; the next user remounts it."""
+        """Unmount the container's root file system, even if the caller is cancelled."""
         await uninterrupted(self._preparer.unmount(container))
 
     @asynccontextmanager
@@ -318,7 +318,7 @@ def _mounts(container: Container, prepared_mounts: PreparedMounts) -> list[dict[
 
 
 def _refuse_hidden_file(container: Container, path: str) -> None:
-    """Without its mount, a secret or a config would be copied as an empty file."""
+    """Refuse to copy a secret, or a stopped task's config: the copy would be empty."""
     for file in container.record.files:
         if file.destination != _absolute(path):
             continue

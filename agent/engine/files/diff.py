@@ -91,7 +91,7 @@ def _walk(upper: Path, image: Sequence[Path]) -> Iterator[tuple[int, str]]:
 
 
 def _is_in_image(layers: Sequence[Path], path_in_layer: str) -> bool:
-    """Whether the image has a path. The topmost layer that has or deletes it decides."""
+    """Whether the image has a path, according to the top layer that mentions it."""
     for layer in layers:
         try:
             found = os.lstat(layer / path_in_layer)

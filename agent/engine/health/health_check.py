@@ -3,8 +3,9 @@
 Failures during the start period do not count, unless a probe has already succeeded. While the
 status is "starting", probes in that period run at the start interval.
 
-A task also gets early probes between these, until its first success. A passing early probe
-makes it healthy. A failing one has no effect: regular probes keep their schedule and rules.
+A task also gets early probes between the regular ones, until its first success. A passing early
+probe makes it healthy. A failing one has no effect: regular probes keep their schedule and
+rules.
 """
 
 from datetime import datetime, timedelta

@@ -98,7 +98,7 @@ class Prober:
     async def _probe_early(
         self, config: HealthConfig, process: Process, started: datetime, due: float
     ) -> ProbeResult | None:
-        """Return the first success before the next regular probe is due."""
+        """Run early probes until one passes; None once the regular probe is due."""
         while self._early is not None:
             age = (self._clock.now() - started).total_seconds()
             pause = seconds_until_early(config, age, self._probe_seconds)
@@ -111,7 +111,7 @@ class Prober:
         return None
 
     async def run_trials(self, config: HealthConfig, process: Process, trial: Trial) -> None:
-        """Probe on each request, until a probe passes."""
+        """Run an on-demand probe whenever one is requested, until one passes."""
         while trial.result is None or trial.result.exit_code:
             await trial.wanted.wait()
             trial.result = await self._probe(self._runtime, config, process)
