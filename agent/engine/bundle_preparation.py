@@ -1,7 +1,7 @@
 """Prepares a container's mounts, files and configuration for the OCI runtime.
 
-This reads the host and the image, so that the conversion to the OCI configuration stays pure.
-`container_start` calls it before each start, `execs` for the process of an exec.
+All reads of the host and the image happen here, so building the OCI configuration stays pure.
+Called by `container_start` before each start, and by `execs`.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class HostFeatures(msgspec.Struct, frozen=True, kw_only=True):
         recursive_read_only: whether mounts below a read-only mount can be read-only too (Linux
             5.12).
         log_limit: bytes of log that a container keeps by default; 0 for no limit.
-        machine: its processors, memory nodes, limits and runtimes.
+        machine: the host's CPUs, NUMA nodes, unsupported limits and OCI runtimes.
     """
 
     cgroup_parent: str
@@ -297,7 +297,7 @@ class BundlePreparer:
 
 
 def _mount_root(container: Container, layers: Sequence[Path]) -> Path:
-    """Mount the root, and create its working directory: `docker cp` may use it early."""
+    """Mount the rootfs and create WORKDIR, which `docker cp` may need pre-start."""
     root = rootfs.mount(container.directory / ROOT, layers)
     if container.record.config.working_dir:
         rootfs.create_workdir(root, container.record.config.working_dir)

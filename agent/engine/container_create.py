@@ -84,9 +84,9 @@ class ContainerCreator:
     ) -> tuple[Container, list[str]]:
         """Return the new container, and warnings.
 
-        For a task's container, `owner` is the task's id. `attachments` override the request's
-        networks, `labels` override its labels, and `files` are mounted. Without
-        `image_volumes`, a VOLUME is an ordinary directory.
+        For a task's container, `owner` is the task's id. `attachments` and `labels` override
+        the request's networks and labels; `files` are extra file mounts. If `image_volumes` is
+        false, a VOLUME is an ordinary directory.
         """
         check_shared_network(request)
         image = self._images.find(request.image)
@@ -139,7 +139,7 @@ class ContainerCreator:
     async def _undo(
         self, container_id: str, name: str, joined: Sequence[JoinedNetwork]
     ) -> None:
-        """Release the reservations of a failed creation."""
+        """Release the name, IP addresses, image and files of a failed create."""
         self._registry.release(name, container_id)
         await self._network_endpoints.release_addresses(tuple(joined))
         await self._images.release(container_id)
@@ -217,7 +217,7 @@ class ContainerCreator:
 
 
 def config_of(request: ContainerCreate) -> ContainerConfig:
-    """Return the part of a request that is the container's own configuration."""
+    """Extract the `ContainerConfig` fields from a create request."""
     names = [field.name for field in msgspec.structs.fields(ContainerConfig)]
     return ContainerConfig(**{name: getattr(request, name) for name in names})
 

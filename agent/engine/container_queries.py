@@ -25,7 +25,7 @@ from shoal.model.errors import ClusterError, NotFound
 
 
 class ContainerQueries(msgspec.Struct, frozen=True, kw_only=True):
-    """Reads containers, and changes nothing."""
+    """Read-only queries that list and inspect containers."""
 
     registry: Registry
     images: ImageStore
@@ -40,7 +40,7 @@ class ContainerQueries(msgspec.Struct, frozen=True, kw_only=True):
     def _view(
         self, container: Container, aliases: tuple[str, ...] | None = None
     ) -> ContainerView:
-        """Return all that the API shows of a container; look up `aliases` if not given."""
+        """Collect a container's API data into a view; `aliases` default to a lookup."""
         if aliases is None:
             aliases = self.links.link_names(container)
         return ContainerView(
@@ -80,7 +80,7 @@ class ContainerQueries(msgspec.Struct, frozen=True, kw_only=True):
         limit: int = 0,
         size: bool = False,
     ) -> Iterable[dict[str, Any]]:
-        """Return the entries of `docker ps`, each made when the caller gets to it."""
+        """Return the entries of `docker ps` as a lazy iterable."""
         running_only = container_list.running_only(
             filters, include_stopped=include_stopped, limit=limit
         )
@@ -113,7 +113,7 @@ class ContainerQueries(msgspec.Struct, frozen=True, kw_only=True):
             return text
 
     def _image_ancestors(self, image_id: str) -> Iterator[str]:
-        """Yield the image's id, then those of the images that it was made from on this host."""
+        """Yield the image's id, then the ids of its local parent images."""
         while image_id:
             yield image_id
             try:

@@ -32,7 +32,7 @@ _STARTS_AT_ONCE = 6  # more than the runtime creates at once, to keep it busy
 
 
 class ContainerStarter:
-    """Starts containers, and releases their resources after each run."""
+    """Starts containers, and frees their mounts and networks after they exit."""
 
     def __init__(
         self,

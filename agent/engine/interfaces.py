@@ -38,7 +38,7 @@ class ClusterEndpoints(Protocol):
         aliases: Sequence[str],
         addresses: Sequence[str],
     ) -> ClusterEndpoint:
-        """Get an address for a container. A second call returns the same one.
+        """Allocate an IP address for a container. Idempotent.
 
         On return, `agent.network` knows the network. `network` is a name or id. `addresses` are
         the requested ones, without prefix length.
@@ -55,7 +55,7 @@ class ClusterEndpoints(Protocol):
         ...
 
     def held(self) -> Mapping[str, str]:
-        """Return the containers of this host with such an address, by task id."""
+        """Map task ids to the local containers that hold a cluster IP address."""
         ...
 
 
@@ -65,6 +65,6 @@ class LocalDNS(Protocol):
     async def set_local_views(self, views: Mapping[str, NetworkView]) -> None:
         """Replace the DNS names of all local networks.
 
-        Containers can resolve them on return.
+        Once this returns, containers can resolve the new names.
         """
         ...

@@ -36,7 +36,7 @@ _ALREADY_ENDED = (Conflict, NotFound)
 
 
 class Lifecycle(TaskOwner):
-    """An `async with` object that manages the lifecycle of all containers, which outlive it."""
+    """Manages all containers' lifecycles. Use with `async with`; containers outlive it."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class Lifecycle(TaskOwner):
     # -- commands of users -------------------------------------------------------------------
 
     async def start(self, container: Container) -> bool:
-        """Start a container (with `--rm`, a failure removes it). False if it runs already."""
+        """Start a container; False if already running. With `--rm`, remove on failure."""
         return await self._shielded(self._start_or_remove(container), f"start {container.id}")
 
     async def _start_or_remove(self, container: Container) -> bool:
@@ -160,7 +160,7 @@ class Lifecycle(TaskOwner):
         self.publish(container, "unpause")
 
     async def wait(self, container: Container, condition: str = "not-running") -> int:
-        """Return the exit code once the container is stopped, next exits, or is removed."""
+        """Wait for `condition`, as `docker wait` does, and return the exit code."""
         if condition == "removed":
             with container.removal_waiter() as removed:
                 return await removed
@@ -340,7 +340,7 @@ class Lifecycle(TaskOwner):
             _log.debug("container was started during its removal", container=container.id)
 
     async def _try_to_remove(self, container: Container, *, force: bool, volumes: bool) -> bool:
-        """Return False if the container was started meanwhile: `force` stops it again."""
+        """Try to remove the container; False if it restarted and needs another try."""
         if container.state.status == "removing":
             raise Conflict(f"removal of container {container.id} is already in progress")
         if container.state.running or container.state.status == "restarting":

@@ -26,7 +26,7 @@ _OUTPUT_BYTES = 500
 
 
 class _Progress(msgspec.Struct, frozen=True):
-    """The number of hooks that succeeded in a run, and the next hook's exec."""
+    """Hook progress for one container run: how many succeeded, and the current exec."""
 
     run: datetime | None
     done: int = 0
@@ -34,7 +34,7 @@ class _Progress(msgspec.Struct, frozen=True):
 
 
 async def post_start(execs: Execs, task: AssignedTask, container: Container) -> None:
-    """Run the hooks that have not run since the container's start.
+    """Run the `post_start` hooks not yet run since the container started.
 
     Raises:
         RuntimeFailure: a hook failed; later hooks have not run.
@@ -92,7 +92,7 @@ def _request(hook: Hook) -> ExecCreate:
 
 
 async def _last_output(execs: Execs, exec_id: str) -> str:
-    """Start an exec; return the end of its output as one line."""
+    """Run an exec, and return the tail of its output as one line."""
     attachment, last = await execs.start(execs.get(exec_id)), b""
     try:
         async for _, data in attachment:

@@ -143,7 +143,7 @@ def _check_processors(host: HostConfig, machine: Machine) -> None:
 
 
 def _check_set(text: str, field: str, what: str, option: str, count: int) -> None:
-    """Check a list of numbers and ranges, which must all be below `count`."""
+    """Validate a cpuset such as `0-3,5`; all numbers must be below `count`."""
     last = 0
     for part in text.split(",") if text else ():
         found = _RANGE.fullmatch(part.strip())

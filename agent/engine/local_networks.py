@@ -193,7 +193,7 @@ class HostNetworks:
         return user_network
 
     async def _create_configuration(self, spec: NetworkSpec) -> UserNetwork:
-        """Create a configuration-only network."""
+        """Create a `--config-only` network."""
         check_configuration(spec)
         async with self._lock:
             self.check_free(spec.name)
@@ -205,7 +205,7 @@ class HostNetworks:
         return user_network
 
     def with_configuration(self, spec: NetworkSpec) -> NetworkSpec:
-        """Return a network's spec completed with the configuration that it names."""
+        """Merge the settings of the `--config-from` network into a network's spec."""
         name_or_id = spec.config_from.network
         network_id, _ = self.find(name_or_id) or ("", "")
         user_network = self._user_networks.get(network_id)
@@ -275,7 +275,7 @@ class HostNetworks:
 
     @property
     def mesh(self) -> MeshPart:
-        """This host's part of the gateway network."""
+        """This host's subnet of the gateway network, and its mesh peers."""
         return self.assignments().mesh
 
     def _cluster_subnets(self) -> list[str]:
@@ -314,7 +314,7 @@ class HostNetworks:
 
 
 def _with_automatic_mtu(user_network: UserNetwork) -> LocalNetwork:
-    """Default a bridge's MTU to the host's. Its file keeps 1500 for old versions."""
+    """Return the network, using the host's MTU if the bridge's spec sets none."""
     network = user_network.network
     is_automatic = network.has_bridge and not mtu_of(user_network.spec)
     return msgspec.structs.replace(network, mtu=0) if is_automatic else network
@@ -348,9 +348,9 @@ def _network(
 
 
 def _file(directory: Path, user_network: UserNetwork) -> Path:
-    """Return a network's file. Configurations have a directory of their own.
+    """Return a network's file; config-only networks go in a subdirectory.
 
-    An agent of an earlier version would otherwise read a configuration as a bridge network.
+    Older agents would otherwise load a config-only network as a bridge network.
     """
     below = directory / CONFIGURATIONS if user_network.spec.config_only else directory
     return below / f"{user_network.id}.json"

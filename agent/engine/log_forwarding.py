@@ -28,7 +28,7 @@ _log = structlog.get_logger(__name__)
 
 
 class LogForwarding(TaskOwner):
-    """The forwarders of all containers, as an `async with` object.
+    """Runs the log forwarders of all containers. Use with `async with`.
 
     A forwarder outlives its container until the server has received all lines.
     """
@@ -60,7 +60,7 @@ class LogForwarding(TaskOwner):
 
     @contextmanager
     def forwarding(self, container: Container) -> Iterator[None]:
-        """Forward the container's log during the block, and afterwards until all is sent."""
+        """Forward the container's log during the block, then flush the rest."""
         driver = _driver(container)
         if not _is_forwarded(container):
             yield

@@ -49,8 +49,8 @@ def is_readable(host: HostConfig) -> bool:
 def rotation(host: HostConfig) -> Rotation | None:
     """Return log rotation by `max-size`, `max-file` and `compress`, or None for no limit.
 
-    Files are compressed only if requested, and not by default like those of Docker's `local`
-    driver, because agents of earlier versions cannot read compressed ones.
+    Unlike in Docker's `local` driver, compression is off by default, because older agents
+    cannot read compressed logs.
     """
     driver, options = host.log_config.type, host.log_config.config
     prefix = "cache-" if driver in FORWARDING_DRIVERS or is_log_plugin(driver) else ""

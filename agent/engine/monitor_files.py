@@ -1,4 +1,4 @@
-"""Files by which host monitors such as cAdvisor find a container's writable layer.
+"""Creates the files that cAdvisor and similar tools need to find writable layers.
 
 Monitors look below the root directory that `docker info` shows, where dockerd has
 `image/overlay2/layerdb/mounts/CONTAINER/mount-id` and `overlay2/MOUNT-ID/diff`. They ignore a
@@ -17,7 +17,7 @@ _LAYERS = Path("overlay2")
 
 
 def write(directory: Path) -> None:
-    """Create the files of a container. `directory` is `ROOT/containers/ID`. Idempotent."""
+    """Create the monitoring files for `ROOT/containers/ID`. Idempotent."""
     container_id, root = directory.name, directory.parent.parent
     layer = root / _LAYERS / container_id
     layer.mkdir(parents=True, exist_ok=True)
@@ -29,13 +29,13 @@ def write(directory: Path) -> None:
 
 
 def remove(directory: Path) -> None:
-    """Remove the files of a container."""
+    """Remove a container's monitoring files."""
     for parent in (_MOUNTS, _LAYERS):
         shutil.rmtree(directory.parent.parent / parent / directory.name, ignore_errors=True)
 
 
 def restore(containers: Path, known: Collection[str]) -> None:
-    """Create missing files of the `known` containers, and remove those of all others."""
+    """Create missing monitoring files for `known` containers; remove all others."""
     root = containers.parent
     for parent in (_MOUNTS, _LAYERS):
         (root / parent).mkdir(parents=True, exist_ok=True)

@@ -19,7 +19,7 @@ _IMAGES = "images"
 
 
 def images_by_owner(record: Record) -> dict[str, str]:
-    """Return every image that a container needs, keyed by the owner of the reference to it."""
+    """Map image reference owners to image ids, for a container and its mounts."""
     mounted = {f"{record.id}:{m.destination}": m.image for m in record.mounts if m.image}
     return {record.id: record.image_id} | mounted
 

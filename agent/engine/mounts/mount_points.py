@@ -54,7 +54,7 @@ class MountPoints:
         tmpfs_destinations: Collection[str] = (),
         service: str = "",
     ) -> tuple[tuple[MountPoint, ...], tuple[str, ...]]:
-        """Return the mount points, and the destinations that get the image's content.
+        """Create the mount points; return them and the paths to fill from the image.
 
         The volumes cannot be removed until `release_claims` is called. A tmpfs takes precedence
         over an anonymous volume at the same path. A task adopts the anonymous volumes of its
@@ -140,9 +140,10 @@ class MountPoints:
         )
 
     def _overlaps_root(self, source: str) -> bool:
-        """Whether a source contains other containers' mounts, or lies among them.
+        """Whether a bind source is, contains or is inside the agent's root directory.
 
-        A copy of those mounts would outlive their containers, unless unmounts propagate to it.
+        Such a bind copies other containers' mounts, which would outlive those containers unless
+        unmounts propagate to it.
         """
         path = Path(source)
         return path == self._root or path in self._root.parents or self._root in path.parents

@@ -1,7 +1,7 @@
 """Mounts a container's plugin volumes, and replaces mounts that die with their plugin.
 
-Each is bound in the directory of `PreparedMounts`. The agent process never accesses it, nor a
-bind or local volume that resolves to a remote mount.
+Each volume is bind-mounted under the directory of `PreparedMounts`. The agent process itself
+never accesses these volumes, or any other remote mount, since they can hang.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ _THREADS = "threads"
 
 
 class PluginVolumeMounts:
-    """Called by `bundle_preparation` around each run, and by `background_tasks` during it."""
+    """Mounts, monitors and unmounts a container's plugin volumes and remote mounts."""
 
     def __init__(self, plugins: HostPlugins, prepared: PreparedMounts) -> None:
         self._plugins = plugins
@@ -52,7 +52,7 @@ class PluginVolumeMounts:
             )
 
     async def find_remote(self, container: Container, mounted_volumes: Collection[str]) -> None:
-        """Record which of the binds and of these local volumes may hang."""
+        """Record which binds and `mounted_volumes` are remote mounts that may hang."""
         mounts = container.record.mounts
         if paths := [m.source for m in mounts if m.type == "bind" or m.name in mounted_volumes]:
             remote = await self._plugins.remote_mounts()
@@ -60,7 +60,7 @@ class PluginVolumeMounts:
             container.change(remote_sources=found)
 
     async def prepare_remote(self, container: Container, root: Path) -> None:
-        """Bind the subpaths of local volumes that may hang, and fill new ones."""
+        """Mount subpaths of remote `local` volumes; fill new ones from the image."""
         record, children = container.record, self._plugins.children
         for mount in record.mounts:
             if mount.is_of_plugin or not record.is_remote(mount):
@@ -86,7 +86,7 @@ class PluginVolumeMounts:
         await self._plugins.mounts.release(container.id, names)
 
     def needs_watching(self, container: Container) -> bool:
-        """Whether it may use a plugin's volume, also through a bind."""
+        """Whether the container may use a plugin volume, directly or via a bind."""
         return bool(container.record.remote_mounts) and any(self._plugins.records)
 
     async def watch(self, container: Container, runtime: Runtime) -> None:
@@ -160,7 +160,7 @@ class PluginVolumeMounts:
 async def _watch_threads(
     container: Container, runtime: Runtime, volumes: Collection[str]
 ) -> None:
-    """Report a thread that has not run since the last check, unless a mount explains it."""
+    """Report container threads stuck in I/O, unless a broken mount is reported."""
     reason = f"a process hangs in a file system, probably in {' or '.join(volumes)}"
     blocked: set[tuple[str, bytes]] = set()
     while True:

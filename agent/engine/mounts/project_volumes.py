@@ -26,7 +26,7 @@ _MAX_EMPTY_DIRECTORIES = 100
 
 
 def prepare(record: Record, root: Path, with_options: set[str]) -> None:
-    """Prepare the volumes, except those in `with_options`. `root` is the container's root."""
+    """Create subpaths and set owners in project volumes not in `with_options`."""
     for requested in record.host_config.mounts:
         if not bind_path(requested) or requested.source in with_options:
             continue
@@ -72,7 +72,7 @@ def _is_unused(held: int, status: os.stat_result) -> bool:
 
 
 def _has_only_directories(held: int, allowed: int) -> int:
-    """Return how many more directories are allowed; negative for too many, or for a file."""
+    """Return `allowed` minus the subdirectory count; negative if a file is found."""
     with os.scandir(f"/proc/self/fd/{held}") as entries:
         names = [entry.name for entry in islice(entries, allowed + 1)]
     for name in names:
@@ -100,7 +100,7 @@ def _owner_and_mode(
 
 
 def _give_files(held: int, owner: tuple[int, int]) -> None:
-    """Chown the files that have no explicit owner; the top last, in case of a crash."""
+    """Chown files with no explicit owner; `held` last, so a crash can resume."""
     if owner[0] == 0:  # root needs no ownership, but another service's user may
         return
     if stat.S_ISDIR(os.fstat(held).st_mode):

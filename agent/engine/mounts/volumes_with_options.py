@@ -1,9 +1,9 @@
 """Mount volumes that have mount options, while any container that uses them runs.
 
-`type`, `o` and `device` are passed to mount(8), as by Docker's local driver: an NFS export, a
-tmpfs, a directory of the host (`o=bind`). Which containers use a volume is kept in memory only.
-After a restart of the agent the engine calls `add_running` for each running container, before
-any is taken down. Called by `bundle_preparation`.
+As in Docker's local driver, `type`, `o` and `device` are passed to mount(8), e.g. for NFS,
+tmpfs or `o=bind`. Volume users are tracked in memory only, so after an agent restart the engine
+calls `add_running` for each running container before any unmount. Called by
+`bundle_preparation`.
 """
 
 import asyncio
