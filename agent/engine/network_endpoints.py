@@ -286,7 +286,7 @@ class NetworkEndpoints:
         container.change(endpoint=endpoint)
 
     async def _update_gateway(self, container: Container) -> None:
-        """Use the gateway network only if no other network has external access."""
+        """Attach the gateway network if needed for external access, else detach it."""
         endpoint = container.record.endpoint
         if endpoint is None or container.record.owner:  # a task's networks are its service's
             return
@@ -301,7 +301,7 @@ class NetworkEndpoints:
         container.change(endpoint=endpoint)
 
     async def _publish_ports(self, container: Container) -> None:
-        """Publish the container's ports if no earlier network could carry them."""
+        """Publish the container's ports if they are not published yet."""
         record = container.record
         if record.endpoint is not None and not record.endpoint.ports:
             address = self.default_port_address(record)

@@ -18,7 +18,7 @@ _START_SECONDS = 5.0
 
 
 class PluginLogging:
-    """Creates the streams and forwarders; `log_forwarding` runs them."""
+    """Creates log streams and forwarders for log plugins; `log_forwarding` runs them."""
 
     def __init__(self, registry: PluginRegistry, logs: LogReader) -> None:
         self._registry = registry
@@ -26,7 +26,7 @@ class PluginLogging:
         self._started: dict[str, LogStream] = {}
 
     async def start(self, container: Container) -> None:
-        """Let the plugin validate the options; if it is unavailable, start anyway."""
+        """Start the plugin's log stream; fail only if the plugin rejects the options."""
         stream = self._started[container.id] = self._stream(container)
         try:
             async with asyncio.timeout(_START_SECONDS):

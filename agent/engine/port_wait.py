@@ -1,4 +1,4 @@
-"""Holds back requests to a routed task until its routed ports accept connections.
+"""Delays ingress traffic to a starting task until its ports accept connections.
 
 The wait never stops a container: it reports its reason, and the deploy or the update decides.
 Outside an update there is no version to roll back to, so the task runs anyway after a timeout.
@@ -27,7 +27,7 @@ _CONNECT_SECONDS = 1.0
 _SHORTEST_PAUSE, _LONGEST_PAUSE, _PAUSE_PER_AGE = 0.02, 0.5, 0.05
 _SILENT_SECONDS = 3.0
 _FURTHER_PORTS_SECONDS = 20.0
-"""Once one routed port is open, the others get this long: a route may be unused."""
+"""Timeout for the other ports once one routed port is open; a route may be unused."""
 _LIMITS = {
     ClosedPort.NOT_LISTENING: 360.0,
     ClosedPort.OTHER_PORT: 150.0,
@@ -38,7 +38,7 @@ _MAX_NAMED = 8
 
 
 class PortWait:
-    """The port wait of one start. `routed` returns the task's current ports, which may change.
+    """Waits for a starting task's ports to open; `routed` returns its current ports.
 
     Attributes:
         reason: why it is still waiting; empty during the first seconds.
@@ -62,10 +62,10 @@ class PortWait:
         await asyncio.sleep(min(max(age * _PAUSE_PER_AGE, _SHORTEST_PAUSE), _LONGEST_PAUSE))
 
     async def is_over(self, container: Container, addresses: Sequence[str]) -> bool:
-        """Check the ports once. The container must be running, and healthy if it has a check.
+        """Check the ports once; return whether the wait is over.
 
-        `addresses` are the IP addresses that the task reports. Without any, the ingress cannot
-        reach it.
+        The container must be running, and healthy if it has a check. `addresses` are the task's
+        IP addresses; without any, the ingress cannot reach it.
         """
         routed = self._routed()
         if routed is None or not (address := routed.host_address or next(iter(addresses), "")):
@@ -97,7 +97,7 @@ class PortWait:
     def _gives_up(
         self, cause: ClosedPort, age: float, *, in_update: bool, is_checked: bool
     ) -> bool:
-        """A passed health check ends the wait, but cannot tell 127.0.0.1 from 0.0.0.0."""
+        """Whether to stop waiting for a closed port and let the task run anyway."""
         if in_update and cause is ClosedPort.OTHER_ADDRESS:
             return False
         if is_checked or self._now() >= self._first_open + _FURTHER_PORTS_SECONDS:

@@ -37,7 +37,7 @@ _MAX_FILE_SIZE = 1 << 17  # bytes after which a new file is started
 
 
 class MountPoint(EngineJSON, frozen=True, kw_only=True):
-    """A mount of a container as the API shows it, except `image` and `subpath`.
+    """A container's mount as the API shows it, plus the internal `image` and `subpath`.
 
     Attributes:
         image: id of the mounted image.
@@ -62,7 +62,7 @@ class MountPoint(EngineJSON, frozen=True, kw_only=True):
 
     @property
     def title(self) -> str:
-        """Its description in messages."""
+        """The mount's description for error messages."""
         owner = f" of plugin {self.driver}" if self.is_of_plugin else ""
         return f"volume {self.name}{owner}" if self.type == "volume" else self.source
 
@@ -174,7 +174,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def addresses_by_network(self) -> dict[str, tuple[str, ...]]:
-        """Its current IP addresses on each network, else the last ones."""
+        """The container's current or last IP addresses on each network."""
         interfaces = self.endpoint.interfaces if self.endpoint is not None else ()
         return self.last_addresses | {
             interface.network: interface.addresses for interface in interfaces
@@ -186,7 +186,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def remote_mounts(self) -> tuple[str, ...]:
-        """The descriptions of its mounts that may hang."""
+        """Descriptions of the container's mounts that may hang."""
         return tuple(mount.title for mount in self.mounts if self.is_remote(mount))
 
     def is_remote(self, mount: MountPoint) -> bool:
@@ -194,12 +194,12 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def joins(self) -> bool:
-        """Whether it is on user-requested networks."""
+        """Whether the container is on user-requested networks."""
         return self.network in ("bridge", "joined") or bool(self.joined)
 
     @property
     def networks(self) -> tuple[JoinedNetwork, ...]:
-        """The user-requested networks, whether or not it is running."""
+        """The user-requested networks, whether or not the container is running."""
         if self.network == "bridge":
             return (JoinedNetwork(network=BRIDGE, name=BRIDGE),)
         return self.joined

@@ -34,14 +34,14 @@ _STOP_MARGIN_SECONDS = 5.0
 
 
 class Owners:
-    """The owners of one task's container; most tasks have none."""
+    """Tracks a sidecar's owners: the containers whose namespaces it joins."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._registry = engine.registry
 
     async def resolve(self, task: AssignedTask, request: ContainerCreate) -> ContainerCreate:
-        """Replace services in namespace modes with containers, once they exist."""
+        """Wait for the owners' containers; put their IDs in the namespace modes."""
         host = request.host_config
         for field in _MODES:
             if not (mode := getattr(host, field)).startswith(SERVICE_MODE):
@@ -155,7 +155,7 @@ def _joined_ids(host: HostConfig) -> list[str]:
 
 
 def _has_namespaces(container: Container) -> bool:
-    """Check /proc too: a sidecar can die before its owner's exit is recorded."""
+    """Whether a container's namespaces still exist; its recorded state may lag."""
     return container.state.running and Path(f"/proc/{container.state.pid}/ns/net").exists()
 
 

@@ -15,7 +15,7 @@ _MAX_SLOTS = 1000
 
 
 class SlowStarts:
-    """The starts on this host that never became healthy. Kept in memory only."""
+    """Remembers task starts on this host that never became healthy, in memory only."""
 
     def __init__(self) -> None:
         self._seconds: dict[tuple[str, int], tuple[bytes, float]] = {}

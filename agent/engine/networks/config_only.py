@@ -15,7 +15,7 @@ _OPERATOR_FIELDS = ("ingress", "internal", "attachable", "scope")
 
 
 def check_configuration(spec: NetworkSpec) -> None:
-    """Reject a configuration that no network could be based on.
+    """Reject an invalid `--config-only` network.
 
     Options are not checked here, because they depend on that network's driver.
 
@@ -37,7 +37,7 @@ def check_configuration(spec: NetworkSpec) -> None:
 
 
 def with_configuration(spec: NetworkSpec, configuration: NetworkSpec) -> NetworkSpec:
-    """Return a network's spec completed with its configuration.
+    """Merge the settings of a `--config-from` network into a network's spec.
 
     Raises:
         PermissionDenied: the spec sets something that the configuration provides.

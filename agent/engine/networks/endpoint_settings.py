@@ -127,7 +127,7 @@ def check_shared_network(request: ContainerCreate) -> None:
 
 
 def check_settings(name: str, settings: EndpointSettings) -> None:
-    """Raise InvalidArgument or Unimplemented, naming a field with no effect on this network."""
+    """Reject endpoint settings that are invalid or unsupported on this network."""
     field = f"EndpointsConfig.{name}"
     for link in settings.links:
         parse(link)
@@ -252,7 +252,7 @@ def link_local_addresses(settings: EndpointSettings) -> tuple[str, ...]:
 
 
 def with_container_settings(attachment: Attachment, record: Record) -> Attachment:
-    """Add the container's previous IP addresses and whether IPv6 is disabled."""
+    """Add the container's preferred IP addresses and IPv6 setting to an attachment."""
     own = dict(setting.split("=", 1) for setting in attachment.sysctls)
     disabled = (
         record.host_config.sysctls.get("net.ipv6.conf.all.disable_ipv6", "0"),

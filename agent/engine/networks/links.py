@@ -101,8 +101,8 @@ class Links:
         """Check before a start that all linked containers are running on `bridge`.
 
         Raises:
-            Unavailable: one is not running; it may still start after a reboot.
-            Conflict: one is no longer on `bridge`.
+            Unavailable: a linked container is not running; it may still start after a reboot.
+            Conflict: a linked container is no longer on `bridge`.
         """
         for link in container.record.links:
             target = self._linked_container(link)
