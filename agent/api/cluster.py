@@ -246,7 +246,7 @@ class ClusterGateway:
                     Request("GET", shoal_routes.MANAGER_INFO.path())
                 )
         except (ClusterError, TimeoutError) as error:
-            reason = str(error) or f"{LOCAL_MANAGER} does not answer"
+            reason = str(error) or f"{LOCAL_MANAGER} does not respond"
             log.info("no cluster info from the manager", reason=reason)
             return ClusterInfo({**section, "Error": reason})
         return ClusterInfo(

@@ -26,7 +26,7 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def merge(before: Assignments, difference: Difference, *, complete: bool) -> Assignments:
-    """Return the new assignments: a complete set replaces all, a difference changes some."""
+    """Apply a difference to the assignments; if `complete`, it replaces them all."""
     base = NOTHING if complete else before
     return Assignments(
         tasks=_merged(

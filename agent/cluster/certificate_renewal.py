@@ -17,7 +17,7 @@ from shoal.model.errors import ClusterError, Unauthenticated, Unavailable
 
 
 class CertificateClient:
-    """Tries each manager in turn; `managers` returns their addresses, best first."""
+    """Requests certificates from the managers, in the order that `managers` returns."""
 
     def __init__(
         self, current: CurrentIdentity, managers: Callable[[], Sequence[str]], clock: Clock

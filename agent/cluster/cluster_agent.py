@@ -39,7 +39,7 @@ It starts low: a manager that just lost its store blocks callers, and a node may
 session for only 3.5 s. It ends high, since managers can be far away or under load.
 """
 MOST_DENIALS = 2
-"""After this many consecutive denials by any managers, the node counts as removed."""
+"""The node considers itself removed after this many consecutive denials by managers."""
 
 Connect = Callable[[str, Identity, float], AbstractAsyncContextManager[MessageStream]]
 """Connects to the manager at an address; raises Unavailable after the timeout."""
@@ -48,7 +48,7 @@ LocalState = Literal["pending", "active", "error"]
 
 
 class NodeView(msgspec.Struct, frozen=True, kw_only=True):
-    """This node's membership for `docker info`; `manager` is its session's address, or ""."""
+    """This node's cluster state for `docker info`; `manager` is the connected one, or ""."""
 
     node_id: NodeID
     cluster_id: ClusterID
@@ -73,7 +73,7 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClusterAgent:
-    """One node of one cluster.
+    """Keeps this node's session with a manager, and runs the tasks assigned to it.
 
     Args:
         current: this node's identity.
@@ -141,7 +141,7 @@ class ClusterAgent:
         return "active" if self._had_session or self._worker.stamp.revision else "pending"
 
     def manager_addresses(self) -> tuple[str, ...]:
-        """Return all managers for other calls, such as certificate renewal; the best first."""
+        """Return the managers' addresses, best first, for calls outside the session."""
         return tuple(map(self.direct, self._managers.addresses()))
 
     def set_managers(self, managers: Sequence[ManagerAddress]) -> None:
@@ -150,7 +150,7 @@ class ClusterAgent:
         self._managers.replace(managers)
 
     async def follow(self, managers: Sequence[ManagerAddress], incarnation: int) -> None:
-        """Use these managers, unless their incarnation is stale; 0 means unknown."""
+        """Switch to these managers, unless their cluster incarnation is old (0: unknown)."""
         applied = self._worker.stamp.incarnation
         if 0 < incarnation < applied:
             return
@@ -166,7 +166,7 @@ class ClusterAgent:
             await self._worker.raise_stamp(stamp, ManagerSet(managers=tuple(managers)))
 
     def host_state(self) -> HostState:
-        """Return what this node runs, for a manager that restores a backup."""
+        """Return this node's tasks and assignments, for a manager that restores a backup."""
         return HostState(
             stamp=self._worker.stamp,
             assignments=without_secrets(self._worker.assignments),
@@ -181,7 +181,7 @@ class ClusterAgent:
             self._session.wake()
 
     async def restore(self) -> None:
-        """Load mesh, ports and tasks from the journal; before the engine adopts containers."""
+        """Load mesh, ports and tasks from the journal. Call before adopting containers."""
         await self._worker.restore()
         self._managers.replace(self._worker.assignments.managers.managers)
 
@@ -189,8 +189,8 @@ class ClusterAgent:
         """Run as a node until cancelled.
 
         Raises:
-            PermissionDenied: the cluster no longer knows this node. Its containers stay;
-                `leave` removes them.
+            PermissionDenied: the node was removed from the cluster. Its containers remain until
+                `leave`.
         """
         try:
             async with asyncio.TaskGroup() as group:
@@ -231,10 +231,10 @@ class ClusterAgent:
         return RECONNECT.delays(self._rng), WELCOME_LIMIT.delays(self._rng)
 
     async def _run_session(self, address: str, identity: Identity, time_limit: float) -> bool:
-        """Run one session until it ends or the identity changes; return success.
+        """Run one session until it ends or the identity changes; return whether it opened.
 
-        A local failure, such as an unwritable journal, does not count as success, or the
-        session would reconnect in a tight loop.
+        Returns False after a local failure, such as an unwritable journal, to avoid
+        reconnecting in a tight loop.
         """
         if not address:
             self._error = "no manager is known"

@@ -36,7 +36,7 @@ class InMemorySecrets:
         self.dependencies = dependencies
 
     def update(self, assignments: Assignments) -> None:
-        """Replace everything by what these assignments contain."""
+        """Replace the credentials, secrets and configs with the assigned ones."""
         self.credentials.update(assignments)
         self.dependencies.update(assignments)
 

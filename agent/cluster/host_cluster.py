@@ -1,7 +1,7 @@
 """This host as a node: its identity, its session with the managers, and its role.
 
 Owns the identity on disk and the `ClusterAgent`, which exists while the host has an identity.
-`agent.cluster.join_and_leave` gives and takes that identity.
+`agent.cluster.join_and_leave` creates and removes that identity.
 """
 
 import asyncio
@@ -74,7 +74,7 @@ class HostCluster:
 
     @property
     def config(self) -> HostConfig:
-        """The host's configuration, with the addresses that it joined its cluster with."""
+        """The host's configuration, including the addresses it advertised when joining."""
         return advertise.with_advertised_addresses(self._config)
 
     @property
@@ -89,7 +89,7 @@ class HostCluster:
 
     @property
     def removed(self) -> str:
-        """Why the cluster no longer knows this node; empty while it does."""
+        """The reason this node was removed from the cluster; empty if it is a member."""
         return self._removed
 
     async def wait_for_identity(self) -> CurrentIdentity:
@@ -99,7 +99,7 @@ class HostCluster:
         return self._current
 
     async def wait_until_left(self, current: CurrentIdentity) -> None:
-        """Wait until this host has given up that identity."""
+        """Wait until this host has left the cluster that `current` belongs to."""
         removed_event = self._identity_removed
         if self._current is current:
             await removed_event.wait()
@@ -122,7 +122,7 @@ class HostCluster:
             self._agent.set_managers((*self._agent.state().managers, own))
 
     def _join_addresses(self, identity: Identity) -> Sequence[str]:
-        """Return the managers this node joined through, for when the journal has none yet."""
+        """Return the manager addresses saved at join, used until the journal has some."""
         known = load_managers(self._config.state)
         if identity.role is Role.WORKER:
             return known
@@ -175,7 +175,7 @@ class HostCluster:
         self._has_identity.set()
 
     def _on_assignments(self, assignments: Assignments) -> None:
-        """Renew the certificate if the cluster wants another role or CA than it has."""
+        """Wake waiters, and renew the certificate if the assigned role or CA has changed."""
         event, self.next_assignments = self.next_assignments, asyncio.Event()
         event.set()
         if self._current is None or self._renewal is None:
@@ -187,7 +187,7 @@ class HostCluster:
             self._renewal.force()
 
     async def _follow_role(self) -> None:
-        """Keep this host's manager running exactly while the certificate's role is manager."""
+        """Start or stop the local manager whenever the certificate's role changes."""
         current = self._current
         if current is None:
             raise NotFound("no identity to follow")
@@ -223,7 +223,7 @@ class HostCluster:
     # -- users' containers on cluster networks
 
     async def attach_network(self, wanted: AttachRequest) -> Attachment:
-        """Attach a user's container to a network; return when this host knows the network.
+        """Attach a standalone container to a cluster network, and wait for its endpoint.
 
         A repeated call returns the same endpoint, also after a restart. Raises what
         `AttachmentClient.attach` does.
@@ -250,7 +250,7 @@ class HostCluster:
             await self._attachments.detach(task)
 
     def endpoints(self) -> dict[TaskID, str]:
-        """Return the container id of each endpoint, also if the container no longer exists."""
+        """Map endpoint task ids to container ids, including containers that are gone."""
         return {
             task.id: task.attached
             for task in self.last_assignments().tasks.values()
@@ -267,7 +267,7 @@ class HostCluster:
         return Attachment(task=task, network=known, endpoint=own) if known is not None else None
 
     async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
-        """Use these managers' addresses, which a manager has sent to this host."""
+        """Update the list of managers with addresses received from a manager."""
         if self._agent is not None:
             sent = [ManagerAddress(node_id=NodeID(m.node_id), address=m.addr) for m in managers]
             await self._agent.follow(sent, incarnation)
@@ -278,13 +278,13 @@ class HostCluster:
 
     @property
     def is_manager(self) -> bool:
-        """Whether this host has a manager that can be asked; read for every API request."""
+        """Whether this host is an unlocked manager. Checked on every API request."""
         if self._agent is None or self._current is None:
             return False
         return self._current.get().role is Role.MANAGER and not is_locked(self._config)
 
     def swarm_section(self) -> dict[str, Any]:
-        """Return the `Swarm` section of `docker info`, as far as this node knows it."""
+        """Return the `Swarm` section of `docker info`, from local state only."""
         agent, current = self._agent, self._current
         if agent is None or current is None:
             return {

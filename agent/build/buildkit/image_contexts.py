@@ -1,4 +1,4 @@
-"""Named contexts that are unnamed images: results of other builds, and OCI layouts."""
+"""Named build contexts backed by untagged images: other builds' results, and OCI layouts."""
 
 from collections.abc import Callable, Container
 
@@ -16,11 +16,11 @@ _MAX_NESTING = 4
 
 
 class ImageContexts:
-    """Finds such images for one build.
+    """Resolves the named contexts of one build that refer to images.
 
     Args:
         results: ids of the images that recent builds on this host have made.
-        keep: protects the image with an id from removal until the build ends.
+        keep: called with an image id to protect that image until the build ends.
     """
 
     def __init__(
@@ -31,9 +31,9 @@ class ImageContexts:
         self._keep = keep
 
     def by_name(self, name: str) -> Image | str:
-        """Return the result of another build, or the name of any other image.
+        """Return the image if `name` is another build's result; otherwise return `name`.
 
-        Such a result is like a stage: its inputs have already passed the trust policy.
+        A build result needs no trust check: its inputs have already passed the policy.
         """
         if name not in self._results:
             return name
@@ -44,7 +44,8 @@ class ImageContexts:
         """Load `oci-layout://STORE[:TAG]@DIGEST` from a directory on the client.
 
         Raises:
-            ClusterError: it is damaged, is not for the platform, or the policy refuses it.
+            ClusterError: the image is corrupt, for another platform, or refused by the trust
+                policy.
         """
         store, _, digest = url.removeprefix(OCI_LAYOUT).partition("@")
         blobs = session.blobs(f"oci:{store.partition(':')[0]}")

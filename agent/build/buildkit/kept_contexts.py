@@ -1,4 +1,4 @@
-"""Copies of clients' directories, kept in the build cache for the next build.
+"""Caches copies of clients' build contexts, so the next build transfers only changes.
 
 `file_lists` decides which files are sent again. One build uses a copy at a time; a concurrent
 build gets its own.
@@ -28,11 +28,11 @@ _MAX_AGE = timedelta(days=2)
 
 
 class _Listing(msgspec.Struct, frozen=True):
-    """The file listing of a copy.
+    """The file listing of a cached build context.
 
     Attributes:
         boot: the boot ID. Files are not synced to disk, so they are valid only until a reboot.
-        version: as in `Origin`.
+        version: identifies the content; see `Origin`.
         unverified: digest of the files that each build receives again.
     """
 
@@ -43,11 +43,11 @@ class _Listing(msgspec.Struct, frozen=True):
 
 
 class KeptContexts:
-    """The copies that one build uses, until `stack` closes.
+    """The cached build contexts that one build uses, held until `stack` closes.
 
     Args:
-        repositories: those of the build's result. buildx identifies directories only by the
-            last part of their path, which many projects share.
+        repositories: the repositories of the build's tags, added to the cache key: buildx
+            identifies a directory only by its base name, which many projects share.
         use_cache: if false, all files are transferred again.
     """
 
@@ -71,7 +71,7 @@ class KeptContexts:
         transfer: FileTransfer,
         on_received: Callable[[int], None],
     ) -> Origin:
-        """Update the copy of a directory, identified by the client's name and a key."""
+        """Sync the cached copy of the client directory identified by `name` and `key`."""
         full_key = msgspec.json.encode((name, key, self._repositories)).decode()
         directory = await self._stack.enter_async_context(
             self._caches.use(full_key, f"local source for {name}", "private", kind=LOCAL_SOURCE)

@@ -5,8 +5,8 @@ size, which dominates a cached build. So messages that arrive together become on
 The number of bytes in DATA frames is unchanged, because HTTP/2 flow control counts them: the
 five-byte prefix of each inner message becomes a padding field.
 
-A list is recognised by its shape: from the start of a stream, messages that begin with field 2.
-No other response in a session has two of those in a row. Everything else passes unchanged.
+A stream is recognised as a file list if its first messages all begin with protobuf field 2. No
+other response in a session has two such messages in a row. Everything else passes unchanged.
 """
 
 import struct

@@ -32,7 +32,7 @@ _WITHOUT_EFFECT = (
     *("filename", "context", "contextkey", "dockerfilekey", "cmdline", "source"),
     *("cache-imports", "platform"),
 )
-"""Not part of a `BuildRequest`; cache options are read from the request itself."""
+"""Attributes that do not affect `BuildRequest`. Cache options come from `SolveRequest`."""
 
 _FOR_PROVENANCE = "vcs:"
 """Clients send Git metadata with every build, for an attestation that Shoal does not create."""
@@ -51,14 +51,15 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         dockerfile: path of the Dockerfile in its directory.
-        dockerfile_directory: the client's name for that; empty: it comes with a remote context.
+        dockerfile_directory: the client's name for the Dockerfile's directory; empty for a
+            remote context.
         context_url: the context's URL; empty: it is the client's directory `context`.
         contexts: additional contexts by name, as the client writes them: `local:NAME`,
             `docker-image://NAME` or a URL. A name may end with `::PLATFORM`.
-        shared_keys: identify the directories of such contexts across builds.
-        directory_sessions: ids of the sessions that serve directories instead of the build's
-            own. Bake has those for directories that several targets use.
-        platforms: an image is built for each; an empty one is this host's.
+        shared_keys: keys that identify the `local:` contexts' directories across builds.
+        directory_sessions: by directory, the id of another session that serves it. Bake uses
+            these for directories shared by several targets.
+        platforms: the target platforms; an empty string means this host's.
         is_check: only check the Dockerfile.
     """
 
@@ -73,7 +74,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     is_check: bool
 
     def contexts_for(self, platform: str) -> dict[str, str]:
-        """Return a platform's named contexts; InvalidArgument if one is only for others."""
+        """Return a platform's named contexts; InvalidArgument if one lacks that platform."""
         found, wanted = {}, parse_platform(platform)
         for key, value in sorted(self.contexts.items()):  # those with a platform come later
             name, _, only = key.partition("::")
@@ -127,7 +128,7 @@ def parse_options(attributes: Mapping[str, str], inputs: Mapping[str, Any]) -> O
 
 
 def _context(value: str, inputs: Mapping[str, Any]) -> str:
-    """Return a named context's value, resolving another build to its image."""
+    """Return a named context's value, replacing `input:NAME` with that build's image."""
     if not value.startswith(_INPUT):
         return value
     definition = inputs.get(value.removeprefix(_INPUT))
@@ -165,7 +166,7 @@ def _check_index(request: BuildRequest, value: str) -> BuildRequest:
 
 
 def _check_provenance(request: BuildRequest, value: str) -> BuildRequest:
-    """Refuse a request for attestations; the clients' inline-only default passes."""
+    """Reject provenance attestations, except the clients' default `inline-only`."""
     if "inline-only=true" not in value.split(","):
         raise Unimplemented(
             "attestations (attest:provenance) are not supported: use --provenance=false"
@@ -181,7 +182,7 @@ def _set_no_cache(request: BuildRequest, value: str) -> BuildRequest:
 
 
 def _check_features(request: BuildRequest, value: str) -> BuildRequest:
-    """Refuse features of the Dockerfile frontend that this one does not have."""
+    """Reject requests for Dockerfile frontend features that Shoal does not support."""
     for feature in value.split(","):
         name = feature.partition("+")[0].removeprefix(_FEATURE)
         if name and name not in _KNOWN_FEATURES:

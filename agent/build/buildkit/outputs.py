@@ -32,14 +32,14 @@ _WITHOUT_EFFECT = (
     *("attestation-inline", "attestation-prefix", "oci-artifact"),
     "unpack",  # the build has unpacked every layer already
 )
-"""Attributes that clients handle themselves, or for attestations, which Shoal lacks."""
+"""Ignored attributes: handled by the client, or specific to (unsupported) attestations."""
 
 
 class Output(msgspec.Struct, frozen=True, kw_only=True):
     """One destination for the result.
 
     Attributes:
-        number: the client's index for it, used in file transfers.
+        number: the client's index of this output, used in file transfers.
         kind: `image`: this host's image store; `local`: a directory of the client; `tar`: the
             image's files as an archive; `docker` and `oci`: the image itself as an archive.
         names: full names for the image.
@@ -110,7 +110,7 @@ def _parse_output(number: int, type_name: str, attributes: Mapping[str, str]) ->
 
 
 def check_several_platforms(outputs: Sequence[Output]) -> None:
-    """Refuse the outputs that cannot take images for several platforms."""
+    """Reject outputs that do not support multi-platform images: all but a push."""
     for output in outputs:
         if not output.push:
             raise Unimplemented(

@@ -22,7 +22,7 @@ _STDOUT, _STDERR = 1, 2
 
 
 class ProgressStream:
-    """The updates of all vertices of a build, for one reader.
+    """The progress updates of a build's steps (vertices), queued for one reader.
 
     Attributes:
         failed_lines: the first and last Dockerfile line of the failed step, if any.
@@ -67,7 +67,7 @@ class ProgressStream:
 
 
 class BuildProgress:
-    """Implements `agent.build.builder.request.BuildOutput`: reports one step at a time."""
+    """A `BuildOutput` that reports one step at a time as a BuildKit vertex."""
 
     def __init__(self, stream: ProgressStream) -> None:
         self._stream = stream
@@ -78,7 +78,7 @@ class BuildProgress:
         return BuildProgress(self._stream)
 
     def start(self, name: str) -> None:
-        """Start a vertex. All output until it finishes belongs to it."""
+        """Start a vertex, which receives all output until `finish`."""
         self._vertex = self._stream.new_vertex(name)
         self._stream.send(vertexes=[self._vertex])
 
@@ -125,7 +125,7 @@ class BuildProgress:
         self._stream.send(statuses=[status])
 
     async def step_started(self, step: BuildStep) -> None:
-        """Start a vertex. As in BuildKit, metadata-only steps have none."""
+        """Start the step's vertex. As in BuildKit, metadata-only steps get no vertex."""
         self._lines = step.lines
         if step.number_in_stage:
             width = len(str(step.count_in_stage))

@@ -1,4 +1,4 @@
-"""Fetches remote build contexts, and serves clients' reads of them before a build.
+"""Fetches remote build contexts, and lets clients read their files before a build.
 
 buildx has the builder fetch a Dockerfile or bake file at a URL, and looks for a policy in every
 remote context.
@@ -33,7 +33,7 @@ _MAX_READ = 4 << 20
 async def fetch_source(
     source: RemoteSource, target: Path, session: ClientSession, *, keeps_git: bool = False
 ) -> Path:
-    """Fetch files into a new directory, and return their root in it."""
+    """Download a remote source into `target`, and return the root of its files."""
     if source.url.startswith(UPLOAD):
         await context.receive_files(session.upload(source.url), target)
         return target
@@ -52,7 +52,7 @@ async def fetch_source(
 
 
 def stat_file(root: Path, path: str) -> Any:
-    """Describe a regular file, or raise NotFound with the text that clients match. Blocking."""
+    """Stat a regular file; raise NotFound with the text that clients expect. Blocking."""
     try:
         descriptor = open_inside(root, f"/{path}", os.O_PATH)
     except OSError as error:

@@ -1,4 +1,4 @@
-"""The session for `POST /build?version=2`, whose request may override parts of it."""
+"""The client session of `POST /build?version=2`, extended with data from the request."""
 
 from collections.abc import AsyncIterable, AsyncIterator, Mapping
 
@@ -9,7 +9,7 @@ from shoal.model.formats.registry_auth import RegistryAuth, auth_for
 
 
 class RequestSession(ClientSession):
-    """Adds an uploaded context and the request's credentials to a session, if any."""
+    """Wraps an optional session, adding the request's uploaded context and credentials."""
 
     def __init__(
         self,

@@ -9,7 +9,7 @@ _EMULATORS = ("x86_64", "i386", "aarch64", "arm", "riscv64", "ppc64le", "s390x")
 
 
 def runnable_platforms(settings: Path = Path("/proc/sys")) -> list[Platform]:
-    """Return the machine's own platform, then those that the kernel or QEMU emulates."""
+    """Return the native platform, then the platforms that the kernel or QEMU emulates."""
     found = [platform.machine()]
     if (settings / "abi/vsyscall32").exists():
         found.append("i386")

@@ -72,7 +72,7 @@ def _version() -> Any:
 
 
 class _SessionStream:
-    """A call of `Control.Session` as a connection; implements `Downstream`."""
+    """Adapts a `Control.Session` gRPC stream to a `Downstream` byte connection."""
 
     def __init__(self, context: Any) -> None:
         self._context = context
@@ -159,7 +159,7 @@ class Control(control_pb2_grpc.ControlServicer):
 
     @override
     async def Prune(self, request: Any, context: Any) -> AsyncIterator[Any]:
-        """Remove caches that no build uses, and return them."""
+        """Remove unused build caches, and yield their records."""
         try:
             removed = await self._caches.prune(prune_rules(request))
         except ClusterError as error:
@@ -169,7 +169,7 @@ class Control(control_pb2_grpc.ControlServicer):
 
 
 class Gateway(gateway_pb2_grpc.LLBBridgeServicer):
-    """Builds Dockerfiles for clients that run part of the build themselves, as buildx does."""
+    """BuildKit's gateway API, for clients such as buildx that drive the build themselves."""
 
     def __init__(self, builds: RunningBuilds, solver: Solver) -> None:
         self._builds = builds

@@ -48,7 +48,7 @@ class Solved(msgspec.Struct, frozen=True):
 
 
 class Solver:
-    """Runs the builds of BuildKit's clients with our builder."""
+    """Runs BuildKit solve requests with Shoal's builder."""
 
     def __init__(
         self,
@@ -124,7 +124,7 @@ class Solver:
         return Solved(built)
 
     async def build_and_export(self, build: RunningBuild) -> dict[str, str]:
-        """Build and export a request that names the frontend; return the export's result."""
+        """Build and export without the gateway API; return the exporter response."""
         request = build.request
         solved = await self.build(build, request.Frontend, dict(request.FrontendAttrs))
         return await self.export(build, list(solved.images.values())) if solved.images else {}
@@ -188,7 +188,7 @@ class Solver:
         return facts
 
     async def release(self, build: RunningBuild) -> None:
-        """Allow the removal of a build's images, and remove its files."""
+        """Release a build's images for removal, and delete its temporary files."""
         build.has_ended = True
         for owner in build.image_owners:
             await self._images.release(owner)
