@@ -77,7 +77,7 @@ class Cluster(Protocol):
         ...
 
     async def forward(self, call: Call, not_found: ClusterError) -> web.StreamResponse:
-        """Forward a request to a manager, which finds the node with the object.
+        """Forward a request to a manager, which routes it to the object's node.
 
         Raises `not_found` if this node is not a manager, or the request came from one.
         """
@@ -112,7 +112,7 @@ class MembershipCommands(Protocol):
 
 
 class Membership(Protocol):
-    """This host as a node; implemented by `HostCluster`."""
+    """This host's cluster membership state; implemented by `HostCluster`."""
 
     @property
     def config(self) -> HostConfig: ...
@@ -121,7 +121,7 @@ class Membership(Protocol):
     def agent(self) -> ClusterAgent | None: ...
 
     async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
-        """Update the list of managers; `incarnation` is the sender's, or 0."""
+        """Update the manager list; `incarnation` is the sending manager's, or 0."""
         ...
 
     @property
@@ -138,7 +138,7 @@ class Membership(Protocol):
         ...
 
     def routes(self) -> Sequence[str]:
-        """Return the subnets that this host reaches by its own routes."""
+        """Return the subnets in this host's own routing table."""
         ...
 
 
@@ -156,7 +156,7 @@ class ClusterGateway:
         self._commands = commands
 
     def stop_waiting(self) -> None:
-        """Fail requests for a stopped manager, which would delay this host's restart."""
+        """Stop waiting for a stopped manager, so requests don't delay a restart."""
         self._manager.stop_waiting()
 
     @handles(docker_routes.SWARM_INIT, stream=True)

@@ -175,7 +175,7 @@ async def _ps(*arguments: str) -> list[str]:
 async def stats_stream(
     runtime: Runtime, container: Container, *, once: bool = False
 ) -> AsyncIterator[dict[str, Any]]:
-    """Yield the objects of `docker stats`, one a second, each with the previous reading."""
+    """Yield one `docker stats` sample per second, including the previous reading."""
     before: Stats | None = None
     if not container.state.running:
         yield empty_stats(container)

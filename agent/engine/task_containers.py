@@ -17,7 +17,7 @@ from shoal.model.task_labels import SERVICE_NAME_LABEL
 
 
 def check_start(container: Container) -> None:
-    """Raise Conflict on starting a task's exited container: a task runs only once."""
+    """Raise Conflict if this is a task's exited container: tasks run only once."""
     if container.record.owner and not (container.state.running or container.restarting_by_user):
         raise start_refused(container)
 
@@ -32,7 +32,7 @@ def start_refused(container: Container) -> Conflict:
 
 
 def check_restart_policy(container: Container, policy: RestartPolicy) -> None:
-    """Raise Conflict for a task's restart policy: it would run beside its replacement."""
+    """Reject a restart policy for a task's container, which its service replaces."""
     if container.record.owner and policy.name not in ("", "no"):
         owner, service = _owner(container)
         condition = "on-failure" if policy.name == "on-failure" else "any"
@@ -43,7 +43,7 @@ def check_restart_policy(container: Container, policy: RestartPolicy) -> None:
 
 
 def check_connect(container: Container, assignments: Assignments, network: str) -> None:
-    """Raise PermissionDenied on connecting an ended task or reconnecting a service network."""
+    """Refuse to connect an ended task, or to a network its service already has."""
     record = container.record
     if not record.owner:
         return

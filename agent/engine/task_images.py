@@ -28,7 +28,7 @@ class ImagePuller(TrustPolicy, Protocol):
     ) -> Image: ...
 
     def unpacked_files(self, name: str) -> AbstractAsyncContextManager[Path]:
-        """As `agent.images.project_files.unpacked_files`."""
+        """Yield the path of the project files in an uploaded image."""
         ...
 
 
@@ -53,7 +53,7 @@ class TaskImages:
         await check_images(self._images, request)
 
     async def fetch_files(self, name: str) -> None:
-        """Fetch an uploaded image if it is missing on this host.
+        """Fetch an image of uploaded project files if this host lacks it.
 
         Raises:
             FilesMissing: no node has it.
@@ -74,7 +74,7 @@ class TaskImages:
 
     @asynccontextmanager
     async def unpacked(self, name: str) -> AsyncIterator[Path]:
-        """Fetch an uploaded image, and yield its file or directory, which is read-only."""
+        """Fetch uploaded project files, and yield their read-only path."""
         await self.fetch_files(name)
         async with self._images.unpacked_files(name) as path:
             yield path

@@ -1,4 +1,4 @@
-"""Seeds the volumes that replace a task's bind mounts of the project directory."""
+"""Copies uploaded project files ("seeds") into volumes that replace a task's binds."""
 
 import posixpath
 from collections.abc import Iterable, Iterator
@@ -16,7 +16,7 @@ from shoal.model.container import Mount
 
 
 class TaskSeeds:
-    """Seeds the volumes of one task. Every method is safe to retry."""
+    """Copies project files into one task's volumes. Every method is safe to retry."""
 
     def __init__(self, engine: Engine, images: SeedImages, task: AssignedTask) -> None:
         self._engine = engine
@@ -34,7 +34,7 @@ class TaskSeeds:
         self._task_id = task.id
 
     async def fetch(self) -> None:
-        """Fetch the seeds, before the container and its volumes are created."""
+        """Fetch the project files before the container and its volumes are created."""
         for name, seeding in self._seedings.items():
             if self._engine.plugins.records.get(name) is None:
                 await seeding.fetch()
@@ -44,7 +44,7 @@ class TaskSeeds:
             await seeding.prepare()
 
     async def apply(self, container: Container) -> None:
-        """Apply the seeds, just before the container starts."""
+        """Write the project files to the volumes just before the container starts."""
         for seeding in () if container.state.running else self._of_local_volumes(container):
             await seeding.apply()
 

@@ -63,9 +63,9 @@ def with_own_sockets(task: AssignedTask, run_directory: Path) -> AssignedTask:
 def attachments_of(task: AssignedTask) -> tuple[Attachment, ...]:
     """Return a task's networks: cluster networks in order, then the gateway.
 
-    There are none if it uses the host's or another task's network. The gateway network is
-    always needed by a task that publishes host ports or has no other network. Otherwise
-    `agent.network` decides per service whether the task needs it.
+    Empty if the task uses the host's or another task's network. A task that publishes host
+    ports or has no other network always gets the gateway network; for other tasks,
+    `agent.network` decides per service.
     """
     if task.host_network or NETWORK in task.run_options:
         return ()

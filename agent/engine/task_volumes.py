@@ -28,7 +28,7 @@ def report(engine: Engine) -> HostVolumes:
 
 
 def check_not_outdated(engine: Engine, task: AssignedTask) -> None:
-    """Reject a task with an outdated volume; a restored store may lack the mark."""
+    """Reject a task if this node marks one of its volumes as an outdated copy."""
     for mount in task.container.mounts:
         if mount.type == "volume" and (mark := engine.volumes.outdated.get(mount.source)):
             raise RuntimeFailure(
@@ -39,9 +39,9 @@ def check_not_outdated(engine: Engine, task: AssignedTask) -> None:
 
 
 async def wait_for_adopted(engine: Engine, container: Container) -> None:
-    """Wait until no other task uses a volume that this one has adopted.
+    """Wait for older tasks to stop using anonymous volumes this task inherited.
 
-    The leader ensures this, unless its version predates adoption.
+    Only needed with a leader too old to enforce this itself.
     """
     names = set(_anonymous(engine, container).values())
     for other in list(engine.registry) if names else ():

@@ -12,7 +12,7 @@ from shoal.model.errors import NotFound
 
 
 class TrustPolicy(Protocol):
-    """Implemented by `agent.images.trust.image_trust.ImageTrust`."""
+    """Checks images against the host's trust policy; implemented by `ImageTrust`."""
 
     async def check(self, text: str) -> None:
         """Check a local image, given by name or id, before it is used.
@@ -24,7 +24,7 @@ class TrustPolicy(Protocol):
         ...
 
     async def check_mounted(self, text: str) -> None:
-        """As `check`, for an image that is only mounted."""
+        """Like `check`, but for an image that is mounted rather than run."""
         ...
 
 

@@ -1,8 +1,8 @@
 """Deletes images that `shoal deploy` built once nothing refers to them.
 
 An image is kept while it has a tag, container or child image on this host, or while a service
-or stored app version uses it. Only managers know the latter, so nothing is deleted without
-their response.
+or stored app version uses it. Only managers know about services and versions, so nothing is
+deleted until a manager responds.
 """
 
 import contextlib
@@ -20,7 +20,7 @@ _log = structlog.get_logger(__name__)
 
 
 def is_built_by_deploy(image: Image) -> bool:
-    """Whether the label is from the image's own build (its last steps), not inherited."""
+    """Whether `shoal deploy` built this image itself, not just its base image."""
     if (image.config.labels or {}).get(BUILT_BY_LABEL) != BUILT_BY_DEPLOY:
         return False
     steps = (entry.created_by or "" for entry in reversed(image.history))

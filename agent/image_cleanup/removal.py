@@ -81,7 +81,7 @@ class ImageRemoval:
         return removed
 
     def _going_with(self, image: Image, name: str, *, force: bool) -> list[str]:
-        """Return the unpublished manifests of it and its unnamed parents and stages."""
+        """List the unpublished manifests that removing this image would delete."""
         is_id = image.id.removeprefix("sha256:").startswith(name.removeprefix("sha256:"))
         if (len(image.names) > 1 and not is_id) or (not force and self._store.is_used(image)):
             return []  # it is only untagged, or the store refuses

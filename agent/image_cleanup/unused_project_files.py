@@ -1,7 +1,7 @@
 """Deletes uploaded project files once nothing needs them.
 
-Only managers know which ones services and stored versions use, so nothing is deleted without
-their response. An upload that no manager has referenced yet is kept for its deploy.
+Only managers know which uploads services and stored app versions use, so nothing is deleted
+until a manager responds. A new upload is kept until its deploy has had time to use it.
 """
 
 import contextlib
@@ -19,11 +19,11 @@ from shoal.model.errors import NotFound
 _log = structlog.get_logger(__name__)
 
 DEPLOY_TIME = timedelta(hours=24)
-"""How long an upload waits for its deploy, which may upload and build much more first."""
+"""How long to keep an unreferenced upload; its deploy may still be building."""
 
 
 class UnusedProjectFiles:
-    """Deletes an image when two checks in a row find it unused."""
+    """Deletes an image of project files when two consecutive checks find it unused."""
 
     def __init__(self, store: ImageStore, removal: ImageRemoval, clock: Clock) -> None:
         self._store = store

@@ -50,7 +50,7 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
         digests: full references with a digest.
         parent: id of the parent image, if known.
         is_step: it was created by a build step.
-        is_cache: as in `catalog.ImageRecord`.
+        is_cache: it is an intermediate build image, not a build's final result.
     """
 
     manifest_digest: str
@@ -178,7 +178,7 @@ class DecompressingWriter:
 
 
 class _Gzip:
-    """zlib's decompressor with the interface of the others: `left` is the unused input."""
+    """Adapts zlib's decompressor to the bz2 and lzma interface; `left` is unread input."""
 
     def __init__(self) -> None:
         self._inner = zlib.decompressobj(wbits=31)
@@ -304,7 +304,7 @@ class _ArchiveReader:
         found: list[IncomingImage],
         depth: int,
     ) -> None:
-        """Add an index's images to `found`; if nested, only this platform's image."""
+        """Add an index's images to `found`; from a nested index, only our platform's."""
         index = documents.parse_manifest(content)
         if not isinstance(index, Index) or depth > _MAX_NESTING:
             raise InvalidArgument(

@@ -45,7 +45,7 @@ class BlobStore:
         return self.path(digest) if self.has(digest) else None
 
     def link(self, digest: str, target: Path) -> bool:
-        """Hard-link a blob to `target`, which outlives it; False if there is no such blob."""
+        """Hard-link a blob to `target`; return False if the blob does not exist."""
         try:
             os.link(self.path(digest), target)
         except FileExistsError:

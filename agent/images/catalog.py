@@ -65,13 +65,13 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Catalog:
-    """Records by image id. Do not change `records`."""
+    """An immutable set of image records, keyed by image id."""
 
     def __init__(self, records: Mapping[str, ImageRecord]) -> None:
         self.records = records
 
     def with_record(self, record: ImageRecord) -> "Catalog":
-        """Return the catalog with this record. Its names are removed from other images."""
+        """Return a copy with `record` added, taking its names from any other images."""
         taken = {*record.tags, *record.digests}
         others = {
             other.id: without_names(other, taken)
@@ -87,7 +87,7 @@ class Catalog:
         return (record for record in self.records.values() if not record.doomed)
 
     def has_children(self, image_id: str) -> bool:
-        """Whether another image has this one as its parent or as a build stage."""
+        """Whether this image is the parent or a build stage of another image."""
         return any(
             record.parent == image_id or image_id in record.stages
             for record in self.records.values()
@@ -108,7 +108,7 @@ class Catalog:
         return self.with_record(changed)
 
     def _needs(self, image_id: str, other: str) -> bool:
-        """Whether an image depends on another as parent or stage, even indirectly."""
+        """Whether `other` is a direct or indirect parent or build stage of an image."""
         waiting, seen = [image_id], set[str]()
         while waiting:
             record = self.records.get(waiting.pop())
@@ -139,7 +139,7 @@ class Catalog:
     def find(self, text: str) -> tuple[ImageRecord, Reference | None]:
         """Find an image by name, id or id prefix; also return the name, if used.
 
-        A manifest digest is accepted as an id, because clients also write those to files.
+        A manifest digest also works as an id, because clients write it to image id files.
         """
         bare = text.removeprefix("sha256:")
         if len(bare) == 64 and f"sha256:{bare}" in self.records:
@@ -197,7 +197,7 @@ def without_names(record: ImageRecord, taken: set[str]) -> ImageRecord:
 def with_origin(
     record: ImageRecord, origin: Origin, tags: Collection[str], manifests: Iterable[str]
 ) -> ImageRecord:
-    """Return the record with these tags, setting their and the manifests' origin.
+    """Return the record with `tags` added, and `origin` set on them and `manifests`.
 
     A manifest stays local while the image has a tag that is in no registry: a service using
     that tag could not pull it.
@@ -259,7 +259,7 @@ def decode_catalog(content: bytes) -> Catalog:
 
 
 def new_tag(text: str) -> Reference:
-    """Parse an image name; InvalidArgument if it is invalid, or has or resembles a digest."""
+    """Parse a new tag; raise InvalidArgument if it is invalid or digest-like."""
     reference = parse_reference(text)
     if reference.digest is not None:
         raise InvalidArgument("refusing to create a tag with a digest reference")

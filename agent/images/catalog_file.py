@@ -22,7 +22,7 @@ class CatalogFile:
     def read(self, has: Callable[[str], bool]) -> Catalog:
         """Load the catalog, dropping images without a manifest or configuration.
 
-        This happens if an image is removed while the disk is full, and a power cut follows.
+        Such entries remain if an image is removed on a full disk and the power then fails.
         """
         try:
             catalog = decode_catalog(self._files.read(self._path))

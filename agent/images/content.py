@@ -24,7 +24,7 @@ OnLayer = Callable[[documents.Descriptor, int], None]  # with the bytes that are
 
 
 class ImageContent:
-    """Blobs and layers by digest. `ImageStore` has the names, the records and the lock."""
+    """Stores blobs and layers by digest; `ImageStore` handles names, records and locking."""
 
     def __init__(self, root: Path, settings: ImageSettings) -> None:
         self.tmp = root / "tmp"
