@@ -118,7 +118,7 @@ def history_rows(images: Sequence[Image]) -> tuple[HistoryRow, ...]:
 def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) -> ImageRecord:
     """Return the record for an added image, merged with any existing record.
 
-    New names are added to the existing ones; its tags point to the new manifest.
+    New names are added to the existing ones; the image's tags point to the new manifest.
     """
     base = former or ImageRecord(id=incoming.manifest.config.digest, manifest="")
     merged = ImageRecord(
@@ -143,7 +143,7 @@ def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) 
 def with_registry_names(
     record: ImageRecord, tags: Sequence[str], digests: Sequence[str], now: str
 ) -> ImageRecord:
-    """Return the record with the full names that it was pulled or pushed by."""
+    """Return the record with the names under which the image was pulled or pushed."""
     manifests = [name.partition("@")[2] for name in digests]
     return msgspec.structs.replace(
         with_origin(record, Origin.REGISTRY, tags, manifests),
@@ -161,7 +161,7 @@ def is_next_step(image: Image, parent: Image) -> bool:
 def load_results(
     image: Image, former_owners: Mapping[str, ImageRecord | None]
 ) -> list[LoadResult]:
-    """Return the `docker load` output for an image. `former_owners` held its names before."""
+    """Return the `docker load` output; `former_owners` maps tags to their old images."""
     renamed = [
         f"The image {familiar(tag)} already exists, renaming the old one with ID"
         f" {former.id} to empty string"

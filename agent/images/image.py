@@ -107,7 +107,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         is_origin_guessed: it has a tag from a version that recorded no origins.
         repo_digests: familiar names with the digest that was pulled, sorted.
         unpublished_manifests: its manifests whose origin is not a registry.
-        origins: as in `catalog.ImageRecord`.
+        origins: how this host got each tag and manifest.
         layers: diff ids, lowest first.
         size: bytes of all layers, unpacked.
         tagged_at: when it last got a name, RFC 3339.
@@ -115,7 +115,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         parent: id of the image that it was built from, if built on this host.
         stages: ids of the images of other build stages that it used.
         is_cache: it was created for a build and never had a name.
-        by_deployer: as in `catalog.ImageRecord`.
+        by_deployer: a deployer (a non-admin user) added or built it.
         is_plugin: it is the content of a managed plugin.
     """
 
@@ -157,7 +157,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_in_registry(self) -> bool:
-        """Whether a registry has it, under each of its tags."""
+        """Whether a registry has the image under each of its tags."""
         of_tags = {
             origin for key, origin in self.origins.items() if not key.startswith("sha256:")
         }

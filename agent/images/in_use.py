@@ -39,7 +39,7 @@ class ImagesInUse:
         return self._images.pop(owner, ("", None))[0]
 
     def users_of(self, image_id: str) -> tuple[ImageUser, ...]:
-        """Return the users of an image."""
+        """Return the containers and builds that use an image."""
         return tuple(
             ImageUser(owner=owner, running=running())
             for owner, (used_id, running) in sorted(self._images.items())

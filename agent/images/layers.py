@@ -117,7 +117,7 @@ class LayerStore:
                 await self._unpack(diff_id, blob, on_read)
 
     async def adopt(self, written: Mapping[str, WrittenFiles]) -> None:
-        """Use already written files as the layers with these diff ids, where possible."""
+        """Move a build's files into place as layers where possible, to skip unpacking."""
         for diff_id, files in written.items():
             lock = self._locks.setdefault(diff_id, asyncio.Lock())
             async with lock, temporary_directory(self._tmp) as work:

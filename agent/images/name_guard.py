@@ -15,7 +15,7 @@ from shoal.model.access.image_names import NameChanges
 
 
 class NameGuard:
-    """Checks image names; `admit` and `admit_use` ask the manager and raise if it refuses."""
+    """Authorizes image name changes and uses through the `admit` and `admit_use` callbacks."""
 
     def __init__(self, catalog: Callable[[], Catalog]) -> None:
         self._catalog = catalog
@@ -23,7 +23,7 @@ class NameGuard:
         self.admit_use: Callable[[str, str], Awaitable[None]] | None = None
 
     async def checked(self, after: Catalog) -> Catalog:
-        """Return the catalog to write, with a deployer's additions marked."""
+        """Authorize a deployer's catalog changes, and mark new images as theirs."""
         if not caller_is_limited():
             return after
         before = self._catalog()
@@ -41,13 +41,13 @@ class NameGuard:
         )
 
     async def check_push(self, name: str, digest: str = "") -> None:
-        """Check a deployer's push: it may use the host's login, and other hosts pull it."""
+        """Authorize a deployer's push: it can use the host's login and affects other hosts."""
         if self.admit is not None and caller_is_limited():
             made = (f"{name}@{digest}",) if digest else ()
             await self.admit(NameChanges(given=(name,), made=made))
 
     async def check_use(self, text: str, use: str) -> None:
-        """Reject an admin's use of a local image that a deployer gave this name."""
+        """Reject an admin's use of an image name that a deployer assigned locally."""
         if self.admit_use is None or caller_is_limited():
             return
         record, name = self._catalog().find(text)

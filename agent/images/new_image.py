@@ -36,9 +36,9 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
         base: id of the base image; empty: none.
         platform: used only if there is no base.
         step: for builds: the configuration with the step's command.
-        cache_key: for builds: as in `HistoryEntry`.
+        cache_key: for builds: the digest of the step's inputs.
         created: RFC 3339; empty: now.
-        is_cache: as in `catalog.ImageRecord`.
+        is_cache: the image is only build cache and has no name.
     """
 
     config: ContainerConfig
@@ -133,7 +133,7 @@ class ImageMaker:
 def compose_config(
     draft: Draft, base_config: Mapping[str, Any], diff_ids: list[str], now: str
 ) -> dict[str, Any]:
-    """Return a new image's configuration from `base_config`: the base's, or just a platform."""
+    """Return a new image's configuration, extending its base's (or a bare platform)."""
     step = {
         "created": now,
         "created_by": draft.created_by,

@@ -36,7 +36,7 @@ class ClusterImages(Protocol):
         ...
 
     async def named_uploads(self, digests: Collection[str]) -> Mapping[str, bool]:
-        """Like `needed_digests` for uploaded files; maps each to whether it is still needed."""
+        """Map the uploads that services reference to whether they are still needed."""
         ...
 
     async def is_elsewhere(self, digest: str) -> bool:
@@ -81,7 +81,7 @@ class OtherHosts:
 
     @asynccontextmanager
     async def removing(self, digests: Collection[str]) -> AsyncIterator[LastCopies]:
-        """Yield the images that are last copies. During the block they count as removed."""
+        """Yield the needed images that only this host has; treat all as removed meanwhile."""
         cluster = self.find_cluster()
         if cluster is None or not digests:
             yield {}
@@ -108,7 +108,7 @@ class OtherHosts:
         return cluster is not None and await cluster.are_shared()
 
     async def built_steps(self) -> Sequence[BuiltStep]:
-        """Return the build caches of the other managers, if this host is one."""
+        """Return the build caches of the other managers; empty on a worker."""
         cluster = self.find_cluster()
         return await cluster.built_steps() if cluster is not None else ()
 

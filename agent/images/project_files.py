@@ -1,7 +1,7 @@
 """Stores uploaded files of a project as a one-layer image, and gives access to them.
 
-Such an image has no name on any host. Services name it by its digest, so no later upload or
-`docker tag` changes what they get. The requested name is the comment of its only step.
+Such an image has no tag on any host. Services reference it by digest, so no later upload or
+`docker tag` changes what they get. The requested name is stored as its history comment.
 """
 
 import asyncio

@@ -163,7 +163,7 @@ class Pull:
     """A pull of one image name from its registry.
 
     Attributes:
-        is_made_here: no registry has it, so it gets no name with a digest.
+        is_made_here: the image was created in the cluster, so it gets no repo digest.
         open_with: connects to these cluster hosts, with the registry as fallback.
     """
 

@@ -90,7 +90,7 @@ class Pusher:
         auth: RegistryAuth | None,
         progress: OnProgress,
     ) -> Pushed:
-        """Push images under any one tag; several images get an index."""
+        """Push images under one tag; several images are combined in an index."""
         await self._store.names.check_push(reference.tagged().full)
         for image in images:
             for diff_id in image.layers:
@@ -141,7 +141,7 @@ class Pusher:
 def mount_sources(
     target: Reference, image: Image, local: Iterable[Image]
 ) -> dict[str, list[str]]:
-    """Return other repositories of the registry that had the image's layers, by short diff id.
+    """Map each layer to the repositories that the registry could mount it from.
 
     These are the repositories that local images were pulled from or pushed to, newest first.
     """

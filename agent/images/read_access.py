@@ -16,7 +16,7 @@ from shoal.model.errors import PermissionDenied
 
 
 class Reader(msgspec.Struct, frozen=True):
-    """A node that reads, with its ticket if it has one."""
+    """A node that reads an image from this host, with its ticket if it has one."""
 
     node: str
     token: str
@@ -43,7 +43,7 @@ class Grants:
 
 
 class ReadAccess:
-    """Checks every request, so a demotion or a new CA takes effect immediately."""
+    """Authorizes each image read anew, so a demotion or a new CA takes effect immediately."""
 
     def __init__(self, signers: Callable[[], Signers], clock: Clock) -> None:
         self._signers = signers
@@ -52,7 +52,7 @@ class ReadAccess:
         self.granted_relays = Grants(clock)
 
     def reader(self, peer: Peer, relayed_for: str, token: str) -> Reader | None:
-        """Return the reader; None for a manager without a ticket, as it could sign any."""
+        """Return the node to authorize; None for a manager without a ticket (trusted)."""
         if not self._signers().include(peer):
             return Reader(peer.node_id, token)
         return Reader(relayed_for or peer.node_id, token) if relayed_for or token else None
@@ -71,7 +71,7 @@ class ReadAccess:
         return [ticket.manifest]
 
     def check_relay(self, reader: Reader, holder: str) -> None:
-        """Reject a relay address that no manager authorized. The holder checks the rest."""
+        """Refuse to relay to a node that no manager authorized for this reader."""
         if reader.token:
             named = [self._signers().verify(reader.token, reader.node).address]
         else:
