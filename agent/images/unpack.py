@@ -191,7 +191,7 @@ class Unpacker:
             self._non_directory(archive, member, path)
 
     def finish(self) -> None:
-        """Set the times of directories. This is last because new members change them."""
+        """Set directory mtimes last, since adding files would change them."""
         for path, when in reversed(self._times.items()):
             _set_time(path, when)
 
@@ -242,7 +242,7 @@ class Unpacker:
         return "/".join((".", *found))
 
     def _remove_existing(self, path: str) -> None:
-        """Remove an earlier member of this name: the last one wins, as in any unpacker."""
+        """Remove any existing file at `path`, so the last tar entry wins."""
         mode = _mode(path)
         if mode is None:
             return

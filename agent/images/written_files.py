@@ -1,4 +1,4 @@
-"""Moves the files that a build has just packed into their layer's directory. Blocking.
+"""Moves a build's files into their layer directory instead of unpacking. Blocking.
 
 Moving avoids writing each file again and deleting the first copy. The result must equal the
 output of `unpack` on other hosts, so anything unusual is left to `unpack`.
@@ -32,7 +32,7 @@ class WrittenFiles(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def move_files(files: WrittenFiles, target: Path) -> tuple[int, int] | None:
-    """Return the bytes and the number of files; None if the archive has to be unpacked."""
+    """Move the files; return (bytes, file count), or None if they need unpacking."""
     files.unmount()
     found = _list_if_usual(files.directory)
     if found is None:

@@ -1,8 +1,9 @@
 """The task controller for Traefik, which differs from other tasks as follows.
 
-The agent chooses the binary and its flags. The task is running, and receives connections, only
-after Traefik has loaded its routes. It fails if Traefik stops loading them. On shutdown it
-waits for the last client to disconnect, because websockets connect to tasks that keep running.
+The agent chooses the binary and its flags. The task counts as running, and receives
+connections, only after Traefik has loaded its routes; it fails if Traefik stops loading them.
+Shutdown waits for all clients to disconnect, since their websockets go to tasks that keep
+running.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ _STUCK = f"Traefik did not load its new routes within {STUCK_SECONDS} s and was 
 
 
 class ProxyController:
-    """Implements `agent.runtime.task_controller.Controller`."""
+    """Starts, monitors and stops a Traefik task; implements `task_controller.Controller`."""
 
     def __init__(
         self,
@@ -166,7 +167,7 @@ class ProxyController:
         condition: Callable[[], bool],
         step: Callable[[], Coroutine[None, None, bool | None]],
     ) -> bool | None:
-        """Return the step's result, or None as soon as the proxy meets the condition."""
+        """Run `step` and return its result; cancel it once `condition` is true."""
         self._proxy.follow(self._engine.find_container())
         try:
             async with asyncio.TaskGroup() as group:

@@ -1,4 +1,4 @@
-"""The agent's end of the loopback interface in Traefik's network namespace.
+"""The agent's client and servers on the loopback interface of Traefik's container.
 
 The agent uses it to query Traefik's state and metrics, hold requests, and respond to HTTP-01
 challenges, which Traefik cannot do from a file. No host or container can reach these ports.
@@ -50,7 +50,7 @@ class TraefikClient:
 async def open_loopback(
     netns: str, challenges: Callable[[], Mapping[str, str]], held: HeldConnections
 ) -> AsyncIterator[TraefikClient]:
-    """Serve challenges and hold requests in the namespace at `netns` until the block ends."""
+    """Run the ACME challenge and request-holding servers in `netns` for the block."""
 
     async def respond(request: web.BaseRequest) -> web.Response:
         text = challenges().get(request.path.removeprefix(CHALLENGE_PATH))

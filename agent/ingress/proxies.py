@@ -62,7 +62,7 @@ class Proxies:
         return not any(proxy.serves_old_routes for proxy in self._proxies.values())
 
     async def restore(self, assignments: Assignments) -> None:
-        """Keep the journaled Traefik's state unchanged until `update` is called."""
+        """Restore Traefik's firewall rules from saved assignments after a restart."""
         for task in _proxy_tasks(assignments):
             await self._proxy(task.id).restore()
 
@@ -86,7 +86,7 @@ class Proxies:
             self._proxy(task.id).want(Wanted(routing, certificates, stopping))
 
     async def run(self, on_change: Callable[[], None]) -> None:
-        """Work until cancelled; `on_change` is called when `loaded` may have changed."""
+        """Keep all Traefik tasks configured; call `on_change` if `loaded` may change."""
         running: dict[Proxy, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:

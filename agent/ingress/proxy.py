@@ -39,7 +39,7 @@ _FOR_TRAEFIK = ReferenceFile(uid=USER, gid=USER, mode=0o400)
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.01, 1.0
 _SLOW_SECONDS = 8.0
 STUCK_SECONDS = 20
-"""Traefik is killed if it loads nothing for this long, while stopping tasks still wait."""
+"""Kill Traefik if a reload stalls this long, since stopping tasks wait for it."""
 _CLOSE_AFTER_SECONDS = 3.0
 """How long a backend stays reachable after its route is removed, for requests in flight."""
 
@@ -53,13 +53,13 @@ class Wanted(msgspec.Struct, frozen=True):
 
 
 class Proxy:
-    """The Traefik of one task.
+    """Tracks and applies the configuration of one Traefik task.
 
     Attributes:
-        wanted: None until a manager has sent it.
+        wanted: the desired configuration; None until a manager has sent it.
         abandoned: this node's manager sends no routes for it, so they would become stale.
         is_starting: the routing mesh sends it no connections yet, so its routes do not matter.
-        is_stuck: it has been behind for `STUCK_SECONDS` without loading anything.
+        is_stuck: a pending configuration has not loaded for `STUCK_SECONDS`.
         version: Traefik's, known once it has loaded a configuration.
     """
 
@@ -110,7 +110,7 @@ class Proxy:
             self._notify()
 
     def follow(self, container: Container | None) -> None:
-        """Record that the task's container may have started or exited."""
+        """Set the container to track; call whenever it may have started or exited."""
         self._container = container
         self._notify()
 
@@ -142,7 +142,7 @@ class Proxy:
             await self._configure()
 
     def _without_timeout(self) -> tuple[int, Routing] | None:
-        """Return the pid and routes of a running Traefik with the long read timeout."""
+        """Return Traefik's pid and routes if it runs with the long read timeout."""
         if self._container is None or self.wanted is None or not self._pid:
             return None
         has_long_timeout = LONG_UPLOAD_FLAGS[0] in self._container.record.command
@@ -191,10 +191,11 @@ class Proxy:
     async def _load(
         self, container: str, pid: int, traefik: TraefikClient, wanted: Wanted
     ) -> None:
-        """Write the file and wait for it to load; only a slow load can be superseded.
+        """Write Traefik's config and wait for it to load, unless slow and outdated.
 
-        Traefik does not report a rejected file. If it accepts its last routes with the new
-        tasks instead, it is not stuck, and a replacement would not even start.
+        Traefik does not report a rejected config. After a slow load, retry the last accepted
+        routes with the new tasks: if those load, Traefik is not stuck, and replacing it would
+        not help.
         """
         await self._update_firewall(container, wanted.routing.backends)
         self._held.update(wanted.routing)
@@ -236,7 +237,7 @@ class Proxy:
         return file.probe
 
     async def _update_firewall(self, container: str, needed: Backends) -> None:
-        """Open the firewall for these backends and close it for expired ones."""
+        """Open the firewall for `needed` backends, and close it for expired ones."""
         now = monotonic()
         over = {backend for backend, deadline in self._closing.items() if deadline <= now}
         backends = (self._open - over) | needed

@@ -1,8 +1,8 @@
-"""Holds Traefik's connections to a backend that has no task at the moment.
+"""Holds Traefik's connections to a backend until it has a running task again.
 
-While managers name a backend in `Routing.held`, its only server is a loopback address on which
-the agent listens. The agent reads nothing: it waits for a task, connects to it and copies
-bytes. So Traefik handles each request once, as it would without holding, whatever the protocol.
+For backends listed in `Routing.held`, Traefik connects to the agent on a loopback address. The
+agent waits for a task, connects to it and relays bytes without parsing them. So holding works
+for any protocol, and Traefik handles each request once.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ _log = structlog.get_logger(__name__)
 MAX_HELD = 1000
 _CHECK_SECONDS, _CONNECT_SECONDS, _RETRY_SECONDS, _REFUSE_SECONDS = 1.0, 2.0, 0.1, 5.0
 _TURNS, _TURN_SECONDS = 4, 0.1
-"""At most this many released connections await a response for this long: backlogs are short."""
+"""Rate limit for releasing held connections, so a task's accept backlog does not overflow."""
 _UNAVAILABLE = (
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain; charset=utf-8\r\n"
     b"Content-Length: 20\r\nConnection: close\r\n\r\nno available server\n"
@@ -89,7 +89,7 @@ class HeldConnections:
     async def _hold(
         self, client: socket.socket, new_socket: NewSocket, turn: contextlib.ExitStack
     ) -> socket.socket | None:
-        """Connect to a task; None if none appears or the client has disconnected.
+        """Wait for a task and connect to it; None on timeout or client disconnect.
 
         Closing `turn` releases the backend's next connection.
         """
@@ -124,7 +124,7 @@ class HeldConnections:
         return False
 
     def _state_of(self, address: str) -> tuple[list[tuple[str, int]], bool]:
-        """Return the tasks of the backend with this address, and whether to wait for one."""
+        """Return a hold address's backend tasks, and whether the backend is held."""
         if self._routing is None:  # the agent restarted and has no routes yet
             return [], True
         services = self._routing.http.get("services", {})
@@ -137,7 +137,7 @@ class HeldConnections:
 
 
 def _task_at(text: str) -> tuple[str, int] | None:
-    """Return a URL's IP address and port; None for a host name or a loop to here."""
+    """Parse a task's IP and port from a URL; None for a name or a hold address."""
     try:
         url = URL(text)
         address = ip_address(url.host or "")
@@ -148,7 +148,7 @@ def _task_at(text: str) -> tuple[str, int] | None:
 
 
 def _is_closed(client: socket.socket) -> bool:
-    """Whether Traefik has given up on the request, which then must not reach a task."""
+    """Whether Traefik closed the connection, so its request must be dropped."""
     poll = select.poll()
     poll.register(client, select.POLLRDHUP)
     return bool(poll.poll(0))

@@ -1,8 +1,8 @@
 """Drops clients of Traefik that have stopped in the middle of a request.
 
-Traefik's only timeout covers reading the whole request, so it also aborts slow uploads. It is
-therefore set to hours, and the agent resets idle connections that no task can be serving.
-Traefik does not map task connections to clients, so in doubt the client is kept.
+Traefik's only timeout covers reading the whole request, so it also aborts slow uploads. Shoal
+sets it to hours, and instead resets idle client connections that cannot be waiting for a task.
+Connections that might be waiting are kept.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ _POLL_SECONDS = 15.0
 def stalled_clients(
     connections: Sequence[Connection], multiplexed: Collection[tuple[str, int]]
 ) -> list[Connection]:
-    """Return the clients to drop. `multiplexed` tasks may be serving any client."""
+    """Return the stalled client connections. `multiplexed` lists HTTP/2 tasks."""
     to_tasks = [connection for connection in connections if not connection.is_inbound]
     if any((str(task.peer), task.peer_port) in multiplexed for task in to_tasks):
         longest_wait = float("inf")
@@ -58,7 +58,7 @@ def multiplexed_servers(routing: Routing) -> set[tuple[str, int]]:
 
 
 async def drop_stalled_clients(traefik: Callable[[], tuple[int, Routing] | None]) -> None:
-    """Poll until cancelled. `traefik` returns pid and routes, or None to skip."""
+    """Keep dropping stalled clients. `traefik` returns (pid, routes), or None."""
     last_error = ""
     while True:
         await asyncio.sleep(_POLL_SECONDS)

@@ -53,7 +53,7 @@ _NOT_PLAIN = re.compile(r"[^ -~]|\{(?=\{)")
 
 
 class Configuration(msgspec.Struct, frozen=True):
-    """Traefik's dynamic configuration; once loaded, the local entry point serves `probe`."""
+    """Traefik's dynamic config file, and a `probe` path that responds once it is loaded."""
 
     content: bytes
     probe: str
@@ -112,7 +112,7 @@ def configuration_of(
 
 
 def _own_tls_transports(services: Options) -> Options:
-    """Return transports to tasks that serve their own, unverified certificate.
+    """Return Traefik transports that skip verification of tasks' own certificates.
 
     The tasks' IP addresses come from the managers, as for plain HTTP.
     """
@@ -130,7 +130,7 @@ def _own_tls_transports(services: Options) -> Options:
 
 
 def hold_addresses(backends: Iterable[str]) -> dict[str, str]:
-    """Return each backend's loopback address, stable across agent restarts.
+    """Map each backend to a stable loopback address for holding its requests.
 
     Backends whose addresses collide get none: a request must never reach another backend.
     """

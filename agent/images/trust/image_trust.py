@@ -50,7 +50,7 @@ class ImageTrust:
     async def check(self, text: str) -> None:
         """Check a local image before it is used by this name or id.
 
-        An image that is used by its id is accepted if one of its names is.
+        An image given by id passes if any of its names passes.
 
         Raises:
             PermissionDenied: names the rule that rejects it, and a rule that would accept it.
@@ -65,7 +65,7 @@ class ImageTrust:
         await asyncio.to_thread(self._check, record, names, text)
 
     async def check_mounted(self, text: str) -> None:
-        """As `check`, for an image that is only mounted.
+        """Like `check`, but for an image that is mounted rather than run.
 
         Uploaded project files have no signatures, like configs and bind mounts. Only a rule for
         their own name rejects them.
@@ -78,7 +78,7 @@ class ImageTrust:
         await self.check(text)
 
     async def check_before_pull(self, reference: Reference) -> None:
-        """Raise PermissionDenied, like `check`, if no signature could make the image pass."""
+        """Raise PermissionDenied if the policy rejects the image even when signed."""
         rule = await asyncio.to_thread(self._rule, reference, reference.familiar)
         if rule is not None and not needs_signatures(rule):
             self._refuse(rule, reference, Evidence(), reference.familiar)
@@ -90,7 +90,7 @@ class ImageTrust:
         digests: Sequence[str],
         sources: Sequence[AsyncGenerator[Signatures, None]],
     ) -> Evidence:
-        """Check an image that is being pulled, and return its evidence.
+        """Check an image being pulled against the policy; return its signatures.
 
         `digests` are those of its manifest and index. The sources are read in order until the
         signatures suffice. A source that raises `ClusterError` counts as unreadable.
@@ -122,7 +122,7 @@ class ImageTrust:
         return evidence
 
     def keep(self, image_id: str, evidence: Evidence) -> None:
-        """Save the evidence for a local image. Blocking."""
+        """Save a local image's signatures and the digests they cover. Blocking."""
         if not evidence.signatures or evidence == self.evidence_for(image_id):
             return
         file = self._blobs.signatures_path(image_id)
@@ -131,7 +131,7 @@ class ImageTrust:
             file.unlink(missing_ok=True)
 
     def evidence_for(self, image_id: str) -> Evidence:
-        """Return the saved evidence for a local image. Blocking."""
+        """Return a local image's saved signatures and their digests. Blocking."""
         try:
             content = self._blobs.signatures_path(image_id).read_bytes()
             return msgspec.json.decode(content, type=Evidence)

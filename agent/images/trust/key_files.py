@@ -12,7 +12,7 @@ def read_keys(
     data: bytes | None,
     datas: Sequence[bytes] | None = None,
 ) -> dict[str, bytes]:
-    """Return the content of all keys, by their name in error messages.
+    """Read the keys; return their contents, keyed by a name for error messages.
 
     Raises:
         InvalidArgument: a file cannot be read.

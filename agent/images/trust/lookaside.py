@@ -1,4 +1,4 @@
-"""Reads simple signatures from the directory or web server set in `registries.d`.
+"""Fetches OpenPGP image signatures from the lookaside storage set in `registries.d`.
 
 A repository's signatures are at `BASE/PATH@sha256=HEX/signature-1` and so on, without a gap.
 `registries.d` has YAML files with the base for each registry, namespace or repository.
@@ -39,7 +39,7 @@ class _File(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
 async def read_lookaside(
     directory: Path, reference: Reference, digest: str
 ) -> tuple[Signature, ...]:
-    """Return the simple signatures for a digest. `directory` is `registries.d`.
+    """Fetch a digest's OpenPGP signatures. `directory` is `registries.d`.
 
     Raises:
         InvalidArgument: the configuration is wrong.

@@ -1,4 +1,4 @@
-"""Verifies simple signatures with OpenPGP keys, by Debian's `gpgv`.
+"""Verifies OpenPGP ("simple signing") image signatures with `gpgv`.
 
 `gpgv` accepts anything signed by a key in its keyring, and exits with 0 even for an expired
 key. So the keyring has only the policy's keys, and the reported status decides.
@@ -57,7 +57,7 @@ class OpenPgpVerifier:
         self._keyring = b"".join(_binary(name, key) for name, key in contents.items())
 
     def verify(self, signature: Signature) -> Claim:
-        """Verify a signature and return its claim.
+        """Verify a signature; return the image digest and name that it signs.
 
         Raises:
             InvalidArgument: it is not signed by any of the keys, or is no longer valid.

@@ -45,7 +45,7 @@ class Reject(_Requirement, frozen=True, kw_only=True, tag="reject"):
 
 
 class SignedBy(_Requirement, frozen=True, kw_only=True, tag="signedBy"):
-    """Accepts images with a simple signature by one of these OpenPGP keys."""
+    """Requires an OpenPGP ("simple signing") signature by one of the given keys."""
 
     key_type: str
     key_path: str | None = None
@@ -60,13 +60,13 @@ class SignedBy(_Requirement, frozen=True, kw_only=True, tag="signedBy"):
 
 
 class SignedBaseLayer(_Requirement, frozen=True, kw_only=True, tag="signedBaseLayer"):
-    """Part of the format, but no tool implements it."""
+    """A requirement that `policy.json` allows, but that no tool implements."""
 
     base_layer_identity: Identity
 
 
 class SigstoreSigned(_Requirement, frozen=True, kw_only=True, tag="sigstoreSigned"):
-    """Accepts images with a signature of sigstore's `cosign` by one of these public keys."""
+    """Requires a sigstore `cosign` signature by one of the given public keys."""
 
     key_path: str | None = None
     key_paths: tuple[str, ...] | None = None
@@ -96,7 +96,7 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class Rule(msgspec.Struct, frozen=True, kw_only=True):
-    """An image's requirements, all mandatory; `scope` is the key in the file, for messages."""
+    """The requirements an image must all meet; `scope` is their key in the policy file."""
 
     scope: str
     requirements: tuple[Requirement, ...]

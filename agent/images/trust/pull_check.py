@@ -48,18 +48,18 @@ class PullCheck:
             await self._trust.check_before_pull(self._reference)
 
     async def check(self, image_id: str, digests: Sequence[str]) -> Evidence:
-        """Return evidence to store with the image, or raise PermissionDenied with a reason."""
+        """Return the signatures to store with the image, or raise PermissionDenied."""
         if not self._is_checked:
             return Evidence()
         sources = (self._attachments(digests), self._simple_signatures(digests))
         return await self._trust.check_pull(self._reference, image_id, digests, sources)
 
     async def keep(self, image_id: str, evidence: Evidence) -> None:
-        """Save the evidence of a newly stored image."""
+        """Save the signatures of a newly stored image."""
         await asyncio.to_thread(self._trust.keep, image_id, evidence)
 
     async def _attachments(self, digests: Sequence[str]) -> AsyncGenerator[Signatures, None]:
-        """Yield the signatures of `cosign`, and those that other hosts have kept."""
+        """Yield the image's `cosign` signatures, and those stored on other hosts."""
         try:
             for digest in digests:
                 yield await read_tagged(self._repository, digest)

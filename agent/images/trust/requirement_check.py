@@ -29,7 +29,7 @@ def needs_signatures(rule: Rule) -> bool:
 def find_objection(rule: Rule, image: Reference | None, evidence: Evidence) -> str:
     """Return why an image does not meet a requirement, or "" if it meets all.
 
-    `image` is the name that it is used by; None if it has none.
+    `image` is the name the image was requested by; None if it has no name.
     """
     objections = (_objection(item, image, evidence) for item in rule.requirements)
     return next(filter(None, objections), "")

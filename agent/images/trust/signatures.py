@@ -26,7 +26,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):
-    """A verified signature's claim that a digest may have a name. Bundles have no name."""
+    """The image digest and name that a verified signature signs. Bundles have no name."""
 
     digest: str
     name: str | None
@@ -36,9 +36,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """An image's signatures and the digests that they may cover.
 
     Attributes:
-        digests: of its manifest and of indexes that contain it. The writer has verified that
-            these documents refer to the image.
-        signatures: for any of them.
+        digests: of the image's manifest and indexes, already verified to refer to the image.
+        signatures: signatures of any of these digests.
     """
 
     digests: tuple[str, ...] = ()
