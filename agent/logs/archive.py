@@ -67,7 +67,7 @@ class LogArchive:
             _log.warning("failed to archive a task's log", task=task, reason=str(error))
 
     async def run(self) -> None:
-        """Apply the limits periodically until cancelled: no event signals a full disk."""
+        """Trim the archive periodically until cancelled, to notice a full disk."""
         while True:
             if self.may_have(()):
                 await asyncio.to_thread(self.trim)
@@ -101,7 +101,7 @@ class LogArchive:
         )
 
     def _counts(self) -> Counter[str]:
-        """Return the log count per service, recounting at first use or after erasure."""
+        """Return the log count per service; recount if the directory was deleted."""
         if self._logs_of is None or not self.directory.exists():
             counts, self.size = Counter[str](), 0
             for log in archived_logs(self.directory):
@@ -143,7 +143,7 @@ class LogArchive:
 
 
 def _size_on_disk(files: list[Path]) -> int:
-    """Return the size of files and their directory in whole blocks: tiny logs add up too."""
+    """Return the disk usage of files and their directory, in whole blocks."""
     return _BLOCK_BYTES * (1 + sum(-(-path.stat().st_size // _BLOCK_BYTES) for path in files))
 
 

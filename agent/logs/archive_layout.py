@@ -15,7 +15,7 @@ _NAME = re.compile(r"(\d+)-(\d+)-(\d+)-(.+)")
 
 
 class ArchivedLog(msgspec.Struct, frozen=True, gc=False):
-    """One task's archived log; its lines are between the two Unix times."""
+    """One task's archived log, spanning the Unix times `created_at` to `kept_at`."""
 
     created_at: int
     kept_at: int
@@ -37,7 +37,7 @@ def archived_logs(archive: Path) -> Iterator[ArchivedLog]:
 
 
 def hours(archive: Path) -> list[Path]:
-    """Return the directories of all hours, oldest first."""
+    """Return the archive's hourly directories, oldest first."""
     return [archive / name for name in sorted(filter(str.isdecimal, _names(archive)), key=int)]
 
 

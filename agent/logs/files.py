@@ -163,7 +163,7 @@ def _open_all(directory: Path) -> list[File]:
 
 
 def _open_next_after(directory: Path, known: File | None) -> File | None:
-    """Open the file after `known`, or the oldest one left if that was deleted."""
+    """Open the file after `known`, or the oldest file if `known` was deleted."""
     files = _open_all(directory)
     try:
         index = next((n for n, file in enumerate(files) if known and is_same(file, known)), -1)
@@ -188,7 +188,7 @@ def _opened_files(paths: Iterable[Path]) -> Iterator[list[File]]:
 
 
 def _without_duplicates(files: Iterable[File]) -> Iterator[File]:
-    """Skip a file that is listed twice: compressed, and its original not deleted yet."""
+    """Skip a file's second copy, which exists while the file is being compressed."""
     before: File | None = None
     for file in files:
         if before is None or not is_same(before, file):

@@ -52,7 +52,7 @@ class LogLine(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def instant(self) -> datetime:
-        """The time with microseconds."""
+        """The line's time as a datetime, to the microsecond."""
         return instant(self.time)
 
 

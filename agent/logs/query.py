@@ -54,7 +54,7 @@ class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Span(msgspec.Struct, frozen=True):
-    """The part of a log to read, with the lines that started before it."""
+    """A byte range of a log, with an assembler holding the lines unfinished at its start."""
 
     start: int
     end: int
@@ -113,7 +113,7 @@ def next_record(log: OpenLog, offset: int, end: int) -> tuple[int, str]:
 def _count_back(
     log: OpenLog, start: int, end: int, count: int, streams: Collection[str]
 ) -> Generator[None, None, int]:
-    """Count lines back from the end; return the start of the record that ends the last one."""
+    """Return the offset where the last `count` lines start; yield between blocks."""
     kinds = {_FULL[stream] for stream in streams}
     offset, rest = end, b""
     while offset > start:

@@ -128,7 +128,7 @@ class _LogCursor(Generic[T]):
         return True, self._convert(lines) if lines else None
 
     def last_lines(self) -> T | None:
-        """Return the last lines without a newline."""
+        """Return the trailing lines that lack a newline."""
         unfinished = self._span.assembler.unfinished_lines
         lines = [line for line in unfinished if line.time >= self._first]
         return self._convert(lines) if lines and not self.is_past_end else None

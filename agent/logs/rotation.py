@@ -1,8 +1,8 @@
 """Limits the size of a container's log: renames, compresses and deletes its files.
 
 conmon's own size limit would lose lines. So the files are renamed here, and a command on the
-`ctl` fifo makes conmon open a new one. This may split a line between two files. When the first
-is deleted, the file `cut` records that the next one starts mid-line, and that line is skipped.
+`ctl` fifo makes conmon open a new file. This may split a line between two files. When the older
+file is deleted, the file `cut` records that the next starts mid-line, and that line is skipped.
 The engine runs this for each container whose log has a size limit.
 """
 
@@ -101,7 +101,7 @@ class Rotator:
 
 
 def _check_free_space(directory: Path) -> None:
-    """Raise OSError on a full disk. Without a new file, conmon and the container would exit."""
+    """Raise OSError on a full disk, where rotating would make conmon exit."""
     probe = directory / f"{LOG}.room"
     try:
         probe.write_bytes(bytes(_FREE_BYTES))
@@ -129,7 +129,7 @@ def _delete_oldest(path: Path, following: Path) -> None:
 
 
 def _compress(path: Path) -> None:
-    """Replace a file with a compressed copy; one is always complete."""
+    """Replace a file with a compressed copy, safely even across a crash."""
     compressed = path.with_name(path.name + COMPRESSED)
     if path.suffix == COMPRESSED or compressed.exists():
         return

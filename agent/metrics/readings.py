@@ -13,7 +13,7 @@ HOST = ""
 
 
 class HostReading(msgspec.Struct, frozen=True, kw_only=True):
-    """The machine's own counters; all but the first two in bytes."""
+    """The host's own counters; memory, disk and network values are in bytes."""
 
     cpus: int
     cpu_seconds: float
@@ -40,7 +40,7 @@ class ContainerReading(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def memory(self) -> int:
-        """The bytes that `docker stats` shows."""
+        """The memory usage in bytes, as `docker stats` shows it."""
         counters = self.stats.memory_stat
         inactive = counters.get("total_inactive_file", counters.get("inactive_file", 0))
         return max(0, self.stats.memory_usage - inactive)

@@ -45,7 +45,7 @@ _COMPRESSORS: Mapping[str, Callable[[bytes, int], bytes]] = {
 
 
 class ForwardingSource(msgspec.Struct, frozen=True, kw_only=True, dict=True):
-    """The container that wrote the lines, its host, its command and its creation time."""
+    """Metadata sent with forwarded log lines: the container, its host and its command."""
 
     logged: LogSource
     options: Mapping[str, str]

@@ -31,7 +31,7 @@ SAVE_SECONDS = 1.0
 
 
 class Position(msgspec.Struct, kw_only=True):
-    """The time of the last line that was sent, and how many sent lines started at that time."""
+    """The forwarding position: the last sent line's time, and the lines sent with it."""
 
     time: str = ""
     lines: int = 0
@@ -56,7 +56,7 @@ class Position(msgspec.Struct, kw_only=True):
 
 
 class SavedPosition:
-    """The position in the log of the container with this directory. Close it after use.
+    """Loads and saves how far a container's log has been forwarded. Close it after use.
 
     Attributes:
         query: reads the log from about that position; `was_sent` skips lines already sent.

@@ -26,7 +26,7 @@ _GLOG: dict[str, Level] = {"I": "info", "W": "warn", "E": "error", "F": "fatal"}
 _LOGFMT_START = re.compile(r"\s*[\w.]+=")
 _LOGFMT_LEVEL = re.compile(r'(?:^|\s)(?:level|lvl)="?([A-Za-z]+)')
 _HEAD_CHARACTERS = 120
-"""The level precedes the message, after at most a time, a process and a logger name."""
+"""How much of a plain text line is searched for its level, which precedes the message."""
 _LINE_START = re.compile(
     r"(?P<glog>[IWEF])\d{4} \d\d:"
     r"|(?P<exception>Traceback \(most recent|Exception in thread |Unhandled exception"

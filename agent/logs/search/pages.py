@@ -30,7 +30,7 @@ _FOLLOWED_BLOCKS = 64  # per log and round
 
 Select = Callable[[str, Iterable[LogLine]], list[LogEntry]]
 _Step = tuple[str, LogEntry | None]
-"""A selected line, or only the time that the search has reached in a log."""
+"""A time and a matching line; no line if the step only reports the search's progress."""
 
 
 class HostLogs:
