@@ -16,7 +16,7 @@ _FRESH_SECONDS = 1.0
 
 
 class RecentActivity:
-    """Takes a reading every few seconds, and more often while a manager polls.
+    """Samples CPU usage and route errors periodically, more often while a manager polls.
 
     Attributes:
         cpu_percent: of all cores, between the last two readings; None before the second.

@@ -16,7 +16,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Counters(Protocol):
-    """Implemented by `agent.metrics.meter.Meter`."""
+    """A source of resource usage counters, such as `agent.metrics.meter.Meter`."""
 
     async def read(self) -> Reading: ...
 
@@ -42,7 +42,7 @@ class ChartRecorder:
             await asyncio.sleep(STEP_SECONDS - self._clock.now().timestamp() % STEP_SECONDS)
 
     async def minutes(self, query: ChartQuery) -> Minutes:
-        """Return the recorded minutes, and the current one so far."""
+        """Return usage per minute, including the unfinished current minute."""
         minutes = await asyncio.to_thread(self._file.read, query)
         now = await self.meter.read()
         if self._open is not None:

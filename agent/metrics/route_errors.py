@@ -1,7 +1,8 @@
 """Finds the ingress routes on this node that mostly return server errors. Pure.
 
-Traefik only counts, so the order of requests within an interval is unknown. An interval with
-errors and successes may be the start or the end of an outage; only several show a partial one.
+Traefik reports only totals, so the order of requests between two readings is unknown. One
+interval with both errors and successes may be the start or end of a full outage; detecting a
+partial outage takes several.
 """
 
 from collections import Counter, deque
@@ -23,7 +24,7 @@ RouteKey = tuple[str, str]
 
 
 class _Interval(Struct, frozen=True):
-    """The requests between two readings; `errors` by status."""
+    """A route's request counts between two readings, with errors by HTTP status."""
 
     end: datetime
     errors: Counter[int]
@@ -31,7 +32,7 @@ class _Interval(Struct, frozen=True):
 
 
 class RouteErrors:
-    """The recent intervals of each route that had an error."""
+    """Tracks recent request counts per route, to detect failing routes."""
 
     def __init__(self) -> None:
         self._intervals: dict[RouteKey, deque[_Interval]] = {}
@@ -85,7 +86,7 @@ def _outage(newest_first: Sequence[_Interval]) -> list[_Interval]:
 
 
 def _partial_outage(newest_first: Sequence[_Interval], now: datetime) -> list[_Interval]:
-    """Return the latest intervals, if errors alternate with successes and outnumber them."""
+    """Return the intervals of a partial outage: mostly errors, some successes."""
     found: list[_Interval] = []
     errors = successes = 0
     for interval in newest_first:

@@ -1,4 +1,4 @@
-"""Converts a reading to metric samples. Pure."""
+"""Converts a reading of host and container usage to metric samples. Pure."""
 
 from collections.abc import Iterator
 from typing import get_args

@@ -1,4 +1,4 @@
-"""Allocates addresses on networks that this host manages: local ones and its gateway subnet.
+"""Allocates IP addresses on this host's local networks and its gateway subnet.
 
 Managers allocate the addresses on cluster networks. Nothing is stored on disk: after a restart
 `restore` fills the pools from the containers' records.
@@ -37,7 +37,7 @@ class AddressPools:
 
     @property
     def local(self) -> tuple[LocalNetwork, ...]:
-        """Return the local networks besides `bridge`, in the order of their numbers."""
+        """Return the local networks except `bridge`, sorted by network number."""
         known = (network for network, _ in self._local.values())
         return tuple(sorted(known, key=lambda each: each.number))
 
@@ -69,7 +69,7 @@ class AddressPools:
     def set_gateway_network(
         self, gateway_network: GatewayNetwork | None, endpoints: Iterable[Endpoint]
     ) -> None:
-        """Set the subnet for tasks; FailedPrecondition if any are attached to the old one."""
+        """Set the task subnet; FailedPrecondition if tasks still use the old subnet."""
         self._prefix6 = (
             gateway_network.prefix6 if gateway_network is not None and self._ipv6 else ""
         )
@@ -197,7 +197,7 @@ class AddressPools:
             pool.free(ip_address(address))
 
     def _own_addresses(self, interface: Interface) -> list[tuple[AddressPool, str]]:
-        """Return the interface's addresses that come from our pools, each with its pool."""
+        """Return (pool, IP address) for each address that this host allocated."""
         pool = self._pools.get(interface.network)
         if pool is not None:
             return [(pool, interface.ipv4)]

@@ -1,7 +1,7 @@
 """Tracks containers' networks and addresses. In memory only, with no kernel calls.
 
-After a restart `adopt` restores it from the containers' records. `reconciler` changes the
-kernel accordingly.
+After a restart, `adopt` restores the state from container records. `reconciler` applies it to
+the kernel.
 """
 
 import zlib
@@ -54,11 +54,11 @@ class AttachedEndpoints:
         }
 
     def local_networks(self) -> tuple[LocalNetwork, ...]:
-        """Return the local networks, and cluster networks on a host interface."""
+        """Return the local networks and the macvlan and ipvlan cluster networks."""
         return (*self._pools.local, *self._cluster_networks.macvlan_ipvlan())
 
     def has_unknown_networks(self) -> bool:
-        """Whether containers use networks not assigned since the agent started."""
+        """Whether a container uses a network that the restarted agent doesn't know."""
         local = (network.id for network in self.local_networks())
         return not self.networks() <= {BRIDGE, GWBRIDGE, *local, *self._cluster_networks.vnis()}
 
@@ -190,7 +190,7 @@ class AttachedEndpoints:
 
 
 def _takes_default_route(endpoint: Endpoint, priority: int) -> bool:
-    """Whether another network with this priority gets the default route."""
+    """Whether a newly joined network with this priority takes the default route."""
     gateway = endpoint.default_interface
     return not gateway.gateways or priority > gateway.priority
 

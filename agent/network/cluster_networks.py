@@ -1,4 +1,4 @@
-"""Cluster networks that have a container on this host, and the entries their devices need.
+"""Tracks the cluster networks in use on this host, and their VXLAN entries.
 
 `assign` takes the managers' assignment and returns only the differences, so a change costs the
 same in a small and in a large network. `overlay_plans` returns everything, for the full
@@ -73,7 +73,7 @@ class ActiveClusterNetworks:
         return self._assigned
 
     def assign(self, new: ClusterNetworks) -> tuple[bool, list[EntryChange]]:
-        """Apply an assignment; return whether devices change, and the entry changes.
+        """Apply the managers' assignment; return (devices changed, VXLAN changes).
 
         A network that is no longer assigned is kept unchanged while a container is on it.
         """
@@ -110,14 +110,14 @@ class ActiveClusterNetworks:
         return True
 
     def keep_only(self, networks: Collection[str]) -> bool:
-        """Remove networks without containers; return whether there were any."""
+        """Keep only the given networks active; return whether any were removed."""
         removed = [key for key in self._active if key not in networks]
         for key in removed:
             del self._active[key]
         return bool(removed)
 
     def overlay_plans(self) -> Mapping[NetworkID, Overlay]:
-        """Return the active overlay networks with all their entries."""
+        """Return the active overlay networks with all their VXLAN entries."""
         return {
             key: Overlay(
                 vni=active.network.vni,
@@ -131,7 +131,7 @@ class ActiveClusterNetworks:
         }
 
     def set_tunnel_addresses(self, destinations: Mapping[NodeID, str]) -> bool:
-        """Set the peers' addresses in the tunnel; return whether active networks change."""
+        """Set peers' WireGuard addresses; return whether this affects any network."""
         changed = destinations != self._tunnel_addresses
         self._tunnel_addresses = destinations
         return changed and bool(self.encrypted())
@@ -153,7 +153,7 @@ class ActiveClusterNetworks:
         }
 
     def macvlan_ipvlan(self) -> tuple[LocalNetwork, ...]:
-        """Return the active networks whose containers are on a parent link of the host."""
+        """Return the active macvlan and ipvlan networks."""
         return tuple(
             active.macvlan_ipvlan for active in self._active.values() if active.macvlan_ipvlan
         )
@@ -216,7 +216,7 @@ class ActiveClusterNetworks:
     def _entries(
         self, active: _ActiveNetwork, endpoints: Collection[NetworkEndpoint]
     ) -> VxlanEntries:
-        """Return entries for endpoints; if encrypted, only for hosts with a tunnel address."""
+        """Return endpoints' VXLAN entries; encrypted networks need a tunnel address."""
         # versions before 0.3 let hosts join with an IPv6 data path, which VXLAN cannot reach
         forwarding = {
             endpoint.mac: endpoint.underlay

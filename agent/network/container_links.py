@@ -45,7 +45,7 @@ class ContainerLinks:
         facts: HostFacts,
         links: Mapping[str, rt.Link],
     ) -> None:
-        """Create the interfaces in a namespace, given as a channel and a descriptor.
+        """Create interfaces in a namespace, given as (netlink channel, descriptor).
 
         Raises:
             FailedPrecondition: a network's device is broken, or its MTU is too small for IPv6.

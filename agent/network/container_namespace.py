@@ -28,13 +28,13 @@ _IPV6 = _SYS / "net/ipv6/conf"
 
 
 class ContainerNamespaces:
-    """The namespaces of containers that no runtime has joined yet."""
+    """Holds new network namespaces open until the container runtime joins them."""
 
     def __init__(self) -> None:
         self._held: dict[str, int] = {}
 
     def create(self, container: str) -> Channel:
-        """Create a container's namespace with loopback up; return a channel into it."""
+        """Create a network namespace with loopback up; return its netlink channel."""
         with new_namespace() as descriptor:
             self._held[container] = descriptor
             container_channel = Channel()
@@ -211,7 +211,7 @@ def _set_sysctls(netns: int, interface: Interface) -> None:
 
 @contextlib.contextmanager
 def open_namespace(path: str) -> Iterator[tuple[Channel, int]]:
-    """Open a namespace; yields a channel into it and its descriptor."""
+    """Open a network namespace; yield its netlink channel and file descriptor."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         with in_namespace(descriptor):

@@ -23,7 +23,7 @@ _FILE = "bridge-subnet"
 
 
 def load_or_choose(state: Path, prefix: str, *, fresh: bool) -> str:
-    """Return the subnet of `bridge`; a host that is not `fresh` gets the default one."""
+    """Load or choose the subnet of `bridge`; only `fresh` hosts check for overlap."""
     file = state / _FILE
     with contextlib.suppress(FileNotFoundError):
         return file.read_text().strip()

@@ -46,7 +46,7 @@ class PortBinding(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def families(self) -> tuple[int, ...]:
-        """Return the IP versions that it is published for: 4, 6 or both."""
+        """Return the IP versions that the port is published on: 4, 6 or both."""
         if self.host_ip == ANY_ADDRESS:
             return (4, 6)
         return (6,) if ":" in self.host_ip else (4,)
@@ -57,8 +57,8 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         network: `bridge`, `mesh` (the gateway network), or a network's id.
-        addresses: with prefix length, as a manager allocated them; on local networks, those
-            that the user requested.
+        addresses: IP addresses with prefix length, allocated by a manager or, on local
+            networks, requested by the user.
         mac: "" derives it from the first address.
         aliases: other names of the container on this network.
         link_local: additional addresses with prefix length; not checked for uniqueness.
@@ -66,9 +66,9 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
         prefix: replaces `eth` in that name.
         priority: the network with the highest one gets the default route; on a tie, the first.
         sysctls: settings of the interface, such as `net.ipv4.conf.IFNAME.forwarding=1`.
-        service: for a task's gateway network, which is left out if all other networks are
-            internal and this service publishes no port. "": it is always joined.
-        preferred: on the host's own networks, addresses to use again if they are free.
+        service: the task's service, to skip the gateway network if it publishes no port and all
+            other networks are internal. "": never skip.
+        preferred: previous IP addresses to reuse if free; local networks only.
         ipv6: False if the container has disabled IPv6; this host then assigns no IPv6 address.
     """
 
@@ -96,8 +96,8 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
         link_local: further addresses, which are valid on this network only.
         gateways: of the default routes, at most one of each family. Only one interface of a
             container has any.
-        priority: for getting the default route.
-        sysctls: as requested.
+        priority: the interface with the highest gets the default route.
+        sysctls: kernel settings of the interface.
         beside: other subnets of the network, whose containers are on the same link.
     """
 
@@ -147,7 +147,7 @@ NO_INTERFACE = Interface(network="none", name="")
 
 
 class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
-    """How a container is attached to networks. The caller stores it, for `adopt`.
+    """A container's network attachments. The caller stores this for `adopt` after a restart.
 
     Attributes:
         interfaces: in the order of their names; empty if the container has only loopback.
@@ -183,7 +183,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def own_addresses(self) -> tuple[str, ...]:
-        """Return the hostname's IP addresses; the gateway network's only as a last resort."""
+        """Return the IPs for the container's hostname, preferring non-gateway networks."""
         others = [interface for interface in self.interfaces if interface.network != GWBRIDGE]
         found = (a for i in others or self.interfaces for a in (i.ipv4, i.ipv6))
         return tuple(address for address in found if address)
@@ -196,7 +196,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
-    """Another host of the cluster: the subnet of its tasks, and the address to send packets to.
+    """Another node: its task subnet and its underlay IP address.
 
     `tunnel`: its WireGuard keys, oldest first; empty while it has no encrypted network.
     """

@@ -1,9 +1,9 @@
 """Answers a container's DNS query from the names on its networks. Pure.
 
-A zone has the names of one network; `zones` builds it once for all containers. The networks are
-searched in the container's order. The first one that has an address for the name answers,
-whatever its family; answers of two networks are never mixed (as with Docker). `name` and
-`name.network` are the same.
+A zone holds one network's names; `zones` builds it once for all containers. Zones are searched
+in the container's network order, and the first with an IPv4 or IPv6 address for the name
+answers. As in Docker, results of two networks are never mixed. `name` and `name.network` are
+equivalent.
 
 A known name is never forwarded: without a record of the requested type, the answer is empty. A
 name with a search domain, such as `db.example.com`, is not answered locally: it may exist
@@ -42,7 +42,7 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
     ordered: bool = False
 
     def matching_names(self, name: str) -> Iterator[str]:
-        """Yield the forms in which this zone may have the name."""
+        """Yield the name, and also the name without its `.network` suffix, if any."""
         yield name
         if name.endswith(self.network) and name[-len(self.network) - 1 :].startswith("."):
             yield name[: -len(self.network) - 1]

@@ -52,14 +52,14 @@ _ChangedVips = Mapping[str, Mapping[str, Backends | None]]
 
 
 class DescriptorKeeper(Protocol):
-    """Keeps descriptors open while the agent restarts, as `supervisor_client` does."""
+    """Keeps file descriptors open across agent restarts; see `supervisor_client`."""
 
     async def keep_descriptor(self, name: str, descriptor: int) -> None:
-        """Keep a copy under a name."""
+        """Store a duplicate of the file descriptor under a name."""
         ...
 
     async def drop_descriptor(self, name: str) -> None:
-        """Close the copy. Idempotent."""
+        """Close the stored file descriptor. Idempotent."""
         ...
 
 
@@ -85,9 +85,9 @@ class _Container:
     Attributes:
         app: the app whose names it resolves first.
         addresses: its IPv4 addresses, which identify the task in views.
-        overrides: virtual IPs whose backends in its rules differ from those of the views.
+        overrides: virtual IPs with backends specific to this container.
         sockets: of its DNS server; None while they cannot be opened.
-        rules_applied: its virtual IPs are those of its networks.
+        rules_applied: its nftables rules are up to date.
         rules_changed: another program changed its rules since the last check.
         served: the DNS server uses its sockets.
     """
@@ -128,7 +128,7 @@ class _Container:
 
 
 class ContainerDns:
-    """DNS and virtual IPs of all containers on networks with names.
+    """Provides DNS and virtual IPs to all containers on networks with service discovery.
 
     Args:
         keeper: keeps the sockets open while the agent is down.
@@ -161,7 +161,7 @@ class ContainerDns:
         self._views: dict[str, NetworkView] = {}
 
     async def set_views(self, source: str, views: Mapping[str, NetworkView]) -> list[str]:
-        """Replace all networks of a source; returns when every container uses them.
+        """Replace the cluster's or host's networks, and apply them to all containers.
 
         Returns an error message for each container that failed; those are retried.
         """
@@ -232,7 +232,7 @@ class ContainerDns:
             await self._apply_or_raise(changed)
 
     async def run_inside(self, container: str, work: Callable[[], None]) -> None:
-        """Call a function in the namespace of a container, unless it is closed."""
+        """Call a function in a container's network namespace, if its DNS is set up."""
         async with self._lock:
             if (opened := self._containers.get(container)) is not None:
                 await self._call(run_beside, opened.events.fileno(), work)
@@ -264,7 +264,7 @@ class ContainerDns:
                     await self._check_containers()
 
     async def stop(self) -> None:
-        """Close local resources; rules and the keeper's sockets remain. Idempotent."""
+        """Shut down, leaving nftables rules and stored sockets in place. Idempotent."""
         async with self._lock:
             for container in self._containers.values():
                 self._server.remove(container.name)
@@ -299,7 +299,7 @@ class ContainerDns:
     def _mark_rules_changed(
         self, loop: asyncio.AbstractEventLoop, container: _Container
     ) -> None:
-        """Mark the container, and ignore more events until the next check handles them all."""
+        """Flag the container's rules for repair; ignore events until the next check."""
         loop.remove_reader(container.events.fileno())
         container.rules_changed = True
         self._retry_needed.set()

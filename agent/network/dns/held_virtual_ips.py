@@ -22,7 +22,7 @@ class HeldVirtualIps:
     """Tracks how long each service has been without a task.
 
     Attributes:
-        next_end: when the first hold in the last views expires; None if there is none.
+        next_end: when the next active hold expires; None if there is none.
     """
 
     def __init__(self) -> None:
@@ -32,7 +32,7 @@ class HeldVirtualIps:
     def added_to(
         self, views: Mapping[str, NetworkView], networks: ClusterNetworks, now: float
     ) -> Mapping[str, NetworkView]:
-        """Return the views with the holds that are active at this time."""
+        """Return the network views with the currently active holds added."""
         waiting = {key for key, service in networks.services.items() if service.holding}
         for endpoint in networks.endpoints.values() if waiting else ():
             if endpoint.serving:

@@ -263,7 +263,7 @@ def is_truncated(response: bytes) -> bool:
 
 
 def truncated(response: bytes, query: Query) -> bytes:
-    """Return another server's answer without its records, marked as truncated, to fit UDP."""
+    """Strip an upstream response's records and set the TC flag, to fit in UDP."""
     flags = int.from_bytes(response[2:4]) | _TRUNCATED
     ending = _OPT_RECORD if query.size else b""
     head = _HEADER.pack(0, flags, 1, 0, 0, bool(ending))
