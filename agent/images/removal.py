@@ -36,12 +36,12 @@ def decide_removal(
     force: bool,
     has_children: bool = False,
 ) -> Removal:
-    """Decide what a removal by name (`named`) or by id removes.
+    """Decide the effect of `docker rmi`, by name (`named`) or by image id.
 
-    A parent image loses its name, but is kept as long as its children are.
+    An image with children is untagged but not deleted.
 
     Raises:
-        Conflict: it must not be removed, or only with `force`.
+        Conflict: the image cannot be removed, or only with `force`.
     """
     if named is not None:
         found = _by_name(record, named, users, force=force)
@@ -90,7 +90,7 @@ def _used_by(kind: str, user: ImageUser) -> str:
 
 
 def _is_in_one_repository(record: ImageRecord) -> bool:
-    """Whether all names are of one repository, with one tag at most."""
+    """Whether all of the image's names are in one repository, with at most one tag."""
     names = {parse_reference(name).name for name in (*record.tags, *record.digests)}
     return len(names) == 1 and len(record.tags) <= 1
 

@@ -1,7 +1,7 @@
 """Looks up an image by a user-supplied name, checking its repository. Pure.
 
-The store finds `NAME@DIGEST` by the digest alone. Services need that: the copy of a built image
-on another node has no name, or only one that another service gave it.
+The store looks up `NAME@DIGEST` by the digest alone. Services need that, because a built image
+copied to another node has no name there, or only the name from another service.
 """
 
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from shoal.model.formats.image_reference import parse_reference
 
 
 def find_in_repository(find: Callable[[str], Image], text: str) -> Image:
-    """Return the image that `find` finds, unless all its names are of other repositories.
+    """Look up an image; `NAME@DIGEST` must match a repository of a named image.
 
     Raises:
         NotFound: this host has no such image in the repository of `NAME@DIGEST`.

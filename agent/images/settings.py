@@ -13,8 +13,7 @@ class ImageSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Limits and defaults of an image store.
 
     Attributes:
-        platform: of the images to use if a request names none, `os/arch[/variant]`; empty: this
-            machine's.
+        platform: the default image platform, `os/arch[/variant]`; empty: this machine's.
         registries: how this host reaches registries.
         policy: the file of the trust policy; empty: `DEFAULT_POLICY` if it exists.
         retry_seconds: pause before a failed layer is requested again.

@@ -1,8 +1,8 @@
 """Shares this host's in-progress pulls with other hosts that need the same image.
 
-Documents are available as soon as they are fetched. A layer is read from its download file
-while it grows. Readers must verify all digests, because a download is verified only when it
-completes.
+Manifests and configs are available as soon as they are fetched. Layers are streamed while they
+are still downloading. Readers must verify all digests, because a download is verified only when
+it completes.
 """
 
 import asyncio
@@ -17,12 +17,12 @@ import msgspec
 from shoal.model.errors import NotFound, Unavailable
 
 BEGIN_SECONDS = 10.0
-"""How long other hosts wait for an announced pull to start and fetch its documents."""
+"""How long other hosts wait for an announced pull to start and fetch its manifests."""
 _CHUNK = 1 << 20
 
 
 class PartialImage(msgspec.Struct, frozen=True, kw_only=True):
-    """An image that is being pulled: its documents, and the sizes of its layers, by digest."""
+    """An image being pulled: its manifests and config, and its layer sizes, by digest."""
 
     documents: Mapping[str, bytes]
     layers: Mapping[str, int]
@@ -30,7 +30,7 @@ class PartialImage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GrowingFile:
-    """A download's file. `changed` is set and replaced when it grows or the download ends."""
+    """A file that can be read while it is still being downloaded."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -104,14 +104,14 @@ class PullsUnderWay:
             self._wake()
 
     def found(self, digest: str | None, image: PartialImage) -> None:
-        """Record an image's documents and layers."""
+        """Publish the manifests, config and layer sizes of an image being pulled."""
         if digest is not None and digest in self._pulls:
             self._images[digest] = image
             self._wake()
 
     @contextmanager
     def downloading(self, digest: str, path: Path) -> Iterator[GrowingFile]:
-        """Share the file of a layer, which grows until the block ends."""
+        """Let other hosts read a layer's file while the block downloads it."""
         file = self._files[digest] = GrowingFile(path)
         self._wake()
         try:
@@ -121,7 +121,7 @@ class PullsUnderWay:
             file.has_changed()
 
     def contains(self, images: Iterable[str], digest: str) -> bool:
-        """Whether a document or layer belongs to one of these images."""
+        """Whether a digest is a manifest, config or layer of any of the given pulls."""
         parts = (self._images.get(image) for image in images)
         return any(
             p is not None and (digest in p.documents or digest in p.layers) for p in parts
@@ -133,10 +133,10 @@ class PullsUnderWay:
         return min(times, default=None)
 
     async def wait_for(self, image: str) -> None:
-        """Return when the documents of an image are known or its pull has ended.
+        """Wait until a pull has fetched the image's manifests, or has ended.
 
         Raises:
-            NotFound: this host is not pulling it, or the wait timed out.
+            NotFound: this host is not pulling the image, or the wait timed out.
         """
         try:
             async with asyncio.timeout(BEGIN_SECONDS):

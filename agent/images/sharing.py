@@ -15,7 +15,7 @@ def offered_digest(images: ImageStore, name: str) -> str:
     """Return the digest by which other nodes can read an image from this host.
 
     Raises:
-        NotFound: this host does not have it, or the name must be resolved by a registry.
+        NotFound: this host lacks the image, or the name must be resolved by a registry.
     """
     reference = parse_reference(name).tagged()
     image = images.find(name)
@@ -30,7 +30,7 @@ def offered_digest(images: ImageStore, name: str) -> str:
 
 
 async def is_part_of(images: ImageStore, manifests: Collection[str], digest: str) -> bool:
-    """Whether a document or layer belongs to one of these images, stored or being pulled."""
+    """Whether a blob belongs to any of the given images, stored or being pulled."""
     if digest in manifests or images.puller.under_way.contains(manifests, digest):
         return True
     for manifest in manifests:
@@ -42,7 +42,7 @@ async def is_part_of(images: ImageStore, manifests: Collection[str], digest: str
 
 
 def _blobs_of(images: ImageStore, digest: str, image: Image) -> set[str]:
-    """Return a manifest with its blobs; for an index, also the image's manifest in it."""
+    """Return the digests of a manifest and its blobs, following an index to `image`."""
     parsed = documents.parse_manifest(images.blob_path(digest).read_bytes())
     if not isinstance(parsed, documents.Index):
         return {digest, parsed.config.digest, *(layer.digest for layer in parsed.layers)}
@@ -59,7 +59,7 @@ def required_digest(name: str) -> str:
 
 
 def origin_of(image: Image, reference: Reference) -> Origin:
-    """Return how this host got the image by this name."""
+    """Return the origin of one of an image's names, such as a registry or this host."""
     if reference.digest is None:
         return image.origins.get(reference.full, Origin.LOCAL)  # the name may be an id
     if f"{reference.familiar_name}@{reference.digest}" in image.repo_digests:
@@ -68,7 +68,7 @@ def origin_of(image: Image, reference: Reference) -> Origin:
 
 
 async def describe_in_cluster(images: ImageStore, name: str) -> RemoteDescriptor | None:
-    """Describe an image as a registry would; None if a registry must resolve it.
+    """Resolve a name among the cluster's own images; None if a registry must do it.
 
     A local tag takes precedence, then the newest on other manager nodes.
     """

@@ -1,4 +1,4 @@
-"""Exports one image in a given format, as files or an archive, with tags the store may lack."""
+"""Exports one image as blob files or an archive, in a given format and with any tags."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -26,7 +26,7 @@ class PackedImage(msgspec.Struct, frozen=True):
 
 
 class SingleImageArchive(msgspec.Struct, frozen=True):
-    """The archive, in chunks, and the image's manifest in it."""
+    """An exported image: the archive's chunks and the descriptor of its manifest."""
 
     chunks: ImageArchive
     manifest: Descriptor

@@ -168,7 +168,7 @@ class ImageStore:
     # -- names -------------------------------------------------------------------------------
 
     async def tag(self, source: str, target: str, origin: Origin = Origin.LOCAL) -> None:
-        """Give an image another name. An image that had the name loses it."""
+        """Tag an image, moving the tag from any image that had it."""
         reference = new_tag(target)
         async with self._lock:
             record, _ = self._catalog.find(source)
@@ -177,7 +177,7 @@ class ImageStore:
             await self._write_catalog(self._catalog.with_record(record))
 
     async def keep_stages(self, image_id: str, stages: Iterable[str]) -> None:
-        """Keep the images of build stages as long as the image built from them."""
+        """Keep the images of build stages until the final image is removed."""
         async with self._lock:
             catalog = self._catalog.with_stages(image_id, stages)
             if catalog is not self._catalog:
@@ -186,7 +186,7 @@ class ImageStore:
     async def remove(
         self, text: str, *, force: bool = False, prune_parents: bool = True
     ) -> tuple[tuple[str, str], ...]:
-        """Remove a name, and with the last name the image.
+        """Untag an image, and delete it if that was its last name.
 
         Returns pairs of `Untagged` or `Deleted` and the name or digest. If force removes the
         image of a stopped container, it is only hidden until the container is removed.
@@ -234,7 +234,7 @@ class ImageStore:
         self._in_use.acquire(image_id, owner, running)
 
     async def release(self, owner: str) -> None:
-        """End a container's use of its image, and delete the image if it was only hidden."""
+        """Unpin a container's image, and delete the image if it was force-removed."""
         image_id = self._in_use.release(owner)
         async with self._lock:
             record = self._catalog.records.get(image_id)
@@ -242,7 +242,7 @@ class ImageStore:
                 await self._delete(record)
 
     async def delete_hidden(self) -> None:
-        """Delete hidden images without containers. Call it at start, after all `acquire`."""
+        """Delete unused force-removed images. Call at startup, after all `acquire` calls."""
         async with self._lock:
             for record in tuple(self._catalog.records.values()):
                 if record.doomed and not self._in_use.users_of(record.id):
@@ -268,7 +268,7 @@ class ImageStore:
     ) -> tuple[LoadResult, ...]:
         """Add the images of an archive; with `only`, those for this platform.
 
-        If one of them is invalid, those before it are kept.
+        If an image is invalid, the images loaded before it are kept.
         """
         results: builtins.list[LoadResult] = []
         parents: dict[str, str] = {}
@@ -289,7 +289,7 @@ class ImageStore:
         return tuple(results)
 
     async def _set_parents(self, parents: Mapping[str, str]) -> None:
-        """Set the parents from an archive, if they exist here and are plausible."""
+        """Record the parent links from a loaded archive, skipping missing or invalid ones."""
         async with self._lock:
             catalog = with_parents(self._catalog, self._images, parents)
             if catalog is not self._catalog:
@@ -332,7 +332,7 @@ class ImageStore:
     async def add(
         self, incoming: IncomingImage, on_unpacked: OnLayer = lambda *_: None
     ) -> Image:
-        """Add an image: first its blobs, then the unpacked layers, at last the record."""
+        """Add an image: store its blobs, unpack its layers, then write its catalog record."""
         document = documents.parse_config(incoming.config)
         diff_ids = documents.check_layers(document, len(incoming.manifest.layers))
         blobs = {layer.digest for layer in incoming.manifest.layers}
@@ -356,7 +356,7 @@ class ImageStore:
         await DecompressingWriter.write_archive(file, archive, self._settings.archive_bytes)
 
     async def _write_catalog(self, catalog: Catalog, *, frees: bool = False) -> None:
-        """Write the catalog, then use it. The caller holds the lock."""
+        """Save a new catalog to disk and make it current. The caller holds the lock."""
         catalog = await self.names.checked(catalog)
         images = await asyncio.to_thread(self._make_images, catalog)
 

@@ -50,7 +50,7 @@ _HEADERS = {"User-Agent": f"shoal/{__version__}", "Accept-Encoding": "identity"}
 T = TypeVar("T")
 
 OnWait = Callable[[float], None]
-"""Called with the number of seconds before waiting for a rate limit."""
+"""Called with the delay in seconds just before waiting out a rate limit."""
 
 FindAuth = Callable[[], Awaitable[RegistryAuth | None]]
 
@@ -61,7 +61,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         path: relative to the endpoint's URL, or an absolute URL that the registry returned.
         body: returns the body; called again if the request has to be repeated.
-        is_spread: send it round-robin to the endpoints that share the load.
+        is_spread: load-balance this request, round-robin, across the nodes that have the image.
     """
 
     method: str = "GET"
@@ -181,7 +181,7 @@ class Connection:
                     _log.info("mirror refused", url=str(endpoint.url), reason=error.text)
 
     def drop_peers(self) -> bool:
-        """Stop using cluster nodes and fall back to the registry; False if impossible."""
+        """Stop using cluster nodes; False if none are in use or there is no registry."""
         registries = [endpoint for endpoint in self._endpoints if endpoint.peer_tls is None]
         if not registries or registries == self._endpoints:
             return False
@@ -189,7 +189,7 @@ class Connection:
         return True
 
     def _has_fallback(self, endpoint: Endpoint) -> bool:
-        """Whether to try the next endpoint. After HTTPS has worked, plain HTTP is not used."""
+        """Whether to try the next endpoint. Never falls back to HTTP once HTTPS has worked."""
         if endpoint == self._endpoints[-1]:
             return False
         return endpoint.is_mirror or endpoint not in self._answered
@@ -360,7 +360,7 @@ async def _error_of(response: aiohttp.ClientResponse, *, password_sent: bool) ->
 
 
 def _reason(error: Exception) -> str:
-    """Return why a request failed, and the setting that would help."""
+    """Return why a request failed, with a configuration hint for TLS errors."""
     reason = http_client.failure_reason(error)
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         server = URL.build(scheme="https", host=error.host, port=error.port)

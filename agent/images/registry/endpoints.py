@@ -32,10 +32,10 @@ class RegistrySettings(msgspec.Struct, frozen=True, kw_only=True):
     """How this host reaches registries.
 
     Attributes:
-        insecure: `HOST[:PORT]` or networks.
+        insecure: the insecure registries, as `HOST[:PORT]` or CIDR.
         mirrors: URLs of mirrors of Docker Hub.
         certificates: directories with a subdirectory for each registry.
-        lookaside: directory of the files that say where simple signatures are.
+        lookaside: the `registries.d` directory, which configures where signatures are stored.
         credential_helpers: see `shoal.common.outbound.credential_helpers`.
         retry_delays: seconds between retries of requests other than layer transfers.
     """
@@ -52,11 +52,11 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     """One URL of a registry.
 
     Attributes:
-        is_mirror: it never gets the user's credentials, and another endpoint follows it.
-        is_verified: its certificate is checked.
+        is_mirror: mirrors never get the user's credentials, and have a fallback endpoint.
+        is_verified: whether the TLS certificate is verified.
         peer_tls: the cluster's TLS context, if this is a cluster node acting as a mirror.
         holder: for a relaying manager, the address of the node that has the image.
-        takes_turns: it is one of several nodes that share the layer downloads.
+        takes_turns: layer downloads are spread round-robin over the endpoints with this flag.
         ticket: the access ticket for a cluster node, see `shoal.common.pki.image_tickets`.
         renew_ticket: fetches a new ticket when the node rejects it.
     """
@@ -72,16 +72,15 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 
 
 FindLayers = Callable[[Sequence[str], float], Awaitable[Mapping[str, Sequence[Endpoint]]]]
-"""Returns, by digest, the nodes that have these layers or started pulling them before this
-time.
+"""Maps layer digests to the nodes that have them or began pulling them before a given time.
 """
 
 
 class Peers(msgspec.Struct, frozen=True, kw_only=True):
     """The cluster nodes that have an image. They are tried before its registry.
 
-    `made_here`: no registry has the image, so none is queried. `find_layers`: for an image that
-    no node has, but which may share layers with others.
+    `made_here`: the image was built in the cluster, so no registry is queried. `find_layers`:
+    finds nodes with individual layers when no node has the whole image.
     """
 
     endpoints: tuple[Endpoint, ...] = ()
@@ -101,7 +100,7 @@ async def endpoints_of(domain: str, settings: RegistrySettings) -> tuple[Endpoin
 
 
 async def direct_endpoints(host: str, settings: RegistrySettings) -> tuple[Endpoint, ...]:
-    """Return the endpoints of a host itself, without mirrors."""
+    """Return a registry's own endpoints, without mirrors."""
     https, http = URL(f"https://{host}"), URL(f"http://{host}")
     if await _is_insecure(host, settings.insecure):
         return Endpoint(url=https, is_verified=False), Endpoint(url=http, is_verified=False)
@@ -116,12 +115,12 @@ async def _mirror(url: URL, settings: RegistrySettings) -> Endpoint:
 
 
 def _names_of(url: URL) -> list[str]:
-    """Return a server's names in settings: with and without the default port."""
+    """Return the names that settings may use for a server: with and without port."""
     return list(dict.fromkeys((url.host_port_subcomponent or "", url.authority)))
 
 
 async def _is_insecure(host: str, insecure: Sequence[str]) -> bool:
-    """Whether the host, or a network with one of its addresses, is listed as insecure."""
+    """Whether a registry is listed as insecure, by name or by a matching CIDR."""
     if host.lower() in (name.lower() for name in insecure):
         return True
     networks = [

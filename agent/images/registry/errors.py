@@ -25,7 +25,7 @@ _DENIED = "denied: requested access to the resource is denied"
 _USUAL_TEXTS = ("unauthorized: authentication required", "unauthorized: unauthorized")
 _WRONG_LOGIN = "incorrect username or password"
 _REASON_FIELDS = ("details", "error", "error_description", "message", "detail")
-"""The fields for the reason in token services' errors, which are not in the registry format."""
+"""JSON fields in which token services, which have their own formats, give an error's reason."""
 
 
 class RegistryError(Exception):
@@ -36,7 +36,7 @@ class RegistryError(Exception):
         text: code and message as Docker writes them.
         retry_after: seconds that the registry asks to wait.
         is_login_wrong: the registry did not accept user name or password.
-        is_from_token_service: the registry's token service has refused.
+        is_from_token_service: the error came from the registry's token service.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class RegistryError(Exception):
 
     @property
     def has_own_reason(self) -> bool:
-        """Whether it gives a more specific reason than "login required", such as expiry."""
+        """Whether the error is more specific than "login required", e.g. an expired token."""
         if self.code:
             return self.text not in _USUAL_TEXTS
         is_usual = self._token_reason.lower() in ("", "unauthorized", _WRONG_LOGIN)
@@ -154,7 +154,7 @@ def unreachable(domain: str, reason: str) -> Unavailable:
 
 
 def _reason(status: int, body: bytes) -> tuple[str, str]:
-    """Return code and text of the first error in the body, or the start of any other body."""
+    """Return the code and text of a body's first error; for other bodies, an excerpt."""
     try:
         document: Any = msgspec.json.decode(body)
         first = document["errors"][0]
@@ -167,7 +167,7 @@ def _reason(status: int, body: bytes) -> tuple[str, str]:
 
 
 def _token_reason(body: bytes) -> str:
-    """Return the reason in a token service's JSON, or the start of any other body."""
+    """Return the reason from a token service's error; for non-JSON bodies, an excerpt."""
     text = body.decode(errors="replace")
     try:
         document = msgspec.json.decode(text, type=dict[str, Any])

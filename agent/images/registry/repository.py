@@ -103,7 +103,7 @@ class Repository:
         return content
 
     async def find_manifest(self, name: str) -> bytes | None:
-        """As `manifest`; None if there is none."""
+        """Return the manifest or index of a tag or digest; None if it does not exist."""
         try:
             return await self.manifest(name)
         except RegistryError as error:
@@ -112,7 +112,7 @@ class Repository:
             return None
 
     async def referrers(self, digest: str) -> bytes | None:
-        """Return the index of the manifests that refer to this one; None if there is none."""
+        """Return the OCI referrers index of a manifest; None if there is none."""
         request = Request(path=f"{self._path}/referrers/{digest}", headers=_ACCEPT)
         try:
             return (await self._send(request))[1]
@@ -134,9 +134,9 @@ class Repository:
     async def blob(
         self, digest: str, offset: int = 0, urls: Sequence[str] = ()
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Request a blob from an offset on: status 206, or 200 if the registry sends all of it.
+        """Request a blob from `offset`. Status 200 instead of 206 means the whole blob.
 
-        `urls` are other sources of a foreign layer, which its registry may not distribute.
+        `urls` are fallback sources for a foreign layer, which the registry may not store.
         """
         headers = {"Range": f"bytes={offset}-"} if offset else {}
         request = Request(path=f"{self._path}/blobs/{digest}", headers=headers, is_spread=True)
@@ -174,7 +174,8 @@ class Repository:
     async def mount_blob(self, digest: str, source: str) -> bool:
         """Link a blob from another repository of the registry; False if it must be uploaded.
 
-        It uses a separate token, because some token services deny all scopes if they deny one.
+        Uses a separate token, because some token services reject the whole request if one scope
+        is denied.
         """
         query = urlencode({"mount": digest, "from": source})
         request = Request(method="POST", path=f"{self._path}/blobs/uploads/?{query}")

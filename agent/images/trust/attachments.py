@@ -1,9 +1,9 @@
-"""Signatures as artifacts of a repository, as `cosign` stores them.
+"""Reads and encodes signatures stored as OCI artifacts, in `cosign`'s formats.
 
-Version 2 uses the tag `sha256-<hex>.sig`; version 3 creates a bundle that refers to the image.
+cosign 2 uses the tag `sha256-<hex>.sig`; cosign 3 creates a bundle that refers to the image.
 
-A cluster node serves its stored signatures to other nodes under that tag. The layers embed
-their content (`data`), so one request is enough.
+A cluster node serves its stored signatures to other nodes under the `.sig` tag. The layers
+embed their content (`data`), so one request is enough.
 """
 
 import re
@@ -91,7 +91,7 @@ def encode_artifact(signatures: Sequence[Signature]) -> bytes:
 
 
 async def read_tagged(repository: Repository, digest: str) -> tuple[Signature, ...]:
-    """Return the signatures under the tag that belongs to a digest."""
+    """Return an image's signatures from its `sha256-<hex>.sig` tag."""
     content = await repository.find_manifest(f"{digest.replace(':', '-')}.sig")
     if content is None:
         return ()
@@ -99,7 +99,7 @@ async def read_tagged(repository: Repository, digest: str) -> tuple[Signature, .
 
 
 async def read_referring(repository: Repository, digest: str) -> tuple[Signature, ...]:
-    """Return a digest's signatures, reading all referrers, as listed types may be wrong."""
+    """Return an image's signatures from all referrers, whose listed types may be wrong."""
     index = _decode(await repository.referrers(digest) or b"{}", _Referrers, digest)
     layers: list[_Layer] = []
     for entry in (index.manifests or ())[-_MAX_SIGNATURES:]:

@@ -47,7 +47,8 @@ def verify_bundle(content: bytes, is_trusted: Callable[[bytes, bytes], bool]) ->
     """Verify a bundle and return its claim. `is_trusted` gets a signature and the signed bytes.
 
     Raises:
-        InvalidArgument: it is damaged, signed by another key, or not an image signature.
+        InvalidArgument: the bundle is corrupt, signed by another key, or not an image
+            signature.
     """
     try:
         envelope = msgspec.json.decode(content, type=_Bundle).dsse_envelope

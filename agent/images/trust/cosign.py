@@ -21,10 +21,10 @@ _REKOR = ("path", "paths", "data", "datas")
 
 
 class CosignVerifier:
-    """Verifies signatures for one requirement of a policy. Blocks: it reads the keys' files.
+    """Verifies cosign signatures for one policy requirement. Blocking: reads key files.
 
     Raises:
-        Unimplemented: the requirement asks for what is not supported.
+        Unimplemented: the requirement uses an unsupported option.
         InvalidArgument: a key cannot be used.
     """
 

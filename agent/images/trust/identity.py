@@ -25,21 +25,21 @@ class _Identity(
 
 
 class MatchExact(_Identity, frozen=True, kw_only=True, tag="matchExact"):
-    """The name with its tag or digest."""
+    """The signed name must equal the image's name, including its tag or digest."""
 
 
 class MatchRepoDigestOrExact(
     _Identity, frozen=True, kw_only=True, tag="matchRepoDigestOrExact"
 ):
-    """The name with its tag; for a name with a digest alone, any tag of the repository."""
+    """The signed name and tag must match; for an image named by digest, any tag matches."""
 
 
 class MatchRepository(_Identity, frozen=True, kw_only=True, tag="matchRepository"):
-    """Any name of the repository."""
+    """The signed name must be in the image's repository."""
 
 
 class ExactReference(_Identity, frozen=True, kw_only=True, tag="exactReference"):
-    """Exactly this name, regardless of the image's name."""
+    """The signed name must be `dockerReference`, regardless of the image's name."""
 
     docker_reference: str
 
@@ -50,7 +50,7 @@ class ExactReference(_Identity, frozen=True, kw_only=True, tag="exactReference")
 
 
 class ExactRepository(_Identity, frozen=True, kw_only=True, tag="exactRepository"):
-    """Any name in this repository, regardless of the image's name."""
+    """The signed name must be in `dockerRepository`, regardless of the image's name."""
 
     docker_repository: str
 
@@ -111,7 +111,7 @@ def _has_tag_of(image: Reference, signed: Reference) -> bool:
 
 
 def _tag_or_digest(image: Reference) -> Reference:
-    """Drop the digest if there is also a tag, as for services; it is checked separately."""
+    """Drop the digest from a name that also has a tag; digests are checked separately."""
     return image if image.tag is None else replace(image, digest=None)
 
 
