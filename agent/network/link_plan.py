@@ -141,8 +141,8 @@ def kernel_names(prefix: str) -> KernelNames:
 class Bridge(msgspec.Struct, frozen=True, kw_only=True):
     """A bridge. Its addresses, if any, are the gateways of its containers.
 
-    `filtered`: frames between its ports pass the host's rules (bridge netfilter). `alias` marks
-    a bridge whose name the user chose as ours.
+    `filtered`: bridged frames pass through the host's firewall (bridge netfilter). `alias`
+    marks a bridge with a user-chosen name as Shoal's.
     """
 
     name: str
@@ -156,8 +156,8 @@ class Bridge(msgspec.Struct, frozen=True, kw_only=True):
 class Vxlan(msgspec.Struct, frozen=True, kw_only=True):
     """A VXLAN device. Changing anything but the MTU recreates it.
 
-    `proxy`: it answers ARP and NDP requests itself instead of sending them to other hosts.
-    `local` is the source address; "" is that of the route to the peer.
+    `proxy`: the device answers ARP and NDP requests instead of sending them to other hosts.
+    `local` is the source IP address; "" lets the route to the peer decide.
     """
 
     name: str
@@ -178,9 +178,9 @@ class Route(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
 
 class VxlanEntries(msgspec.Struct, frozen=True, kw_only=True):
-    """Entries of a VXLAN device: IP address to MAC address, and MAC address to host.
+    """A VXLAN device's neighbour (IP to MAC) and forwarding (MAC to host) entries.
 
-    `in_bridge_fdb`: its bridge needs an entry for each MAC address too.
+    `in_bridge_fdb`: the device's bridge also needs a forwarding entry for each MAC address.
     """
 
     neighbours: Mapping[str, str]
@@ -298,7 +298,7 @@ def make_link_plan(
     facts: HostFacts | None = None,
     local: Sequence[LocalNetwork] = (),
 ) -> LinkPlan:
-    """Return the plan; the same input gives the same plan, in the same order."""
+    """Return the links, routes and entries that this host needs. Deterministic."""
     facts, overlays = facts or HostFacts(), overlays or {}
     bridges, vxlans = [_local_bridge(names, local_subnet, facts)], []
     bridges += [_user_bridge(names, net, facts) for net in local if net.has_bridge]
@@ -345,7 +345,7 @@ def bridges_by_network(
     local: Iterable[LocalNetwork],
     facts: HostFacts,
 ) -> Mapping[str, tuple[str, PortFlags]]:
-    """Return bridge and port settings of containers, by cluster network and local network."""
+    """Return each network's bridge name and the port flags for its containers."""
     bridges = {
         str(network): (names.overlay_bridge(vni), PortFlags()) for network, vni in vnis.items()
     }

@@ -118,7 +118,7 @@ def _has_ipv6(bridge: Bridge) -> bool:
 def address_changes(
     plan: LinkPlan, links: dict[str, rt.Link], addresses: Iterable[rt.Address]
 ) -> list[Request]:
-    """Give each bridge exactly its gateway addresses, beside the kernel's link-local one."""
+    """Return requests that leave each bridge only its gateway and link-local IPs."""
     requests: list[Request] = []
     found: dict[int, set[str]] = {}
     for entry in addresses:
@@ -168,7 +168,7 @@ def entry_changes(
     neighbours: Mapping[str, str],
     forwarding: Iterable[tuple[str, str]],
 ) -> list[Request]:
-    """Give a VXLAN device exactly these entries.
+    """Return requests that set a VXLAN device's neighbour and forwarding entries.
 
     Args:
         index: of the device.
@@ -308,7 +308,7 @@ class LinkReconciler:
             self.failures.setdefault(device, reason)
 
     def change_entries(self, index: int, old: VxlanEntries, new: VxlanEntries) -> None:
-        """Replace entries that are known to be in the kernel, without reading them first."""
+        """Update a VXLAN device's entries from `old` to `new`, without reading them."""
         there = set(old.forwarding.items())
         if old.in_bridge_fdb:
             there |= {(mac, "") for mac in old.forwarding}

@@ -34,7 +34,7 @@ def tcp_listeners(pid: int) -> list[Listener]:
 
 
 def listens_only_locally(pid: int) -> bool:
-    """Whether it listens on a Unix socket or a loopback address, and on no other address."""
+    """Whether a process listens only on Unix sockets or loopback addresses."""
     if listeners := tcp_listeners(pid):
         return all(listener.address.is_loopback for listener in listeners)
     return any(row[3] == _ACCEPTS_CONNECTIONS for row in _rows(pid, "unix"))

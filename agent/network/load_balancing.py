@@ -19,16 +19,16 @@ MAX_BACKENDS = 1 << 15
 
 Backends = tuple[str, ...]
 HOLD: Backends = ("hold",)
-"""A marker for no backends, while new TCP connections wait for one."""
+"""Stands in for an empty backend list; new TCP connections then wait for a backend."""
 
 
 class VipState(msgspec.Struct, frozen=True, kw_only=True):
     """A virtual IP as it is in the kernel.
 
     Attributes:
-        half: the range in use, 0 or 1.
+        half: which of the two backend ranges is active, 0 or 1.
         stale_backends: how many old backends are still in the other range.
-        held: see `HOLD`.
+        held: there is no backend, and new TCP connections wait for one.
     """
 
     address: str
@@ -39,18 +39,18 @@ class VipState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def target(self) -> Backends:
-        """Its backends, or `HOLD`."""
+        """The virtual IP's backends, or `HOLD`."""
         return HOLD if self.held else self.backends
 
 
 class VipChange(msgspec.Struct, frozen=True):
-    """A change of one virtual IP; `old` is None if it is new, `new` if it is removed."""
+    """A change of one virtual IP; `old` is None on creation, `new` is None on removal."""
 
     old: VipState | None
     new: VipState | None
 
     def removed_backends(self) -> Iterator[tuple[str, str]]:
-        """Yield the virtual IP and the backend for each backend that it loses."""
+        """Yield (virtual IP, backend) for each backend that this change removes."""
         if self.old is not None:
             kept = set(self.new.backends) if self.new is not None else set()
             for backend in self.old.backends:
@@ -86,7 +86,7 @@ def virtual_ips_to(
 def changed_backends(
     old: Mapping[str, Backends], new: Mapping[str, Backends]
 ) -> dict[str, Backends | None]:
-    """Return the virtual IPs that differ in `new`; None for those that are not in it."""
+    """Return the virtual IPs whose backends changed; None marks a removed one."""
     found: dict[str, Backends | None] = {
         address: backends for address, backends in new.items() if old.get(address) != backends
     }
@@ -152,13 +152,13 @@ def parse_vip_state(address: str, half: int, count: int, keys: dict[int, str]) -
 
 
 def family(address: str) -> int:
-    """Return 4 or 6."""
+    """Return an address's IP version, 4 or 6."""
     return 6 if ":" in address else 4
 
 
 @lru_cache(maxsize=8192)
 def canonical(address: str) -> str:
-    """Return an address in the kernel's spelling."""
+    """Return an IP address in canonical form."""
     return str(ip_address(address))
 
 

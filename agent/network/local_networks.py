@@ -88,7 +88,7 @@ def interface_type(driver: str, options: Mapping[str, str]) -> tuple[Driver, str
 
 
 class Vlan(msgspec.Struct, frozen=True, kw_only=True):
-    """A link that carries one VLAN of the link `lower`."""
+    """A VLAN interface on the parent link `lower`."""
 
     name: str
     lower: str

@@ -37,7 +37,7 @@ def child_device(
 def probe(
     channel: Channel, name: str, network: LocalNetwork, links: Mapping[str, rt.Link]
 ) -> None:
-    """Create a device of the network on the host and delete it; `name` must be unused.
+    """Check kernel support by creating and deleting a test device called `name`.
 
     Raises:
         InvalidArgument: the parent link does not exist or cannot be a parent.

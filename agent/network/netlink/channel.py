@@ -42,7 +42,7 @@ class Request(msgspec.Struct, frozen=True):
     """One netlink request; `flags` are set beside REQUEST, `what` describes it in errors.
 
     Attributes:
-        tolerated: errno values that count as success, for example when deleting what is gone.
+        tolerated: errno values that count as success, such as "not found" on a delete.
     """
 
     what: str

@@ -103,7 +103,7 @@ def delete_neighbour(index: int, address: str) -> Request:
 
 
 def new_forwarding(index: int, mac: str, underlay: str) -> Request:
-    """Forward a MAC address to the host `underlay`, or to this bridge port if that is ""."""
+    """Add a forwarding entry to the host `underlay`, or if "" to the bridge port."""
     state, flags = (PERMANENT, SELF) if underlay else (STATIC, MASTER)
     body = NEIGHBOUR.pack(AF_BRIDGE, index, state, flags, 0) + attribute(2, mac_bytes(mac))
     if underlay:

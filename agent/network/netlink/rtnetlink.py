@@ -1,7 +1,7 @@
 """Queries for links, addresses, routes and neighbours, and their response parsers. Pure.
 
-The parsers read dumps and events alike. A `Channel` carries the messages; `link_requests` and
-`route_requests` build those that change something.
+The parsers read both dumps and events. A `Channel` carries the messages; `link_requests` and
+`route_requests` build the requests that make changes.
 """
 
 import socket

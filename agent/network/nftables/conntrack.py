@@ -52,7 +52,7 @@ def delete_stale_udp_flows(
 
 
 def delete_flows(channel: Channel, removed: Collection[tuple[str, str]]) -> int:
-    """Delete UDP and ping flows; `removed` has pairs of virtual IP and backend."""
+    """Delete UDP and ping flows to the `removed` (virtual IP, backend) pairs."""
     if not count_flows(channel):
         return 0
     return sum(

@@ -45,7 +45,7 @@ class _Table(msgspec.Struct):
 
 
 class ContainerRules:
-    """A container's nftables table; `close` closes `channel`, netfilter in its namespace."""
+    """A container's nftables table; owns `channel`, a netfilter socket in its namespace."""
 
     def __init__(self, container: str, channel: Channel) -> None:
         self._container = container
@@ -109,7 +109,7 @@ class ContainerRules:
         raise OSError(errno.EAGAIN, "a container's rules change all the time")
 
     def repair(self, wanted: Callable[[], Mapping[str, Backends]]) -> bool:
-        """Undo other programs' changes and return whether any exist. Calls `wanted` lazily."""
+        """Restore the table if another program changed it; return whether it had."""
         if self._table is not None:
             generation = nft.read_generation(self._channel)
             if generation == self._generation:
@@ -137,7 +137,7 @@ class ContainerRules:
     def _delete_lost_flows(self, done: Iterable[VipChange]) -> None:
         """Delete UDP and ping flows to removed backends.
 
-        Finding them is slow (`conntrack`), so it is skipped unless some may exist.
+        Listing flows is slow (`conntrack`), so it is skipped if no such flow can exist.
         """
         lost = [pair for change in done for pair in change.removed_backends()]
         if self._flows_recorded:
