@@ -23,7 +23,7 @@ class ForwardingFilter:
 
     Args:
         record: the file that remembers these families across restarts of the agent.
-        always: drop them regardless of who enabled forwarding.
+        always: drop such packets regardless of who enabled forwarding.
     """
 
     def __init__(self, record: Path, *, always: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""Reads the properties of the host that the plan depends on: MTUs and physical links.
+"""Reads the host's MTUs and physical links, used to plan the network configuration.
 
 While the advertised address or the default route is missing, as during a restart of a VPN, the
 MTUs of our devices stay as they are.
@@ -53,7 +53,7 @@ def _default_route_mtu() -> int:
 def _is_physical(link: rt.Link, addressed: Collection[int]) -> bool:
     """Whether a link connects to other machines, unlike bridges, tunnels and containers' links.
 
-    A host that is itself a container (LXC) has a veth device as its network card.
+    In a host that is itself a container (LXC), a veth device counts as physical.
     """
     if link.kind == "veth":
         return link.index in addressed and not link.name.startswith("veth")

@@ -131,7 +131,7 @@ class HostNetwork:
         return self._routes
 
     async def start(self) -> None:
-        """Open the network; on a clean host create it, else wait for `adopt`. Idempotent."""
+        """Start up; set up a clean host now, or else wait for `adopt`. Idempotent."""
         await self._open_reconciler()
         await self._call(self._require_started().adopt_if_clean)
 
@@ -193,7 +193,7 @@ class HostNetwork:
         return endpoint
 
     async def publish(self, container: str, ports: Sequence[PortBinding]) -> Endpoint:
-        """Publish ports of a container that had no interface for published ports before.
+        """Publish a container's ports once it joins a network that supports them.
 
         Raises:
             FailedPrecondition: a port is in use.
@@ -215,7 +215,7 @@ class HostNetwork:
             await self._service_discovery.resume_container(endpoint, netns)
 
     async def release_netns(self, container: str) -> None:
-        """Close our namespace descriptor once the runtime has joined it. Idempotent."""
+        """Close our netns descriptor once the container has joined it. Idempotent."""
         await self._call(self._require_started().release_netns, container)
 
     async def detach(self, container: str) -> None:
@@ -225,11 +225,11 @@ class HostNetwork:
         await self._call(self._require_started().detach, container)
 
     async def adopt(self, endpoints: Sequence[Endpoint]) -> None:
-        """Adopt these containers after a restart, and remove all our other objects."""
+        """Adopt running containers' endpoints after a restart, and remove leftovers."""
         await self._call(self._require_started().adopt, endpoints)
 
     async def set_local_networks(self, networks: Sequence[LocalNetwork]) -> None:
-        """Set all networks of this host besides `bridge`; call it before `adopt` too.
+        """Set the host's user-defined local networks. Call once before `adopt`.
 
         Raises:
             FailedPrecondition: a network that would be removed has containers.
@@ -237,7 +237,7 @@ class HostNetwork:
         await self._call(self._require_started().set_local_networks, tuple(networks))
 
     async def probe(self, network: LocalNetwork) -> None:
-        """Raise InvalidArgument, Unimplemented or Conflict if the kernel cannot create it."""
+        """Check that the kernel can create a network, or raise an error saying why."""
         await self._call(self._require_started().probe, network)
 
     async def host_routes(self) -> HostRoutes:
@@ -245,10 +245,10 @@ class HostNetwork:
         return await self._call(self._require_started().refresh_routes)
 
     async def set_gateway_network(self, gateway_network: GatewayNetwork | None) -> None:
-        """Set this host's part of the gateway network; None if it is in no cluster (any more).
+        """Set this host's gateway subnet and peers; None outside a cluster.
 
         Raises:
-            FailedPrecondition: another subnet while tasks are attached to the old one.
+            FailedPrecondition: the subnet would change while tasks are attached.
         """
         await self._call(self._require_started().set_gateway_network, gateway_network)
         self._gateway_network = gateway_network
@@ -271,7 +271,7 @@ class HostNetwork:
         await self._call(self._require_started().set_ingress, entries)
 
     async def set_proxy_access(self, container: str, backends: Backends) -> None:
-        """Let a container connect to exactly these ports of tasks, until it is detached."""
+        """Allow a proxy container to reach only these task ports, until it detaches."""
         await self._call(self._require_started().set_proxy_access, container, backends)
 
     async def repair(self) -> None:
@@ -283,7 +283,7 @@ class HostNetwork:
         return await self._call(self._require_started().port_publisher.list_rules)
 
     async def run(self) -> None:
-        """Until cancelled, run the userland proxy; repair on outside changes and every 30 s."""
+        """Run the userland proxy, and repair the network on changes and every 30 s."""
         port_publisher = self._require_started().port_publisher
         proxy = UserlandProxy(
             port_publisher.listeners,
@@ -385,7 +385,7 @@ class HostNetwork:
 def _stop_watching(
     loop: asyncio.AbstractEventLoop, filenos: tuple[int, ...], changed: asyncio.Event
 ) -> None:
-    """Wake `_watch` once; it listens to the sockets again after reading their events."""
+    """Wake `_watch`, and pause the socket readers until it has read the events."""
     for fileno in filenos:
         loop.remove_reader(fileno)
     changed.set()

@@ -1,8 +1,8 @@
 """The IP address pool of one subnet: which addresses are in use, and by which owner.
 
-The pool continues with the next higher address, so a stopped container's address stays free for
-it as long as possible. Nothing is stored on disk: after a restart `take` restores the pool from
-the records of running containers.
+Addresses are allocated in ascending order, so a stopped container's address stays free as long
+as possible. Nothing is stored on disk: after a restart, `take` restores the pool from running
+containers' records.
 """
 
 from collections.abc import Iterable
@@ -63,7 +63,7 @@ class AddressPool:
         return in_range and address not in self._taken and address not in self._reserved
 
     def allocate(self, owner: str, preferred: Iterable[Address] = ()) -> Address:
-        """Return a free address, a preferred one if possible; ResourceExhausted if none is."""
+        """Allocate an address, preferably from `preferred`; ResourceExhausted if full."""
         if not self.has_free_address:
             raise ResourceExhausted(
                 f"no free address in {self.subnet}: all {self._size} are in use on this host"
@@ -90,7 +90,7 @@ class AddressPool:
         return True
 
     def _offset(self, address: Address) -> int | None:
-        """Return the position in the part that `allocate` chooses from; None if outside."""
+        """Return an address's index in the allocation range; None if outside it."""
         offset = int(address) - self._first
         return offset if 0 <= offset < self._count else None
 

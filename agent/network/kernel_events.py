@@ -1,9 +1,8 @@
 """Detects external changes to our links and rules, through netlink events.
 
-Our own changes cause events too. `reconciler` therefore reads the link events before and after
-its own changes, and compares the generation number of the rules. Among the sysctls only
-forwarding sends an event; the periodic repair catches the others. If the kernel dropped events,
-everything counts as changed.
+Our own changes cause events too, so `reconciler` drains link events around its changes, and
+compares the nftables generation number. Forwarding is the only sysctl with events; the periodic
+repair catches the others. If the kernel dropped events, everything counts as changed.
 """
 
 import socket
@@ -86,7 +85,7 @@ class KernelEvents:
         )
 
     def routes_changed(self) -> bool:
-        """Whether `links_changed` has read a change of foreign routes, addresses or links."""
+        """Whether others' routes, addresses or links changed; set by `links_changed`."""
         changed, self._routes_changed = self._routes_changed, False
         return changed
 
@@ -133,7 +132,7 @@ class KernelEvents:
         return (link.up, link.mtu, link.mac) != (before.up, before.mtu, before.mac)
 
     def rules_changed(self) -> bool:
-        """Whether our table changed since the last call."""
+        """Whether our nftables table changed since the last call."""
         messages = self._rules.drain()
         if messages is None:
             self._firewalls_changed = True
@@ -143,7 +142,7 @@ class KernelEvents:
         return self._names.table in tables
 
     def firewalls_changed(self) -> bool:
-        """Whether another firewall's table changed, as far as `rules_changed` has read."""
+        """Whether another firewall's table changed; detected by `rules_changed`."""
         changed, self._firewalls_changed = self._firewalls_changed, False
         return changed
 

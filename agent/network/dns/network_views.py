@@ -1,7 +1,7 @@
 """The DNS names and virtual IPs that containers see on each network. Pure.
 
-A view is built once for all containers on the network. An unchanged network keeps the same view
-object, and an unchanged service keeps its part.
+A "view" holds one network's names and virtual IPs, and is shared by all its containers. Views,
+and each service's part of them, are reused while unchanged.
 """
 
 from collections import defaultdict
@@ -33,8 +33,8 @@ class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         app: the app or stack that created the network; "" for none.
         app_zones: for each app, a zone with only its services.
-        app_virtual_ips: for each app, the virtual IPs that route its tasks to starting tasks.
-        tasks: the views of this node's tasks, by their IPv4 addresses.
+        app_virtual_ips: per app, virtual IP overrides that let its tasks reach starting tasks.
+        tasks: per-task overrides for this node's tasks, by IPv4 address.
     """
 
     zone: Zone
@@ -88,7 +88,7 @@ def app_of_container(endpoint: Endpoint, networks: ClusterNetworks) -> str:
 
 
 def _app_of(service: NetworkService | None) -> str:
-    """Return a service's app, inferred from `APP_KEY` and its alias if needed.
+    """Return a service's app; if unset, infer it from the name `APP_ALIAS`.
 
     Managers send the app only for `shoal deploy`, and only since 0.3.
     """
@@ -101,7 +101,7 @@ def _app_of(service: NetworkService | None) -> str:
 
 
 class _ServicePart(msgspec.Struct, frozen=True):
-    """One service's part of a view, and what it was built from."""
+    """One service's DNS names and virtual IPs on a network, with their inputs for caching."""
 
     network: str
     service: NetworkService | None
@@ -115,7 +115,7 @@ class _ServicePart(msgspec.Struct, frozen=True):
 
 
 class _CachedView(msgspec.Struct, frozen=True):
-    """A view and what it was built from."""
+    """A `NetworkView` with its inputs, to detect when it must be rebuilt."""
 
     network: AssignedNetwork
     parts: Mapping[ServiceID, _ServicePart]
@@ -129,7 +129,7 @@ class ClusterViews:
         self._cache: dict[NetworkID, _CachedView] = {}
 
     def update(self, networks: ClusterNetworks) -> Mapping[str, NetworkView]:
-        """Return all views by network id."""
+        """Return each cluster network's DNS names and virtual IPs, by network id."""
         endpoints: defaultdict[NetworkID, _EndpointsByService] = defaultdict(_no_endpoints)
         services: defaultdict[NetworkID, list[NetworkService]] = defaultdict(list)
         for endpoint in networks.endpoints.values():
@@ -243,5 +243,5 @@ def _service_part(
 def local_view(
     network: str, hosts: Iterable[NamedContainer], subnets: Iterable[str] = ()
 ) -> NetworkView:
-    """Return the view of a local network."""
+    """Return the DNS names of a host-local network as a `NetworkView`."""
     return NetworkView(zone=local_zone(network, hosts, subnets))

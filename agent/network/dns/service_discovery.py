@@ -39,14 +39,14 @@ class ServiceDiscovery(Protocol):
         ...
 
     async def resume_container(self, endpoint: Endpoint, netns: str) -> None:
-        """Take over a running container after a restart of the agent.
+        """Resume a running container's DNS after an agent restart.
 
         A failure is retried instead of raised, because the container is already running.
         """
         ...
 
     async def remove_container(self, container: str) -> None:
-        """Release a container before its namespace is deleted. Idempotent."""
+        """Stop a container's DNS before its namespace is deleted. Idempotent."""
         ...
 
     async def set_networks(self, networks: ClusterNetworks) -> None:
@@ -55,7 +55,7 @@ class ServiceDiscovery(Protocol):
 
 
 class DnsServiceDiscovery:
-    """Service discovery by `ContainerDns`, for containers on networks with DNS names."""
+    """Implements `ServiceDiscovery` using the embedded DNS server, `ContainerDns`."""
 
     def __init__(self, dns: ContainerDns) -> None:
         self._dns = dns
@@ -100,7 +100,7 @@ class DnsServiceDiscovery:
         await self._remember(endpoint)
 
     async def _redirect_inbound(self, endpoint: Endpoint, netns: int, app: str) -> None:
-        """Redirect published ports to a task that listens on its service name."""
+        """Make published ports reach a task that listens only on its service's IP."""
         gateway_side = endpoint.on(GWBRIDGE)
         if gateway_side is None or self._networks is None:
             return
@@ -168,9 +168,9 @@ class DnsServiceDiscovery:
         return views
 
     async def _end_holds(self) -> None:
-        """Release expired holds on virtual IPs. Holds expire in order, so one sleep is enough.
+        """Release held virtual IPs as their holds expire, until cancelled.
 
-        `ContainerDns` retries failures.
+        Holds expire in order, so one sleep is enough. `ContainerDns` retries failures.
         """
         while True:
             await self._has_holds.wait()
@@ -203,7 +203,7 @@ class DnsServiceDiscovery:
 
 
 class OptionalDescriptorKeeper:
-    """Passes file descriptors to the supervisor, if there is one, to survive restarts.
+    """Hands file descriptors to the supervisor, if any, so they survive agent restarts.
 
     If that fails, containers have no DNS during the agent's next restart, but keep running.
     """

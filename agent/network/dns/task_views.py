@@ -1,9 +1,9 @@
-"""How a task sees its own service, where that differs from what other containers see. Pure.
+"""Per-task DNS and virtual IP overrides for reaching the task's own service. Pure.
 
 A program cannot listen on a virtual IP, and during an update the virtual IP routes to the old
-task. So in an app from `shoal deploy`, a task resolves its service's names to its own address,
-unless it is serving alongside other replicas. Any other task reaches itself through the virtual
-IP while no task is serving.
+task. So in a `shoal deploy` app, a task's service name resolves to its own IP address, unless
+it is serving alongside other replicas. Outside such apps, the virtual IP routes a task to
+itself while no task is serving.
 """
 
 from collections.abc import Mapping, Sequence
@@ -55,7 +55,7 @@ def _own_zone(
     task: NetworkEndpoint,
     reachable: Sequence[NetworkEndpoint],
 ) -> Zone:
-    """Return a task's zone for its own service. Task lists have that task first."""
+    """Build the DNS zone a task sees for its own service, listing itself first."""
     replicas = [other for other in reachable if _slot(other) != _slot(task)]
     own = tuple(map(packed, task.addresses))
     with_replicas = own + tuple(packed(a) for other in replicas for a in other.addresses)

@@ -75,7 +75,7 @@ async def query_servers(
 ) -> bytes | None:
     """Query the servers in order; return the first useful response, or None.
 
-    An error code is returned only if no server has a better answer.
+    An error response is returned only if every other server also fails.
     """
     chosen = [server for server in servers if is_address(server)][:_MAX_SERVERS]
     if len(chosen) == 1:

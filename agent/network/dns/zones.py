@@ -40,9 +40,9 @@ class ZonePart(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         services: addresses by name of the service.
-        hosts: by container name, the addresses of serving containers, and of all.
-        pointers: the full name of each address.
-        ports: named ports.
+        hosts: per container name, a pair: serving containers' addresses, and all addresses.
+        pointers: reverse DNS (PTR) names, by IP address.
+        ports: SRV records for named ports.
     """
 
     services: Mapping[str, Addresses] = {}
@@ -56,7 +56,7 @@ def zone_part(
 ) -> ZonePart:
     """Return the names of a service and its endpoints.
 
-    Without the service, only the containers' own names: endpoints may outlive it.
+    If `service` is None, return only container names: endpoints may outlive their service.
     """
     hosts = _container_names(network, endpoints)
     if service is None:
@@ -106,7 +106,7 @@ def cluster_zone(network: AssignedNetwork, parts: Sequence[ZonePart]) -> Zone:
 def app_zone(network: AssignedNetwork, parts: Sequence[ZonePart]) -> Zone:
     """Return the names of one app's services on a network.
 
-    The zone is final, so a service without tasks does not resolve to another app's.
+    Lookups stop at this zone, so a service without tasks never resolves to another app's.
     """
     names: dict[str, Addresses] = {}
     ports: dict[str, tuple[messages.SrvRecord, ...]] = {}

@@ -129,8 +129,8 @@ def vnis_in_use(
 ) -> tuple[list[int], set[int]]:
     """Return the VNIs of all overlay networks on this host, and of the encrypted ones.
 
-    `kernel_links` are links that may include devices of networks that no manager has assigned
-    since the agent's start. Devices of encrypted networks have no source address.
+    `kernel_links` may include networks left from before an agent restart and not yet
+    reassigned. Among those, a VXLAN device without a source address is encrypted.
     """
     active = cluster_networks.vnis()
     encrypted = {active[network] for network in cluster_networks.encrypted()}

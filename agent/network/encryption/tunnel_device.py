@@ -36,7 +36,7 @@ _log = structlog.get_logger(__name__)
 NO_ROUTES = TunnelRoutes(routes={}, destinations={})
 FIRST_PORT = 51820
 _ALIAS_PREFIX = "key since "
-"""Prefix of a device's alias. The key's creation time follows, for a restarted agent."""
+"""A device's alias is this prefix plus its key's creation time, read after restarts."""
 
 
 class TunnelSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -78,7 +78,7 @@ class TunnelDevices:
     def apply(self, wanted: TunnelSpec | None) -> TunnelRoutes:
         """Bring the devices to the desired state; return how peers are reached.
 
-        Called again until `stable`, and at each repair.
+        The caller repeats this until `stable` is true, and at each network repair.
 
         Raises:
             FailedPrecondition: this host cannot encrypt; the message says how to fix it.
@@ -162,7 +162,7 @@ class TunnelDevices:
         )
 
     def _rotate(self, wanted: TunnelSpec, now: float) -> None:
-        """Add a device with a new key when due. On failure, the old key stays."""
+        """Rotate the key when due by adding a device; on failure, keep the old key."""
         if not is_rotation_due(self._devices, now):
             return
         other = SLOTS - 1 - self._devices[0].slot
@@ -201,7 +201,7 @@ class TunnelDevices:
         return rt.parse_link(self._channel.get(*rt.link_named(self._names.tunnel(slot))))
 
     def _sync_link(self, device: TunnelDevice, wanted: TunnelSpec) -> None:
-        """Bring the device up with the inner address of its slot and no other."""
+        """Bring the device up, and make its tunnel IP address its only address."""
         link = self._link(device.slot)
         inner = f"{inner_address(wanted.subnet, device.slot)}/32"
         addresses = map(rt.parse_address, self._channel.dump(*rt.ADDRESSES))
@@ -223,7 +223,7 @@ class TunnelDevices:
         loosen_reverse_path_filter(link.name)
 
     def _sync_routes(self, chosen: TunnelRoutes) -> None:
-        """Route each peer's inner addresses over the chosen device, and nothing else."""
+        """Sync the routes to peers' tunnel IP addresses with `chosen`."""
         indexes = {device.slot: self._link(device.slot).index for device in self._devices}
         wanted = {(indexes[slot], address) for address, slot in chosen.routes.items()}
         found = {
@@ -257,7 +257,7 @@ def _key_time(alias: str, now: float) -> float:
 
 
 def _allowed_addresses(wanted: TunnelSpec) -> dict[str, str]:
-    """Return each public key of the peers with the address that it may send from."""
+    """Map each peer's public key to its allowed source IP (`AllowedIPs`)."""
     return {
         key.public_key: f"{inner_address(peer.subnet, key.slot)}/32"
         for peer in wanted.peers

@@ -122,7 +122,7 @@ class WireGuard:
         return _wg("show", name, "listen-port").returncode == 0
 
     def configure(self, name: str, text: str) -> None:
-        """Set key, port and peers as in the text, and leave unchanged peers alone."""
+        """Apply a WireGuard config with `wg syncconf`; unchanged peers are untouched."""
         done = _wg("syncconf", name, "/dev/stdin", stdin=text)
         if done.returncode == 0:
             return
@@ -136,7 +136,7 @@ class WireGuard:
         raise Internal(f"wg refused the configuration of {name}: {said}")
 
     def change_peers(self, name: str, text: str, removed: Iterable[str]) -> None:
-        """Add or update the peers in the text, and remove those with these keys.
+        """Add or update the peers in config `text`, and remove the `removed` keys.
 
         Unlike `configure`, this sets no port, because `wireguard-go` would reopen it and lose
         packets.
