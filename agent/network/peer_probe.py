@@ -55,7 +55,7 @@ class PeerProbe:
                 self.unreachable = tuple(found)
 
     async def require_path_to(self, managers: Collection[str]) -> None:
-        """Wait until one of these nodes responds; call it after this host has joined.
+        """Wait until a manager responds over VXLAN, after this node has joined.
 
         A cluster without the network `ingress` has no gateway network to probe.
 
@@ -80,7 +80,7 @@ class PeerProbe:
 
 
 def neighbours(network: GatewayNetwork) -> Sequence[Peer]:
-    """Return the peers to probe, symmetrically: in a large cluster, neighbours on a ring."""
+    """Return the peers to probe: all, or in a large cluster the ring neighbours."""
     others = (peer for peer in network.peers if peer.subnet != network.subnet)
     ring = sorted(others, key=lambda peer: (peer.subnet < network.subnet, peer.subnet))
     return ring if len(ring) <= 2 * _NEIGHBOURS else ring[:_NEIGHBOURS] + ring[-_NEIGHBOURS:]

@@ -1,7 +1,7 @@
 """Lets the ingress proxy reach only the routed ports of tasks over the gateway network.
 
-Its packets always go through the host, where `nftables.host_table` has the rules. The bridge
-would not pass them to a task on the same host, because its ports are isolated.
+The proxy's packets are always routed through the host, where `nftables.host_table` filters
+them. The bridge's ports are isolated, so it cannot deliver them directly.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,7 +19,7 @@ Backends = frozenset[tuple[str, int]]
 def routed_elements(
     access: Mapping[str, Backends], endpoints: Iterable[Endpoint]
 ) -> tuple[str, ...]:
-    """Return the elements of the set `routed`; `access` is keyed by proxy container."""
+    """Return the allowed (proxy IP, task IP, port) elements of the set `routed`."""
     return tuple(
         f"{interface.ipv4} . {address} . {port}"
         for endpoint in endpoints

@@ -1,16 +1,15 @@
 """Writes the host's nftables table as text: isolation of networks, and published ports. Pure.
 
-A ruleset has a fixed part (base chains, which stay as long as the instance) and, for each
-published port, elements of maps. A port leads to the chain for its number of backends, which
-picks one by a random number:
+A ruleset has permanent base chains, plus map elements for each published port. A port jumps to
+the chain for its number of backends, which picks one at random:
 
     map ports4   { inet_proto . inet_service : verdict }             port : goto pick4_3
     map targets4 { mark . inet_proto . inet_service : ipv4_addr . inet_service }
     map bound4   { ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service }
     chain pick4_3 { ... dnat ip to numgen random mod 3 . meta l4proto . th dport map @targets4 }
 
-`bound4` has ports that are published on one address of the host. The same three maps exist for
-IPv6. So a change costs the same with ten published ports and with a thousand.
+`bound4` holds ports published on a single host IP. The same maps exist for IPv6. The cost of a
+change does not depend on the number of published ports.
 
 There are two ways to apply a ruleset, each in one transaction: `replacement` works whatever the
 table has, `difference` starts from a known ruleset. Neither deletes the table or a base chain,
@@ -32,7 +31,7 @@ from agent.network.nftables.pick_chains import chain_name
 from agent.network.nftables.port_rules import Element, PublishedPort
 
 PROBE_PORT = 9
-"""On a host's gateway address; other hosts connect to it to test their VXLAN path."""
+"""Port on each node's gateway IP that other nodes probe to test VXLAN connectivity."""
 _WITH_PORTS = "meta l4proto { tcp, udp, sctp }"
 _PORT = "meta l4proto . th dport"
 _SETS = {
@@ -52,18 +51,18 @@ _SETS = {
     "routed": "set routed { type ipv4_addr . ipv4_addr . inet_service; }",
 }
 _ROUTED = "ip saddr . ip daddr . tcp dport @routed"
-"""From the ingress proxy to a task's port that has a route."""
+"""Matches traffic from the ingress proxy to a routed port of a task."""
 _REFUSED = f"fib daddr type local ct state != established {_PORT} @refused goto refuse"
 
 
 class Ruleset(msgspec.Struct, frozen=True, kw_only=True):
-    """A whole table.
+    """The complete contents of the host's nftables table.
 
     Attributes:
-        base: chain -> its lines; every ruleset has the same chains.
+        base: rules by base chain name; every ruleset has the same chains.
         picks: the backend selection chains, as address family and number of backends.
         ports: published port, by its `key`.
-        elements: set -> its elements, without those of published ports.
+        elements: elements by set name, except those of published ports.
     """
 
     table: str
@@ -82,7 +81,7 @@ def make_ruleset(
     local: Sequence[LocalNetwork] = (),
     encrypted: Collection[int] = (),
 ) -> Ruleset:
-    """Return the ruleset; the same input gives the same ruleset, in the same order.
+    """Build the host's ruleset; its contents and order are deterministic.
 
     `overlay_vnis` are the VNIs of overlay networks on this host, `encrypted` the encrypted
     ones. Of two ports with the same key, the later one wins.
@@ -186,7 +185,7 @@ def _base(
 def _peers_only(
     gateway_network: GatewayNetwork | None, overlay_vnis: Sequence[int]
 ) -> tuple[str, ...]:
-    """Accept our VNIs only from peers; other software may share the UDP port."""
+    """Return a rule that drops non-peers' VXLAN packets, for our VNIs only."""
     if gateway_network is None:
         return ()
     vnis = ", ".join(map(str, (gateway_network.vni, *overlay_vnis)))
@@ -196,7 +195,7 @@ def _peers_only(
 
 
 def _no_forged_vxlan(gateway_network: GatewayNetwork | None, ours: str) -> tuple[str, ...]:
-    """Drop containers' VXLAN packets to peers: masqueraded, they would pass as this host's."""
+    """Return a rule that stops containers from spoofing this host's VXLAN packets."""
     if gateway_network is None:
         return ()
     return (f"iifname {ours} udp dport {gateway_network.udp_port} ip daddr @peers drop",)
@@ -256,7 +255,7 @@ def _set(members: Iterable[str]) -> str:
 def _gateway_source_rewriting(
     tasks: str, vxlan: str, ours: str, gateway_network: GatewayNetwork | None
 ) -> tuple[str, ...]:
-    """Make tasks on other hosts reply through this host, which tracks the connection."""
+    """Return SNAT rules so that remote tasks' replies return through this host."""
     if gateway_network is None:
         return ()
     gateway = gateway_of(gateway_network.subnet)
@@ -288,12 +287,12 @@ def _source_rewriting6(
 
 
 def declare_sets(table: str) -> str:
-    """Return text that creates the table and its sets if they are missing."""
+    """Return nft commands that create the table and its sets if missing."""
     return "\n".join((f"table inet {table} {{", *_SETS.values(), "}")) + "\n"
 
 
 def replacement(new: Ruleset, present_chains: Iterable[str] = ()) -> str:
-    """Return text that replaces the contents of the declared table in one transaction."""
+    """Return nft commands that atomically replace the table's contents."""
     table = f"inet {new.table}"
     lines = [f"table {table} {{", *_declarations(new), "}"]
     lines += [f"flush chain {table} {chain}" for chain in new.base]
@@ -310,7 +309,7 @@ def replacement(new: Ruleset, present_chains: Iterable[str] = ()) -> str:
 
 
 def difference(old: Ruleset, new: Ruleset) -> str:
-    """Return text that turns `old`, which is in the kernel, into `new`; "" if equal."""
+    """Return nft commands that change ruleset `old` into `new`; "" if equal."""
     table = f"inet {new.table}"
     gone, added = _changes(old, new)
     lines = _element_lines("delete", table, gone)
@@ -329,7 +328,7 @@ def difference(old: Ruleset, new: Ruleset) -> str:
 def changed_ports(
     old: Ruleset | None, new: Ruleset
 ) -> list[tuple[PublishedPort | None, PublishedPort | None]]:
-    """Return the ports that differ, before and after; an unchanged object is skipped."""
+    """Return (before, after) for each added, changed or removed published port."""
     before, after = old.ports if old is not None else {}, new.ports
     return [
         (was, now)

@@ -1,7 +1,8 @@
-"""Redirects published ports and routes to a program bound only to its service's name.
+"""Forwards inbound traffic to programs that listen only on their service name's IP address.
 
-They arrive at the task's address on the gateway network, while the name resolves to its address
-on a cluster network. Under Compose both are the same. In the container's namespace:
+Published port and ingress traffic arrives at the task's gateway network IP, but the service
+name resolves to its cluster network IP. Under Compose both are the same. In the container's
+namespace:
 
     chain redirect { type nat hook prerouting priority -90;
                      ip daddr GATEWAY_SIDE socket wildcard != 2 accept
@@ -33,7 +34,7 @@ _REDIRECT, _UNHEARD = "redirect", "unheard"
 _HOOK_PREROUTING = 0
 _DROP = 0
 _CONFIRMED = 0x8
-"""In `ct status`: not the first packet of its flow."""
+"""The `ct status` bit that is set on all packets of a flow but the first."""
 
 
 def add_inbound_rules(netns: int, gateway_side: Interface, own: Interface) -> None:

@@ -34,7 +34,7 @@ class Nft:
             self._library.nft_ctx_buffer_error(self._context)
 
     def apply(self, text: str) -> None:
-        """Run commands as one transaction; raise Internal, changing nothing, if refused."""
+        """Run nft commands atomically; raise Internal if they are rejected."""
         self._run(text)
 
     def chains(self, table: str) -> list[str] | None:

@@ -47,10 +47,10 @@ MARK = 19
 """Data type of numbers in the machine's byte order; other types have network byte order."""
 _VERDICT_TYPE = 0xFFFFFF00
 _MAX_ELEMENTS = 400
-"""Per message: an attribute's length has 16 bits, and an element takes up to 120 bytes."""
+"""Limit per message: attribute lengths are 16 bits, and an element takes up to 120 bytes."""
 
 Element = tuple[bytes, bytes]
-"""Key and data, as values of attributes; in a set the data is empty."""
+"""An element's key and data as netlink attribute values; set elements have no data."""
 
 
 def transact(
@@ -136,7 +136,7 @@ def add_verdict_map(table: str, name: str, number: int, key: tuple[int, int]) ->
 
 
 def _order(side: int, kind: int) -> bytes:
-    """Return the byte order of key (0) or data (1), which programs need to print a map."""
+    """Encode the byte order of a map's key (0) or data (1), for `nft list`."""
     return struct.pack("=BBI", side, 4, 1 if kind == MARK else 2)
 
 
@@ -183,12 +183,12 @@ def _elements(
 
 
 def value_data(data: bytes) -> bytes:
-    """Return a map element's data for a value."""
+    """Encode a value as a map element's data."""
     return attribute(1, data)
 
 
 def goto_data(chain: str) -> bytes:
-    """Return a map element's data for a jump to a chain."""
+    """Encode a `goto` verdict as a map element's data."""
     return nested(2, attribute(1, struct.pack(">i", _GOTO)), text(2, chain))
 
 
@@ -257,7 +257,7 @@ def equals(data: bytes) -> bytes:
 
 
 def differs(data: bytes) -> bytes:
-    """Continue if the register has another value."""
+    """Continue if the register does not equal this value."""
     return _compare(1, data)
 
 
@@ -272,7 +272,7 @@ def add_to_set(name: str) -> bytes:
 
 
 def look_up(name: str) -> bytes:
-    """Replace the value in the register by the map's; end the rule if the map has none."""
+    """Look up the register in a map and load the result; stop the rule on a miss."""
     return _expression("lookup", text(1, name), _number(2, _REGISTER), _number(3, _REGISTER))
 
 
@@ -299,7 +299,7 @@ def set_ct_timeout(timeouts: str) -> bytes:
 
 
 def dnat(family: int, port_offset: int = 0) -> bytes:
-    """`dnat` to the address in the register, which is of that address family.
+    """`dnat` to the IP address in the register.
 
     With `port_offset`, also to the port at that offset in the register.
     """
@@ -407,7 +407,7 @@ def read_goto(data: bytes) -> str:
 
 
 def same_expressions(wanted: Sequence[bytes], found: bytes) -> bool:
-    """Whether a rule read from the kernel matches, ignoring attributes that it adds."""
+    """Whether a kernel rule has these expressions, ignoring extra attributes."""
     there = list(list_members(found))
     return len(wanted) == len(there) and all(
         _includes(expression, other) for expression, other in zip(wanted, there, strict=True)

@@ -81,7 +81,7 @@ def chain_changes(listing: str, wanted: Sequence[str], mark: str) -> list[str]:
 
 
 class OtherFirewalls:
-    """Our settings in the host's other firewalls."""
+    """Manages the exceptions for Shoal's traffic in Docker's iptables rules and firewalld."""
 
     def __init__(
         self,
@@ -99,7 +99,7 @@ class OtherFirewalls:
     def apply(
         self, links: Collection[str], *, changed: bool, custom_bridges: Collection[str] = ()
     ) -> None:
-        """Correct our settings; `changed` if another firewall changed since the last call."""
+        """Add or repair our exceptions; `changed` forces a recheck of firewalld."""
         for program in _PROGRAMS:
             self._set_rules(program, wanted_rules(self._names, links, custom_bridges))
         bridges = _bridges(self._names, custom_bridges)
@@ -112,7 +112,7 @@ class OtherFirewalls:
             ]
 
     def remove(self) -> None:
-        """Remove all our settings."""
+        """Remove our iptables rules and firewalld zone entries."""
         for program in _PROGRAMS:
             self._set_rules(program, [])
         for bridge in self._bridges:

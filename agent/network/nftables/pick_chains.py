@@ -5,11 +5,10 @@
         dnat ip to numgen random mod 3 . meta l4proto . th dport map @targets4
     }
 
-The backend is random, because a counter would restart at the first backend with every change. A
-connection that the backend does not answer expires before the client retries, so that another
-backend is picked; the kernel's default would keep it for two minutes, even if the host is lost.
-A reset connection expires early too: otherwise, for ten seconds, its entry would send the next
-connection from that client port to the same backend.
+The backend is random, because a counter would reset on every change. Unanswered connections
+expire before the client retries, so the retry picks a backend again; by default the kernel
+keeps them for two minutes, even if the host is down. Reset connections also expire early, or a
+new connection from the same client port would reach the same backend for ten seconds.
 
 The chains are netlink messages, since nftables before 1.1 has no syntax for such a map key.
 `port_publisher` sends them once the table's sets exist, before any element references them.
@@ -53,7 +52,7 @@ def declare_timeouts(table: str) -> str:
 def pick_chains(
     table: str, picks: Iterable[tuple[int, int]], timeouts: bool
 ) -> Iterator[Request]:
-    """Create these chains, or replace their rules; `timeouts`: the timeout objects exist."""
+    """Yield requests that create or refill the chains that pick a port's backend."""
     for family, size in sorted(picks):
         chain = chain_name(family, size)
         number, length = _FAMILIES[family]

@@ -1,4 +1,4 @@
-"""Computes the map elements of the published ports of local containers and services. Pure.
+"""Computes nftables map elements for the published ports of containers and services. Pure.
 
 An unchanged `PublishedPort` is reused, so changing one port costs nothing for the others.
 `host_table` builds the table from them.
@@ -32,7 +32,7 @@ class PublishedPort(msgspec.Struct, frozen=True, kw_only=True):
         number: the published port number.
         picks: its backend selection chains, as address family and number of backends.
         udp_targets: for UDP ports, the current backends.
-        proxy_target: for ports on some addresses only, the userland proxy's backend.
+        proxy_target: the userland proxy's backend, if the port is bound to specific host IPs.
     """
 
     key: str
@@ -44,7 +44,7 @@ class PublishedPort(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class IngressPortRules:
-    """Computes the elements for services' ports on one host of the gateway network."""
+    """Computes this host's nftables map elements for routing mesh ports."""
 
     def __init__(self, gateway_network: GatewayNetwork | None) -> None:
         subnets = (
@@ -87,7 +87,7 @@ class IngressPortRules:
         return own or others
 
     def _is_routable(self, address: int) -> bool:
-        """Whether there is a route; packets to any other address would leave by the uplink."""
+        """Whether an IP address is in a node's subnet of the gateway network."""
         return any(address & mask in networks for mask, networks in self._by_mask.items())
 
 

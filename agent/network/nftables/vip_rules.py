@@ -47,7 +47,7 @@ _TYPE_BITS = 6
 HELD = 0xFFFF
 
 PickChain = tuple[int, int, int]
-"""Address family (4 or 6), half and number of backends of a chain that picks a backend."""
+"""Identifies a load balancing chain: IP version, active half of `backends`, backend count."""
 
 
 class Family(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,32 +61,32 @@ class Family(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def virtual(self) -> str:
-        """Return the set of all virtual IPs."""
+        """Return the name of the set of all virtual IPs."""
         return f"virtual{self.number}"
 
     @property
     def non_tcp(self) -> str:
-        """Return the set of virtual IPs that have had flows other than TCP."""
+        """Return the name of the set of virtual IPs that have had non-TCP flows."""
         return f"loose{self.number}"
 
     @property
     def choose(self) -> str:
-        """Return the chain that handles all virtual IPs."""
+        """Return the name of the chain that handles all virtual IPs."""
         return f"choose{self.number}"
 
     @property
     def sizes(self) -> str:
-        """Return the map of the number of backends."""
+        """Return the name of the map from virtual IP to backend count."""
         return f"sizes{self.number}"
 
     @property
     def backends(self) -> str:
-        """Return the map of all backends."""
+        """Return the name of the map of all backends."""
         return f"backends{self.number}"
 
     @property
     def picks(self) -> str:
-        """Return the map of the chains that pick a backend."""
+        """Return the name of the map from backend count to load balancing chain."""
         return f"picks{self.number}"
 
 
@@ -123,7 +123,7 @@ def replacement(vips: Sequence[VipState]) -> list[Request]:
 
 
 def pick_chains_for(vips: Iterable[VipState]) -> set[PickChain]:
-    """Return the chains that these virtual IPs need."""
+    """Return the load balancing chains that these virtual IPs need."""
     return {(family(vip.address), vip.half, _count(vip)) for vip in vips if _count(vip)}
 
 
@@ -132,7 +132,7 @@ def _count(vip: VipState) -> int:
 
 
 def change_requests(changes: Sequence[VipChange]) -> list[Request]:
-    """Return the requests for one transaction; all chains must already exist."""
+    """Return requests that apply virtual IP changes; their chains must exist."""
     requests: list[Request] = []
     by_family: dict[int, list[VipChange]] = {4: [], 6: []}
     for change in changes:
@@ -145,7 +145,7 @@ def change_requests(changes: Sequence[VipChange]) -> list[Request]:
 
 
 def pick_chain_requests(picks: Iterable[PickChain]) -> list[Request]:
-    """Return requests that create chains. Send them in a transaction before their use.
+    """Return requests that create load balancing chains; commit them before use.
 
     Within one transaction, a packet in flight could still find a chain empty.
     """
@@ -206,7 +206,7 @@ def _size(half: int, count: int) -> bytes:
 
 
 def parse_size(raw: bytes) -> tuple[int, int]:
-    """Return half and number of backends from an element of `sizes`."""
+    """Decode a `sizes` element into (active half of `backends`, backend count)."""
     both = int(struct.unpack("=I", raw)[0])
     return both >> 16, both & 0xFFFF
 

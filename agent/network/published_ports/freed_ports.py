@@ -1,4 +1,4 @@
-"""Detects when another process closes a port that should be published here.
+"""Detects when another process frees a port that Shoal is waiting to publish.
 
 The kernel reports every closed socket (multicast groups of `sock_diag`). A kernel filter passes
 only the watched ports; without any, there is no subscription. If the kernel cannot report them,

@@ -93,7 +93,7 @@ class PortPublisher:
 
     @property
     def taken_ports(self) -> tuple[TakenPort, ...]:
-        """Return the services' ports that another process uses here, with that process."""
+        """Return service ports that another process has bound, naming that process."""
         reasons = {key: self._unreserved.get(_binding(key)) for key in self._ingress}
         return tuple(
             TakenPort(protocol=protocol, port=port, reason=reason)
@@ -130,7 +130,7 @@ class PortPublisher:
     def set_ingress(self, entries: Sequence[IngressPort]) -> list[PortBinding]:
         """Replace all published ports of services and reserve new ones; call `apply` next.
 
-        Returns the removed ports, to be passed to `release_ingress` after that.
+        Returns the removed ports; pass them to `release_ingress` after `apply`.
         """
         wanted: dict[_IngressKey, IngressPort] = {}
         wanted |= {(entry.protocol, entry.published_port): entry for entry in entries}
@@ -162,7 +162,7 @@ class PortPublisher:
         endpoints: Collection[Endpoint],
         local: Sequence[LocalNetwork] = (),
     ) -> None:
-        """Bring the table to the desired state.
+        """Update the host's nftables table to the desired state.
 
         `overlay_vnis` are the VNIs of overlay networks on this host, `encrypted` the encrypted
         ones.
@@ -210,7 +210,7 @@ class PortPublisher:
             self._delete_stale_flows(old, new)
 
     def _create_timeouts(self) -> int:
-        """Create the pick chains' timeouts if the kernel can; return the transactions used."""
+        """Create conntrack timeout objects if supported; return the transaction count."""
         if self._nft.has_timeouts(self._names.table, timeout_name(4)):
             return 0
         try:

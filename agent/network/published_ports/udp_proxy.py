@@ -51,7 +51,7 @@ class UdpProxy:
         self._flows: dict[_FlowKey, asyncio.Queue[bytes]] = {}
 
     def receive(self, listening: socket.socket, group: asyncio.TaskGroup) -> None:
-        """Read some waiting datagrams; new flows run in the group.
+        """Read a batch of datagrams, starting a task in `group` for each new flow.
 
         Raises:
             OSError: no datagram is left, or the socket is closed.
