@@ -22,7 +22,7 @@ def make_private(mountpoint: Path) -> None:
 
 
 def flags_of(mount: Path | int) -> int:
-    """Return a mount's flags. They are never cached, so this fails on a dead mount."""
+    """Return a mount's flags; raises on a dead mount, as they are never cached."""
     try:
         return os.statvfs(mount).f_flag
     except OSError as error:
@@ -38,7 +38,7 @@ def make_read_only(mountpoint: Path) -> None:
 
 
 def mount_in_container(source: Path, pid: int, destination: Path) -> None:
-    """Bind `source` over a path in a running container, and stay in its namespace."""
+    """Bind-mount `source` into a running container; the caller stays in its namespace."""
     clone = libc.clone_mount(source)
     with open(f"/proc/{pid}/ns/mnt") as namespace:
         libc.setns(namespace.fileno(), libc.CLONE_NEWNS)

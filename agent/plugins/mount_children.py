@@ -67,7 +67,7 @@ class MountChildren(TaskOwner):
         return True
 
     async def make_directory(self, path: str) -> None:
-        """Create a directory and its parents. Raises as `exists` does."""
+        """Create a directory and its parents; raise `Unavailable` if the mount hangs."""
         await self._run_on(path, "mkdir", "--parents")
 
     async def detach_dead(self, directory: str) -> bool:
@@ -83,7 +83,7 @@ class MountChildren(TaskOwner):
         return await asyncio.to_thread(mounted) != before
 
     async def unbind(self, target: str) -> None:
-        """Undo a `bind`. Removing a file system's last mount waits for its server."""
+        """Undo a `bind` in a child process, since the unmount may wait for a server."""
         if await asyncio.to_thread(is_mounted, Path(target)):
             command = ("umount", "--lazy", "--internal-only", "--no-canonicalize", target)
             await self._run_within(f"unbind {target}", command, _CHECK_SECONDS)
@@ -106,7 +106,7 @@ class MountChildren(TaskOwner):
     async def _run_within(
         self, key: str, command: tuple[str, ...], seconds: float
     ) -> str | None:
-        """As `_run`, but return None if the command hangs."""
+        """Run a command with a timeout; return its error, "", or None if it hangs."""
         try:
             async with asyncio.timeout(seconds):
                 return await self._run(key, command)

@@ -49,7 +49,7 @@ class Subpath(msgspec.Struct, frozen=True, tag=True):
 
 
 class Fill(msgspec.Struct, frozen=True, tag=True):
-    """Fill a local volume: see `volume_content.fill`."""
+    """Copy an image's content into a local volume: see `image_content.fill`."""
 
     volume: str
     root: str

@@ -46,7 +46,7 @@ class PluginMounts(TaskOwner):
         self._patience = 0.0  # agent startup does not wait for plugins
 
     def adopt(self, containers: Collection[str]) -> None:
-        """Resume an earlier agent's Unmounts, once its containers are adopted."""
+        """Release the volume references of containers that did not survive a restart."""
         self._patience = _CLEAN_UP_SECONDS
         for volume in self._records:
             users = {reference.container for reference in volume.references.values()}
@@ -77,7 +77,7 @@ class PluginMounts(TaskOwner):
         return await self._mount(driver, container, request)
 
     async def _repair(self, driver: VolumeDriver, name: str) -> bool:
-        """Repair the effects of a plugin crash; return whether there were any."""
+        """Clear dead mounts and recreate a lost volume; return whether either was needed."""
         volume = self._records[name]
         if was_dead := await self._volumes.clear_mountpoint(driver, name):
             self._records.detached.add(name)
@@ -103,7 +103,7 @@ class PluginMounts(TaskOwner):
     def give_up(self, name: str, container: str, *, has_died: bool = False) -> bool:
         """Mark a container's reference for Unmount; return False if it has none.
 
-        If the mount has died, the plugin may have lost its count too.
+        `has_died`: the mount is dead, so the plugin may have lost its reference count too.
         """
         volume = self._records.get(name)
         for mount_id, reference in volume.references.items() if volume else ():
@@ -123,7 +123,7 @@ class PluginMounts(TaskOwner):
                     self._start_task(self._unmount(name), f"unmount {name}")
 
     async def remove_anonymous(self, name: str, users_of: UsersOf) -> None:
-        """Remove a volume of a removed container, if it is anonymous and a plugin's."""
+        """Remove a removed container's volume if it is an anonymous plugin volume."""
         if (volume := self._records.get(name)) is None or not volume.anonymous:
             return
         try:
@@ -132,7 +132,7 @@ class PluginMounts(TaskOwner):
             _log.info("anonymous volume not removed", volume=name, reason=str(error))
 
     async def briefly(self, work: Coroutine[Any, Any, None]) -> None:
-        """Wait briefly for work that a plugin can delay; it continues in the background."""
+        """Wait briefly for a plugin operation, then let it finish in the background."""
         with contextlib.suppress(TimeoutError), cancelled_at_stop():
             async with asyncio.timeout(self._patience):
                 await self._shielded(work, "clean up a volume")

@@ -20,9 +20,8 @@ _MAX_LINKS = 40  # as in the kernel
 class RemoteMounts:
     """A snapshot of the remote mounts.
 
-    Mounts that contain `state`, the agent's directory, are excluded: nothing works without
-    them. Those at `of_plugins` are included whatever their type, because a plugin's disk may be
-    remote.
+    Mounts that contain `state`, the agent's directory, never count as remote. Mounts at the
+    paths `of_plugins` always do, because a plugin's disk may be remote.
     """
 
     def __init__(self, state: Path, of_plugins: Iterable[str] = ()) -> None:

@@ -29,8 +29,7 @@ _log = structlog.get_logger(__name__)
 
 MAX_WAIT_SECONDS = 3.0
 _NEEDED_MARGINS, _OPTIONAL_MARGINS = (0.5, 0.05), (0.1, 0.0)
-"""Timeouts in seconds: the margin over the plugin's usual time, and the total while a call is
-overdue.
+"""Seconds to wait for a plugin: beyond its usual latency, and in total if it is overdue.
 """
 _REFRESH_SECONDS = 60.0
 _TICK = 0.001  # timers are no finer
@@ -46,7 +45,7 @@ class Reply(NamedTuple):
 
 
 class _History:
-    """A plugin's known volumes, and latencies per call so a slow List does not affect Get."""
+    """A plugin's last known volumes, and its latency for each kind of call."""
 
     def __init__(self) -> None:
         self.volumes: _Volumes = {}
@@ -110,7 +109,7 @@ class VolumeSurvey(TaskOwner):
             self._saved = names
 
     def resume(self) -> None:
-        """Refresh the plugins that an earlier agent has used."""
+        """Refresh the volume lists of the plugins that an earlier agent used."""
         for plugin in {*self.scopes, *self._saved}:
             self.refresh(plugin)
 
@@ -156,7 +155,7 @@ class VolumeSurvey(TaskOwner):
         self._save()
 
     def known_owners(self, name: str) -> list[str]:
-        """Return the plugins whose last list has a name, including unreachable ones."""
+        """Return the plugins, reachable or not, whose last list had this volume."""
         return [
             plugin for plugin, history in self._histories.items() if name in history.volumes
         ]
@@ -218,7 +217,7 @@ class VolumeSurvey(TaskOwner):
     async def _ask_all(
         self, plugins: Iterable[str], call: str, question: _Question
     ) -> dict[str, Reply]:
-        """Return the replies in the order of the plugins' names."""
+        """Query the plugins concurrently; return their replies, sorted by plugin name."""
         async with asyncio.TaskGroup() as group:
             asked = {
                 plugin: group.create_task(self._ask_briefly(plugin, call, question), name=call)

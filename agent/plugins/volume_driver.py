@@ -90,7 +90,7 @@ class VolumeDriver:
             return ""
 
     async def get(self, name: str) -> RemoteVolume | None:
-        """Return a volume or None. The protocol has no way to tell "missing" from an error."""
+        """Return a volume; None if it is missing or the plugin reports an error."""
         try:
             found = (await self._call("Get", Name=name)).volume
         except InvalidAnswer:

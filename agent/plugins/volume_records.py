@@ -20,7 +20,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Reference(msgspec.Struct, frozen=True):
-    """One call of Mount that still needs its Unmount.
+    """A plugin `Mount` call that has not been matched by an `Unmount` yet.
 
     Attributes:
         container: the container that uses it; empty if the Unmount is pending.

@@ -1,6 +1,6 @@
 """Creates, finds, lists and removes the volumes of plugins.
 
-A request that names a plugin waits for it as Docker does. The others go through `survey`.
+A request that names a plugin waits for it, as in Docker. Other requests use `survey`.
 """
 
 import asyncio
@@ -243,7 +243,7 @@ class PluginVolumes:
             self.survey.forget_volume(volume.driver, volume.name)
 
     async def _correct_count(self, driver: VolumeDriver, name: str) -> bool:
-        """Mount and unmount a volume to fix a negative count; return whether that was done."""
+        """Mount and unmount to fix a plugin's negative count; return whether it worked."""
         if (volume := self._records.get(name)) is None or not volume.refused_unmounts:
             return False
         path = await self.add_reference(driver, name, "")
@@ -251,11 +251,11 @@ class PluginVolumes:
         return not await _has_mount(driver, path)  # a Remove might delete the server's files
 
     async def add_reference(self, driver: VolumeDriver, name: str, container: str) -> str:
-        """Call Mount for a container, and return the path. The caller has the lock.
+        """Call the plugin's Mount and return the path. The caller must hold the lock.
 
-        A plugin that has lost its count, as after a reboot, may refuse an Unmount and still
-        count below zero. It then responds to as many Mounts with the bare directory, where
-        writes would stay on the host. Those Mounts only cancel out the Unmounts.
+        A plugin that has lost its reference count, as after a reboot, may refuse an Unmount yet
+        go below zero. It then answers Mounts with an unmounted directory, where writes would
+        stay on the host. So Mount is repeated once for each refused Unmount.
         """
         await self.unmount_due(driver, name)
         while True:

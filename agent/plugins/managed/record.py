@@ -25,7 +25,7 @@ class PluginRecord(Struct, frozen=True, kw_only=True):
     Attributes:
         revision: changes with the content or settings; copies have their source's.
         copied: it was installed by the cluster, which may also remove it.
-        timeout: of `docker plugin enable --timeout`.
+        timeout: the value of `docker plugin enable --timeout`.
     """
 
     id: str

@@ -126,7 +126,7 @@ def restricted_paths(
 
 
 def _sysctls(host: HostConfig) -> dict[str, str]:
-    """Return Docker's two sysctls for unprivileged ports and ping, overridden by the user's."""
+    """Return the user's sysctls plus Docker's defaults for low ports and ping."""
     sysctls: dict[str, str] = {}
     if host.network_mode != "host":
         sysctls = dict([*_NETWORK_SYSCTLS.items(), _PING_GROUPS])
