@@ -35,7 +35,7 @@ class Mode(StrEnum):
 
 
 class Hierarchies(msgspec.Struct, frozen=True, kw_only=True):
-    """The mounted cgroup hierarchies by controller; `unified` is v2's, alone or beside v1."""
+    """The cgroup mount points by controller; the key `unified` is the cgroup v2 mount."""
 
     mode: Mode
     mounts: Mapping[str, Path]
@@ -94,7 +94,7 @@ def unsupported_limits(cgroups: Hierarchies) -> frozenset[str]:
 
 
 class OpenCgroup:
-    """A cgroup that processes are moved into. Created if missing; its files stay open.
+    """Creates a cgroup if missing, and keeps it open for moving processes into it.
 
     Hierarchies in which a process cannot join the cgroup (such as a cpuset without CPUs) are
     skipped.

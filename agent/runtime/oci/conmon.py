@@ -100,11 +100,11 @@ class Conmon:
         self.attach = attach
 
     def proceed(self) -> None:
-        """Let conmon continue. It waits at its start, and once more with `--exec-attach`."""
+        """Unblock conmon, which waits at startup and again with `--exec-attach`."""
         os.write(self._start, b"\0")
 
     async def reap(self) -> None:
-        """Wait for the started process, which exits once conmon runs in the background."""
+        """Reap conmon's parent process, which exits once conmon has daemonized."""
         fd = os.pidfd_open(self.pid)
         try:
             await wait_until_readable(fd)
@@ -224,7 +224,7 @@ def read_pid(directory: Path) -> int:
 
 
 def find(directory: Path, unit: str) -> Process | None:
-    """Return the running conmon of this directory, if it belongs to this container or exec."""
+    """Return the conmon running in `directory` for container or exec id `unit`."""
     pid = read_pid(directory)
     identity = identify(pid) if pid else None
     held = open_process(identity) if identity is not None else None
@@ -239,7 +239,7 @@ def find(directory: Path, unit: str) -> Process | None:
 
 
 def abort_start(directory: Path, unit: str) -> None:
-    """Kill an OCI program stuck on a hung mount, so it cannot resume later."""
+    """Kill a runc or crun stuck on a hung mount, so it cannot resume later."""
     if (process := find(directory, unit)) is not None:
         kill_descendants(process.pid)
         process.close()

@@ -1,4 +1,4 @@
-"""Runs crun for `agent.runtime.oci.oci_program`.
+"""The crun implementation of `OciProgram`.
 
 To start a container, crun's init waits for a byte in `exec.fifo`, and closes the fifo just
 before the exec. Writing that byte here saves a `crun start` process.
@@ -34,7 +34,7 @@ _NO_CONTAINER = re.compile(r"error opening file `[^`]*/status`: No such file or 
 
 
 class Crun(OciProgram):
-    """The faster program, for hosts with cgroup v2 only."""
+    """crun: faster than runc, but used only on pure cgroup v2 hosts."""
 
     name: ClassVar[str] = oci_runtimes.CRUN
     init: ClassVar[str] = "crun"

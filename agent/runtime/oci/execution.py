@@ -109,10 +109,10 @@ def adopt(directory: Path, container: str, identity: str) -> AdoptedExec | None:
 async def start_exec(
     conmon_process: conmon.Conmon, directory: Path, spec: ExecSpec, program: OciProgram
 ) -> AttachedExec:
-    """Start the process of a `conmon -e` that waits for its start; attach to all of its output.
+    """Start an exec through a waiting `conmon -e`, and attach to its output.
 
-    The order is conmon's: first byte, "socket exists" on the attach pipe, connect, second byte,
-    pid.
+    conmon's handshake: send a start byte, wait for "socket exists" on the attach pipe, connect,
+    send a second byte, read the pid.
     """
     stdio = StdioConnection(directory, stdin=spec.stdin, half_close=True)
     try:
@@ -166,7 +166,7 @@ async def probe(
     directory: Path,
     killed: list[ProcessID],
 ) -> tuple[int, bytes]:
-    """Run `process` without conmon; see `Runtime.probe`. Deletes `directory` at the end.
+    """Run a health check without conmon, then delete `directory`.
 
     `killed` tracks the processes of the container's earlier probes until they exit. On a hung
     mount they may never exit, and would exhaust the host's memory and pids.
@@ -230,7 +230,7 @@ async def _collect(child: asyncio.subprocess.Process, output: bytearray) -> None
 
 
 def _kill(child: asyncio.subprocess.Process, pid_file: Path) -> list[ProcessID]:
-    """Kill and return the processes in the container, which would outlive the program."""
+    """Kill a health check's processes, including those inside the container."""
     killed = kill_descendants(child.pid) if child.returncode is None else []
     try:
         inside = identify(int(pid_file.read_text()))

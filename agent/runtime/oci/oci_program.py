@@ -1,8 +1,7 @@
 """The base class for the OCI runtime programs runc and crun.
 
-Both take the same commands. Their own modules contain the differences: how to start a created
-container without another process, what an exec needs besides its specification, and the wording
-of errors. Called by `runtime` and `execution`.
+Both take the same commands. The subclasses differ in how they start a created container, how
+they adapt an exec, and how they word errors. Called by `runtime` and `execution`.
 """
 
 import asyncio
@@ -44,7 +43,7 @@ class OciProgram(ABC):
 
     @property
     def path(self) -> str:
-        """The program's path; empty if not installed, even while containers still run."""
+        """The path of the runc or crun binary; empty if it is not installed."""
         return shutil.which(self.name) or ""
 
     def last_started(self, container: str) -> int:
@@ -60,7 +59,7 @@ class OciProgram(ABC):
 
     @abstractmethod
     async def start(self, container: str, released: asyncio.Event) -> None:
-        """Have the container's init run its command; set `released` once init is signaled."""
+        """Start a created container's command; set `released` once init is signaled."""
 
     def container_config(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
         """Adapt a container's OCI configuration to this program. Blocking."""
@@ -92,7 +91,7 @@ class OciProgram(ABC):
         await self._command("update", "--resources", "-", container, stdin=body)
 
     def check_installed(self, container: str) -> None:
-        """Raise `FailedPrecondition` if the container's program is not installed any more."""
+        """Raise `FailedPrecondition` if this OCI runtime is no longer installed."""
         if not self.path:
             raise FailedPrecondition(
                 f"container {container} was created by {self.name}, which is not installed"
@@ -120,7 +119,7 @@ class OciProgram(ABC):
         return self._state(container) / FIFO
 
     async def _command(self, *words: str, stdin: bytes | None = None) -> None:
-        """Run a command of the program; if it fails, raise an error with the reason."""
+        """Run a runc or crun subcommand; on failure, raise an error with the reason."""
         self.check_installed(words[-1])
         async with child_process(
             self.path,
@@ -156,9 +155,8 @@ def exit_code(text: str) -> int:
 async def wait_for_exec(pid: int, before: str) -> None:
     """Wait until the init has executed the container's command.
 
-    The init closes the fifo just before the exec, and the kernel reports no event for the rest.
-    So this polls the process name, nearly always only once. `before` is the name's prefix
-    before the exec.
+    The kernel has no event for the exec, so this polls the process name until it no longer
+    starts with `before`. One poll is nearly always enough.
     """
     for _ in range(_MAX_POLLS):
         if not process_file(pid, "comm").startswith(before):

@@ -1,9 +1,9 @@
 """Sets the soft limit of open files for an exec under runc before 1.1.13.
 
-Such a runc sets the limits while the Go runtime of its child starts, which then raises the soft
-limit to the hard one. So a shell in the container lowers it again and executes the command. It
-cannot be set from outside: when runc reports the pid, the program already runs and may have
-raised its limit on purpose, as Go and Java do. Called by `runc`, in a thread.
+Old runc sets the limits too early: the Go runtime of its child then raises the soft limit to
+the hard one. So the command is wrapped in a shell that lowers it again. Setting it from outside
+is unsafe, since by then the program may have raised it on purpose, as Go and Java do. Called by
+`runc`, in a thread.
 """
 
 import os
@@ -19,10 +19,10 @@ _SET_SOFT_LIMIT = 'ulimit -Sn "$0" && exec "$@"'
 
 
 def with_soft_limit(process: Mapping[str, Any], root: Path) -> Mapping[str, Any]:
-    """Return the process with a shell that sets its soft limit; `root` is the container's root.
+    """Wrap an exec's command in a shell that sets the soft open files limit.
 
-    Unchanged if the command is not found, so that runc reports the right error, and if the
-    image has no shell; its commands then run with the hard limit.
+    `root` is the container's root. The process is unchanged if the image has no shell (the hard
+    limit then applies) or lacks the command (runc reports that).
     """
     limits = [limit for limit in process.get("rlimits", ()) if limit["type"] == "RLIMIT_NOFILE"]
     if not limits or limits[-1]["soft"] == limits[-1]["hard"]:

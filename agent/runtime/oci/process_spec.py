@@ -41,12 +41,12 @@ def command(request: ContainerRequest) -> tuple[str, ...]:
 
 
 def has_init(host: HostConfig) -> bool:
-    """Whether the first process is the init program; never in another PID namespace."""
+    """Whether `--init` applies; it does not in a shared PID namespace."""
     return bool(host.init) and host.pid_mode in ("", "private")
 
 
 def container_process(request: ContainerRequest) -> dict[str, Any]:
-    """Return the container's first process."""
+    """Return the OCI `process` object for the container's main process."""
     granted = capabilities(
         request.host.cap_add or (),
         request.host.cap_drop or (),
@@ -88,7 +88,7 @@ def exec_process(request: ContainerRequest, exec_request: ExecRequest) -> dict[s
 
 
 def environment(request: ContainerRequest, *, terminal: bool | None = None) -> list[str]:
-    """Return PATH, HOSTNAME, TERM, HOME and link variables, and the container's own last."""
+    """Return the container's environment, merged over defaults such as PATH."""
     tty = request.config.tty if terminal is None else terminal
     defaults = [f"PATH={PATH}", f"HOSTNAME={hostname(request)}"]
     if tty:
@@ -124,8 +124,8 @@ def _process(
 ) -> dict[str, Any]:
     """Return the fields shared by a container's process and an exec.
 
-    As under Docker, only root has its capabilities from the start. Other users get them through
-    set-user-id files, within the bounding set.
+    As in Docker, only root starts with capabilities. Other users can gain them through setuid
+    files, within the bounding set.
     """
     initial = list(granted) if user.uid == 0 else []
     identity: dict[str, Any] = {"uid": user.uid, "gid": user.gid}

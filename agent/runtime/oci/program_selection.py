@@ -13,7 +13,7 @@ from agent.runtime.oci.runc import Runc
 
 
 class Programs:
-    """The known programs; `default` is the name of the one for containers that request none."""
+    """The OCI runtimes runc and crun; `default` names the one used unless specified."""
 
     def __init__(self, root: Path, default: str) -> None:
         known = (Runc(root / Runc.name), Crun(root / Crun.name))
@@ -26,13 +26,13 @@ class Programs:
             program.root.mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def choose(self, requested: str) -> OciProgram:
-        """Return the program to create a container with: the requested one, if installed."""
+        """Return the requested OCI runtime if installed, else an installed fallback."""
         wanted = self._all.get(requested, self._default)
         others = (self._default, *self._all.values())
         return next((program for program in (wanted, *others) if program.path), wanted)
 
     def owner(self, container: str) -> OciProgram | None:
-        """Return the program that created the container; None if none has its state.
+        """Return the OCI runtime that created the container, or None if unknown.
 
         If both have state, the newer wins: earlier agent versions know only runc, and leave
         crun's state behind when they stop its containers.
@@ -44,6 +44,6 @@ class Programs:
         return last_started[latest] if latest else None
 
     def remove_state(self, container: str) -> None:
-        """Remove all programs' old state of a container that is about to be created again."""
+        """Delete a container's old runc and crun state before it is recreated."""
         while (owner := self.owner(container)) is not None:
             owner.remove_state(container)

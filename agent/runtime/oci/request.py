@@ -1,7 +1,7 @@
 """The input of `bundle`: a container's options and their resolved values. Pure.
 
 The engine fills it in: it merges the options with the image's, resolves users, devices and
-other containers' namespaces, and generates files. So the conversion need not access the host.
+shared namespaces, and generates files, so `bundle` need not access the host.
 """
 
 from collections.abc import Mapping

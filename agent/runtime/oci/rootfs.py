@@ -304,9 +304,9 @@ def block_device(path: str) -> tuple[int, int]:
 
 @contextlib.contextmanager
 def _shortened(links: Path, layers: Sequence[Path]) -> Iterator[list[str]]:
-    """Yield the layers' paths, or short ones if they are too long for mount(2).
+    """Yield the layers' paths, shortened via symlinks if too long for mount(2).
 
-    Short paths go through an open descriptor of the directory `links`, whose own path is long.
+    The symlinks are created in `links`, and addressed through `/proc/self/fd`.
     """
     plain = [str(layer) for layer in layers]
     if sum(len(os.fsencode(path)) + 1 for path in plain) < _PAGE // 2:

@@ -1,4 +1,4 @@
-"""Runs runc for `agent.runtime.oci.oci_program`.
+"""The runc implementation of `OciProgram`.
 
 To start a container, runc's init writes a byte to `exec.fifo` and blocks until it is read.
 Reading it here saves a `runc start` process (5 ms). That relies on runc's private state; if it
@@ -25,17 +25,16 @@ _LEVEL = re.compile(r"^(?:time=\S+ )?level=\w+ ")
 
 
 class Runc(OciProgram):
-    """The reference implementation; available on every host."""
+    """runc: the reference OCI runtime, available on every host."""
 
     name: ClassVar[str] = oci_runtimes.RUNC
     init: ClassVar[str] = "runc:["
 
     @override
     async def start(self, container: str, released: asyncio.Event) -> None:
-        """Read the init's byte from the fifo, then wait until the fifo closes with the exec.
+        """Start the container via `exec.fifo`, and wait until its command runs.
 
-        A signal before the exec would reach runc's own program, which exits with code 2 on
-        SIGTERM.
+        A signal sent earlier would hit runc's init, which exits with code 2 on SIGTERM.
         """
         fifo = self._fifo(container)
         try:
@@ -60,7 +59,7 @@ class Runc(OciProgram):
 
     @override
     def reason(self, output: str, action: str, process: Mapping[str, Any]) -> str:
-        """Return the innermost message of the output, without times, levels and quotes."""
+        """Extract the innermost error message from runc's log output."""
         text = output.strip()
         while (found := _MESSAGE.search(text)) is not None and "level=" in text:
             text = found.group(1).replace('\\"', '"').replace("\\\\", "\\").strip()
