@@ -95,7 +95,7 @@ class NetworkReconciler:
         return (*self._events.filenos(), self.port_publisher.freed_ports.fileno())
 
     def adopt_if_clean(self) -> None:
-        """Create the network on a clean host; with leftovers, change nothing until `adopt`."""
+        """Set up the network, unless a previous run left state that awaits `adopt`."""
         if self._adopted:
             self.repair()
             return
@@ -107,7 +107,7 @@ class NetworkReconciler:
     # -- containers ---------------------------------------------------------------------------
 
     def adopt(self, endpoints: Sequence[Endpoint]) -> None:
-        """Adopt exactly these endpoints, and remove all our other leftovers."""
+        """Adopt the given endpoints, and remove everything else that a previous run left."""
         for endpoint in endpoints:
             if self._attached.adopt(endpoint):
                 for binding in endpoint.ports:
@@ -209,7 +209,7 @@ class NetworkReconciler:
     # -- networks -----------------------------------------------------------------------------
 
     def set_local_networks(self, networks: Sequence[LocalNetwork]) -> None:
-        """Set all networks of this host besides `bridge`."""
+        """Replace this host's local networks, other than the default `bridge`."""
         used = self._attached.networks()
         if networks == self._pools.local and self._adopted:
             return
@@ -220,7 +220,7 @@ class NetworkReconciler:
                 self._update_other_firewalls()
 
     def probe(self, network: LocalNetwork) -> None:
-        """Reject a network that the kernel cannot create on its parent link."""
+        """Reject a network whose bridge name is taken or whose parent link cannot be used."""
         links = self._link_reconciler.links()
         if not network.has_bridge:
             probe(self._channel, self._names.link(-1), network, links)
@@ -326,7 +326,7 @@ class NetworkReconciler:
         self._adopted = False
 
     def close(self) -> None:
-        """Close all descriptors, leaving the kernel's state in place."""
+        """Close all descriptors, leaving links and rules in the kernel."""
         self._namespaces.close()
         self.port_publisher.close()
         self._events.close()
@@ -392,7 +392,7 @@ class NetworkReconciler:
         return read_host_facts(self._names, links, addresses, underlay, self._mtu)
 
     def _apply_encryption(self) -> bool:
-        """Set up or remove the tunnel; return whether peers have new addresses inside it."""
+        """Set up or remove WireGuard; return whether any peer's tunnel address changed."""
         if not self._cluster_networks.encrypted() and self._attached.has_unknown_networks():
             return False  # networks that are not yet reassigned may need the tunnel
         needed, mtu = bool(self._cluster_networks.encrypted()), self._host_facts.underlay_mtu
@@ -412,7 +412,7 @@ class NetworkReconciler:
 
     @contextlib.contextmanager
     def _own_link_changes(self) -> Iterator[None]:
-        """Ignore the block's link events, but repair earlier external changes."""
+        """Ignore link events caused by the block, but repair earlier external changes."""
         changed_by_others = self._events.links_changed(self._links)
         yield
         self._events.links_changed(self._links)
@@ -422,7 +422,7 @@ class NetworkReconciler:
     # -- one container ------------------------------------------------------------------------
 
     def _reserve_ports(self, container: str, ports: Sequence[PortBinding]) -> Endpoint:
-        """Reserve a container's ports; this is deferred until it has an interface."""
+        """Reserve a container's published ports; do nothing until it has an interface."""
         if not self.endpoint(container).default_interface.link:
             return self.endpoint(container)
         for binding in ports:
@@ -439,7 +439,7 @@ class NetworkReconciler:
     def _remove_interface(
         self, container: str, network: str, container_channel: Channel
     ) -> Endpoint:
-        """Remove a container's interface on a network, and anything only it used."""
+        """Remove a container's interface on a network, and clean up unused links and rules."""
         endpoint = self.endpoint(container)
         interface = endpoint.on(network)
         if interface is None:

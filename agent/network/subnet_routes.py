@@ -10,7 +10,7 @@ from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
 
 Route = tuple[str, str]
-"""The name of an interface, and a subnet on its link."""
+"""An interface name, and a subnet that is directly reachable through it."""
 
 
 def several_subnets(networks: ClusterNetworks) -> dict[str, tuple[str, ...]]:

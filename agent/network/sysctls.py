@@ -1,7 +1,7 @@
 """Kernel settings under /proc/sys/net that the host's network needs.
 
-Most of them emit no event when changed, so every repair sets them again. They apply to the
-network namespace of the calling thread.
+Most of these settings emit no event when changed, so every repair sets them again. They apply
+to the network namespace of the calling thread.
 """
 
 from collections.abc import Collection
@@ -15,7 +15,7 @@ _FORWARDING = {"ipv4": _NET / "ipv4/ip_forward", "ipv6": _NET / "ipv6/conf/all/f
 
 
 def has_bridge_netfilter() -> bool:
-    """Whether frames between the ports of any bridge pass the host's firewall rules."""
+    """Whether bridged traffic goes through the host's firewall (bridge netfilter)."""
     setting = _NET / "bridge/bridge-nf-call-iptables"
     return setting.exists() and setting.read_text().strip() == "1"
 
@@ -36,8 +36,9 @@ def loosen_reverse_path_filter(device: str) -> None:
 def shorten_conntrack_timeouts() -> None:
     """Expire unanswered and reset connections after a second.
 
-    The virtual IP then routes the next attempt from that port to another backend. The kernel's
-    defaults would keep it on a backend whose host may be lost. A user-defined value is kept.
+    A retry from the same source port can then reach another backend of the virtual IP. With the
+    kernel's defaults it would stick to a backend whose host may be down. A user-defined value
+    is kept.
     """
     for state, default in _DEFAULT_TIMEOUTS.items():
         seconds = _NET / f"netfilter/nf_conntrack_tcp_timeout_{state}"
@@ -57,7 +58,7 @@ def keep_half_closed_connections() -> None:
 
 
 def forwarded_families() -> set[str]:
-    """Return which of `ipv4` and `ipv6` the host forwards."""
+    """Return the address families (`ipv4`, `ipv6`) for which forwarding is enabled."""
     switches = _FORWARDING.items()
     return {
         name for name, path in switches if path.exists() and path.read_text().strip() != "0"
@@ -80,7 +81,7 @@ def enable_forwarding(links: Collection[str], *, ipv6: bool) -> None:
 
 
 def _forward_ipv6(uplinks: Collection[str]) -> None:
-    """Forward IPv6 but keep accepting router advertisements, which that would turn off."""
+    """Enable IPv6 forwarding, while still accepting router advertisements."""
     forwarding = _FORWARDING["ipv6"]
     if forwarding.read_text().strip() != "0":
         return

@@ -26,11 +26,12 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
     """An established connection, as the container sees it.
 
     Attributes:
-        key: identifies it to the kernel, and is never reused.
-        is_inbound: it goes to a port that the container listens on.
-        sent_ago: seconds since the container last sent data, or since it was opened.
-        received_ago: the same for received data.
-        received: bytes so far.
+        key: the kernel's identifier of the socket; never reused.
+        is_inbound: its local port is one that the container listens on.
+        sent_ago: seconds since the container last sent data, or since the connection opened.
+        received_ago: seconds since the container last received data, or since the connection
+            opened.
+        received: total bytes received.
         queued: bytes that the peer has not acknowledged yet.
     """
 
@@ -46,7 +47,7 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_from_client(self) -> bool:
-        """Whether a client outside of the container has opened it."""
+        """Whether a client outside the container opened the connection."""
         return self.is_inbound and not self.peer.is_loopback
 
     @property

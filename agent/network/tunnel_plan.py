@@ -1,12 +1,12 @@
 """WireGuard tunnel for encrypted networks: peers, routes and key rotation. Pure.
 
-A host has one WireGuard device per key and two at most, in slots 0 and 1, each with its own
-port and inner address. So a key rotates without packet loss: the new device is added beside the
-old one, peers receive its key from the managers, and each host sends to a peer's newest inner
+A host has one WireGuard device per key, at most two (slots 0 and 1), each with its own port and
+tunnel IP address. This lets keys rotate without packet loss: the new device is added beside the
+old one, peers receive its key from the managers, and each host sends to a peer's newest tunnel
 address that has completed a handshake.
 
-The inner addresses are the two highest of the host's subnet on the gateway network, so they
-need no allocation. `encryption.tunnel_device` applies the decisions.
+The tunnel ("inner") addresses are the two highest of the host's subnet on the gateway network,
+so they need no allocation. `encryption.tunnel_device` applies the decisions.
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,11 +21,11 @@ SLOTS = 2
 KEEPALIVE_SECONDS = 25
 ROTATE_SECONDS = 12 * 3600.0
 RETIRE_SECONDS = 600.0
-"""How long an old key is kept for peers without a handshake on the new one."""
+"""How long an old key is kept for peers that have no handshake with the new key yet."""
 
 
 class TunnelPeer(msgspec.Struct, frozen=True, kw_only=True):
-    """Another host: its address, its subnet on the gateway network, its keys, oldest first."""
+    """A WireGuard peer: its underlay address, gateway subnet and keys (oldest first)."""
 
     node_id: NodeID
     underlay: str
@@ -44,7 +44,7 @@ class TunnelDevice(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def tunnel_key(self) -> TunnelKey:
-        """Return the public part, for peers."""
+        """Return the public key, port and slot that peers need."""
         return TunnelKey(slot=self.slot, public_key=self.public_key, port=self.port)
 
 
@@ -54,12 +54,12 @@ def overhead(underlay: str) -> int:
 
 
 def inner_address(subnet: str, slot: int) -> str:
-    """Return the address of a host's slot inside the tunnel."""
+    """Return the tunnel IP address of a host's WireGuard device in a slot."""
     return str(IPv4Network(subnet).broadcast_address - 1 - slot)
 
 
 def inner_addresses(subnet: IPv4Network) -> tuple[IPv4Address, ...]:
-    """Return the addresses of a subnet that the tunnel uses and no task may have."""
+    """Return the IP addresses of a subnet that are reserved for the tunnel."""
     return tuple(IPv4Address(inner_address(str(subnet), slot)) for slot in range(SLOTS))
 
 
@@ -70,7 +70,7 @@ def wireguard_config(device: TunnelDevice, peers: Iterable[TunnelPeer]) -> str:
 
 
 def peer_config(peers: Iterable[TunnelPeer]) -> str:
-    """Return the sections of these peers, one for each of their keys."""
+    """Return the WireGuard `[Peer]` sections, one per key of each peer."""
     lines = []
     for peer in sorted(peers, key=lambda each: each.node_id):
         for key in peer.keys:
@@ -109,8 +109,8 @@ def choose_routes(
     """Choose a route to each peer, based on completed handshakes.
 
     `handshakes`: (our slot, the peer's public key) -> time of the last handshake; 0 is never.
-    Our newest device and the peer's newest key are preferred. A pair without a handshake is not
-    a destination.
+    Our newest device and the peer's newest key are preferred. Peers without a handshake get a
+    route but no destination.
     """
     routes: dict[str, int] = {}
     destinations: dict[NodeID, str] = {}
@@ -139,7 +139,7 @@ def device_to_retire(
     handshakes: Mapping[tuple[int, str], float],
     now: float,
 ) -> TunnelDevice | None:
-    """Return the old device once all peers use the new one, or after a timeout."""
+    """Return the old device once all peers have the new key, or after a timeout."""
     found = sorted(devices, key=lambda each: each.created_at)
     if len(found) < SLOTS:
         return None

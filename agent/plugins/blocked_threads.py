@@ -11,11 +11,11 @@ from pathlib import Path
 
 _WAITS_FOR_FUSE = (b"request_wait_answer", b"fuse_get_req")
 _OTHER_WAITS = (b"refrigerator", b"kernel_clone", b"vfork")
-"""A paused container and the parent of a vfork are in the state D too."""
+"""Wait channels that also show state D but are harmless: paused containers and vfork."""
 
 
 def blocked_threads(pids: Iterable[int]) -> set[tuple[str, bytes]]:
-    """Return the processes' blocked threads. An entry is unchanged until its thread runs."""
+    """Return (thread id, context switch counts) for the processes' blocked threads."""
     found = set()
     for pid in pids:
         with suppress(OSError):  # the process has exited

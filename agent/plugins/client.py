@@ -46,7 +46,7 @@ class Refused(ClusterError):
 
 
 class InvalidAnswer(Refused):
-    """The response violates the protocol or is false."""
+    """The plugin's response violates the protocol or is incorrect."""
 
 
 class Answer(msgspec.Struct, frozen=True, rename="pascal"):
@@ -74,7 +74,7 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         socket: path of its unix socket; if empty, `url` says where it listens.
         fifos: the host's directory for its log streams.
-        root: the host's directory that is the root of a managed plugin.
+        root: the host path of a managed plugin's root file system.
         propagated: its propagated mount's path, inside the plugin and on the host.
         timeout: an upper limit for call timeouts, in seconds; 0 for none.
     """
@@ -89,7 +89,7 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
     timeout: int = 0
 
     def locate(self, path: str) -> tuple[Path, str]:
-        """Map a plugin's path to the host directory that confines it, and a relative path."""
+        """Map a path in the plugin to a confining host directory and a path relative to it."""
         given = PurePosixPath(os.path.normpath("/" + path.lstrip("/")))
         if self.propagated is not None and given.is_relative_to(self.propagated[0]):
             return self.propagated[1], str(given.relative_to(self.propagated[0]))

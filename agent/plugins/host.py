@@ -27,8 +27,8 @@ class HostPlugins:
     """Wires up the plugin components, and reports the host's plugins.
 
     Attributes:
-        logging: how many running containers log to each plugin, by short name.
-        notes: entries about the managed plugins, for the managers.
+        logging: the number of running containers that log to each plugin, by short name.
+        notes: details of the managed plugins that are reported to the managers.
         problems: each failing managed plugin's error, by short name.
         changed: called when `entries` has changed for a managed plugin.
     """
@@ -63,7 +63,7 @@ class HostPlugins:
         self.volumes.survey.resume()
 
     async def remote_mounts(self) -> RemoteMounts:
-        """Return the host's mounts that may hang."""
+        """Return the mounts that may hang, such as plugin volumes and network shares."""
         paths = []
         for volume in (volume for volume in self.records if volume.references):
             with suppress(NotFound, InvalidArgument):  # then the mount's type decides
@@ -104,7 +104,7 @@ class HostPlugins:
         self.changed()
 
     def users_of(self, plugin: str) -> list[str]:
-        """List the users that prevent disabling a managed plugin."""
+        """List the volumes and logs that prevent disabling a managed plugin."""
         users = [f"volume {volume.name}" for volume in self.records if volume.driver == plugin]
         logs = self.logging[short_name(plugin)]
         return users + ([f"the logs of running containers ({logs})"] if logs else [])

@@ -18,7 +18,7 @@ from shoal.model.errors import ClusterError
 _log = structlog.get_logger(__name__)
 
 _REMOVED_SECONDS = 600.0
-"""How long a removed container's open log waits for the plugin."""
+"""How long to keep trying to send a removed container's log to the plugin."""
 _Encoded = tuple[LogLine, bytes]
 
 
@@ -39,7 +39,7 @@ class PluginForwarder:
         self._position = SavedPosition(directory, is_removed)
 
     async def run(self, ended: asyncio.Event) -> None:
-        """Send all unsent lines, and new ones until `ended` is set and the log is read."""
+        """Forward unsent and new lines until `ended` is set and the whole log is sent."""
         with contextlib.closing(self._stream), contextlib.closing(self._position):
             async with asyncio.TaskGroup() as group:
                 sending = group.create_task(self._send_log(ended), name="send log")
@@ -76,7 +76,7 @@ class PluginForwarder:
                 await asyncio.sleep(next(delays))
 
     async def _send_once(self, block: deque[_Encoded]) -> None:
-        """Send a block, and remove the lines that the plugin has read completely."""
+        """Send a block of lines, and drop from it those that the plugin has fully read."""
         try:
             await self._stream.send(b"".join(data for _, data in block))
         finally:

@@ -33,9 +33,9 @@ from shoal.model.errors import ClusterError
 _log = structlog.get_logger(__name__)
 
 _OPEN_SECONDS = 10.0
-"""Plugins may open the FIFO after responding to StartLogging."""
+"""How long to wait for the plugin to open the FIFO after it responds to StartLogging."""
 _CHECKS = Backoff(first=0.001, cap=1.0)
-"""The kernel has no event for a FIFO that has become empty."""
+"""Polling intervals for a drained FIFO, for which the kernel has no event."""
 
 
 def encode(line: LogLine) -> bytes:
@@ -54,7 +54,7 @@ def encode(line: LogLine) -> bytes:
 
 
 class LogStream:
-    """A restartable log stream; `delivered` counts the last `send`'s bytes the plugin read."""
+    """A restartable log stream. `delivered`: bytes of the last `send` read by the plugin."""
 
     def __init__(
         self, registry: PluginRegistry, driver: str, info: Mapping[str, object]

@@ -1,10 +1,10 @@
 """Userland proxy for published ports that nftables rules cannot serve.
 
-Those are `[::1]`, because replies from another interface cannot return to it, and IPv6 clients
-of IPv4-only containers. The sockets that reserve the ports accept the connections, and the
-proxy copies the data to the port's backend: TCP and SCTP here, UDP in `udp_proxy`. The rules
-redirect all other traffic before it gets here. While the rules are missing, connections are
-reset and datagrams are lost.
+It serves two cases: `[::1]`, which replies from another interface cannot reach, and IPv6
+clients of IPv4-only containers. The sockets that reserve the ports accept the connections, and
+the proxy copies the data to the port's backend: TCP and SCTP here, UDP in `udp_proxy`. The
+rules redirect all other traffic before it gets here. While the rules are missing, connections
+are reset and datagrams are lost.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ _RESET = struct.pack("ii", 1, 0)
 
 
 class Listeners:
-    """Listening sockets. The network's thread adds and removes them, the event loop reads."""
+    """The proxy's listening sockets: changed by the network thread, read by the event loop."""
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
@@ -111,7 +111,7 @@ class UserlandProxy:
 async def relay(
     client: socket.socket, backend: socket.socket, on_answer: Callable[[], None] | None = None
 ) -> None:
-    """Copy both ways to the end, then close both sockets; call `on_answer` on backend data."""
+    """Relay until EOF and close both sockets; call `on_answer` when the backend sends."""
     try:
         async with asyncio.TaskGroup() as group:
             group.create_task(_copy(client, backend))

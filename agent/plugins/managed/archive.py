@@ -22,7 +22,7 @@ _MAX_CONFIG_BYTES = 1 << 20
 
 
 def read_plugin(name: str, archive: Path, work: Path) -> IncomingImage:
-    """Return the plugin in a tar file. Its layer is compressed, so a push keeps its digest."""
+    """Convert a plugin's tar file to an image, gzipped so that a push keeps its digest."""
     file = work / "rootfs.tar.gz"
     try:
         with (

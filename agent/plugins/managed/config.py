@@ -84,7 +84,7 @@ class PluginConfig(Struct, frozen=True, kw_only=True, rename="pascal"):
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """`volumedriver` for `docker.volumedriver/1.0`, and so on."""
+        """The plugin's kinds, e.g. `volumedriver` for `docker.volumedriver/1.0`."""
         types = self.interface.types
         return tuple(kind.lower().partition("/")[0].removeprefix("docker.") for kind in types)
 
@@ -149,7 +149,7 @@ def privileges_of(config: PluginConfig) -> tuple[Privilege, ...]:
 
 
 def check_granted(config: PluginConfig, granted: Sequence[Privilege]) -> None:
-    """Refuse a plugin unless exactly its privileges were granted."""
+    """Reject a plugin unless the granted privileges match the required ones exactly."""
 
     def comparable(privileges: Sequence[Privilege]) -> list[tuple[str, list[str]]]:
         return sorted((privilege.name, sorted(privilege.value)) for privilege in privileges)
@@ -173,7 +173,7 @@ def settable(config: PluginConfig) -> dict[str, str]:
 def kept_settings(
     before: PluginConfig, after: PluginConfig, settings: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the settings kept by an upgrade. A variable must not become a host path."""
+    """Return the settings that survive an upgrade: those that still set the same field."""
     old, new = settable(before), settable(after)
     return {name: text for name, text in settings.items() if old.get(name) == new.get(name)}
 
@@ -208,7 +208,7 @@ def parse_settings(config: PluginConfig, words: Iterable[str]) -> dict[str, str]
 
 
 def with_settings(config: PluginConfig, settings: Mapping[str, str]) -> PluginConfig:
-    """Return the configuration that the plugin runs with."""
+    """Return the configuration with the `docker plugin set` values applied."""
     allowed = settable(config)
 
     def value(setting: _Setting, part: str, default: str | None) -> str | None:

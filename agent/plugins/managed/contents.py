@@ -1,7 +1,7 @@
 """Stores plugins in the image store, reusing its registry, copy and trust support.
 
-There a plugin has no tag and is not listed. It is pulled only by a digest whose privileges were
-granted.
+In the store, a plugin has no tag and is not listed. It is pulled only by a digest whose
+privileges were granted.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from shoal.model.plugins import PluginCopy, Privilege
 
 
 class PluginContents:
-    """Plugin content is kept for an `async with` block, or longer if a plugin acquires it."""
+    """Pulls, copies and creates plugin images, and deletes them once no plugin uses them."""
 
     def __init__(self, images: ImageStore) -> None:
         self._images = images

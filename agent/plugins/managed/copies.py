@@ -12,7 +12,7 @@ from shoal.model.plugins import PluginCopy
 
 
 def copy_of(record: PluginRecord) -> PluginCopy:
-    """Describe an enabled plugin for other hosts. A disabled one may be mid-change."""
+    """Describe a plugin for other hosts; refuse a disabled one, which may be changing."""
     if not record.enabled:
         raise Conflict(f"plugin {record.name} found but disabled")
     return PluginCopy(
@@ -27,7 +27,7 @@ def copy_of(record: PluginRecord) -> PluginCopy:
 
 
 async def install(plugins: ManagedPlugins, copy: PluginCopy) -> None:
-    """Install and enable a plugin. An existing one is replaced once nothing is mounted."""
+    """Install and enable a plugin, replacing an old revision unless it has mounts."""
     name = local_name(copy.name)
     with _reporting(plugins, name):
         record = plugins.named(name)

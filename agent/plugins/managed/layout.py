@@ -18,7 +18,7 @@ from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import InvalidArgument
 
 _STATE_OF_PLUGINS = re.compile(r"/var/lib/(docker/plugins|docker-plugins(/[\w-]+)*)/?")
-"""Conventional directories for plugin state, which a new host lacks."""
+"""Conventional host directories for plugin state, which are created if missing."""
 
 
 class Layout:
@@ -48,7 +48,7 @@ class Layout:
         )
 
     def oci_config(self) -> dict[str, Any]:
-        """Return the configuration; as under Docker, it has no seccomp filter. Blocking."""
+        """Return the OCI runtime spec, without seccomp as under Docker. Blocking."""
         config = self._record.config
         if not (config.entrypoint or config.args.value):
             raise InvalidArgument("its config.json has no entrypoint")

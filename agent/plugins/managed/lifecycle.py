@@ -123,7 +123,7 @@ class ManagedPlugins:
             )
 
     async def add(self, name: str, content: Content, action: str, **fields: Any) -> None:
-        """Install a plugin, disabled. `action` names the event."""
+        """Install a plugin in the disabled state, and publish the event `action`."""
         async with self._lock(name):
             self.check_new(name)
             record = PluginRecord(
@@ -221,7 +221,7 @@ class ManagedPlugins:
             yield self.find(text)
 
     async def _save(self, record: PluginRecord, *, frees: bool = False) -> None:
-        """Save a record; `frees` allows it on a full disk, since disabling precedes removal."""
+        """Save a record. With `frees` (for disabling), this works even on a full disk."""
         save = self.host.files.keep if frees else self.host.files.write
 
         def write() -> None:
