@@ -1,6 +1,6 @@
-"""Reports to a task what its current step is waiting for, from anywhere in the engine.
+"""Lets engine code report why a task's current step is delayed.
 
-Stopping the agent cancels such waits, because they may last for minutes.
+Waits for plugins and mounts can take minutes, so stopping the agent cancels them.
 """
 
 import asyncio
@@ -31,14 +31,14 @@ def reporting_delays(listener: Callable[[str], None]) -> Iterator[None]:
 
 
 def report_delay(reason: str) -> None:
-    """Report a reason at once; "" withdraws it."""
+    """Report why the current step is delayed; "" clears the reason."""
     for listener in _listeners.get():
         listener(reason)
 
 
 @contextmanager
 def cancelled_at_stop() -> Iterator[None]:
-    """Mark a wait for a plugin or a mount, for `cancel_waits`."""
+    """Register a wait for a plugin or mount, so agent shutdown can cancel it."""
     wait = object()
     if (task := asyncio.current_task()) is not None:
         _waits[wait] = task, _listeners.get()
@@ -49,9 +49,9 @@ def cancelled_at_stop() -> Iterator[None]:
 
 
 def cancel_waits(earlier: Collection[object] = ()) -> None:
-    """From now on, cancel marked waits that linger; the next agent cleans up.
+    """During agent shutdown, keep cancelling slow waits for plugins and mounts.
 
-    A wait with a listener is left for its owner to cancel: a task would only retry the step.
+    The next agent cleans up. Waits inside task steps are skipped: the task would only retry.
     """
     lasting = (_waits[wait] for wait in earlier if wait in _waits)
     for task in {task for task, listeners in lasting if not listeners}:

@@ -35,8 +35,8 @@ class Bundle(msgspec.Struct, frozen=True, kw_only=True):
         log_kept: whether the output is written to the log.
         runtime: the name of the requested OCI program; if empty or not installed, the runtime
             chooses one.
-        remote_mounts: the names of its mounts that may hang. If there are any, its processes
-            get a start timeout, and delay only containers with the same mounts.
+        remote_mounts: names of network mounts, which may hang. With any, process starts have a
+            timeout and can only delay containers with the same mounts.
     """
 
     id: str
@@ -177,7 +177,7 @@ class Runtime(Protocol):
     """
 
     async def create(self, bundle: Bundle) -> int:
-        """Create an unstarted container and return its init's pid; a failure leaves nothing."""
+        """Create a container and return its init's pid; clean up on failure."""
         ...
 
     async def start(self, container: str) -> datetime:
@@ -200,7 +200,7 @@ class Runtime(Protocol):
         ...
 
     async def adopt(self, bundle: Bundle) -> AdoptedContainer | None:
-        """Adopt an earlier agent's container; None if nothing of it is left."""
+        """Adopt a container after an agent restart; None if it no longer exists."""
         ...
 
     def last_exit(self, bundle: Bundle) -> Exit | None:
@@ -218,7 +218,7 @@ class Runtime(Protocol):
     async def exec(self, container: str, spec: ExecSpec) -> StartedExec: ...
 
     async def adopt_exec(self, container: str, identity: str) -> ExecProcess | None:
-        """Adopt an earlier agent's exec, running or exited; None if nothing is left."""
+        """Adopt an exec after an agent restart; None if it no longer exists."""
         ...
 
     async def probe(

@@ -29,9 +29,9 @@ _log = structlog.get_logger(__name__)
 DRAIN_SECONDS = 3.0
 """How long stopping a task waits until load balancers no longer send it requests."""
 ROUTED_DRAIN_SECONDS = 30.0
-"""The same behind Traefik: longer than a hung Traefik survives, shorter than `STOP_MARGIN`."""
+"""Drain timeout for tasks behind Traefik: outlasts a hung Traefik, but not `STOP_MARGIN`."""
 PROGRESS_SECONDS = 60.0
-"""Interval of progress reports until a task has started; well below the deadline of updates."""
+"""Interval between a starting task's progress reports; well below the update deadline."""
 RETRIES = Backoff(first=0.25, cap=30.0)
 
 Report = Callable[[TaskID, TaskStatus], None]
@@ -69,7 +69,7 @@ class TaskManager:
         return self._status
 
     def update(self, task: AssignedTask) -> None:
-        """Accept a newer assignment; one with a lower desired state is ignored."""
+        """Update the task's assignment, unless its desired state would go backwards."""
         if task.desired_state >= self._task.desired_state:
             self._task = task
             self._changed.set()
@@ -116,7 +116,7 @@ class TaskManager:
         self._report(self._task.id, status)
 
     async def _wait_for_other_step(self, step: Step) -> None:
-        """Wait until another step is due."""
+        """Wait until the state machine requires a different step."""
         while self._step() is step:
             self._changed.clear()
             await self._changed.wait()

@@ -52,7 +52,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _Row(msgspec.Struct, frozen=True):
-    """The step for a state and those after it, up to the next row's."""
+    """A table row: the step to run from state `since` up to the next row's state."""
 
     since: TaskState
     step: Step
@@ -90,7 +90,7 @@ _STEPS: Mapping[TaskState, tuple[_Row, ...]] = {
 
 
 class _Effect(msgspec.Struct, frozen=True):
-    """What a step does to the status; None leaves the state unchanged, "" the message."""
+    """A step's effect on the task status. None keeps the state, and "" keeps the message."""
 
     during: TaskState | None = None
     doing: str = ""
@@ -176,7 +176,7 @@ def _with_retry(status: TaskStatus, outcome: Outcome, now: datetime) -> TaskStat
 
 
 def _with_container(status: TaskStatus, container: ContainerState) -> TaskStatus:
-    """Return the status with the container's state; values that are unknown now are kept."""
+    """Copy container state into the status, keeping known IP addresses and ports."""
     if not container.container_id:
         return status
     return replace(

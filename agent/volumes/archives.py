@@ -31,7 +31,7 @@ async def pack(directory: Path, write: Callable[[bytes], Awaitable[None]]) -> No
 
 
 async def unpack(archive: AsyncIterable[bytes], directory: Path) -> None:
-    """Extract an archive durably into a directory, which must be empty so no entry escapes."""
+    """Extract an archive and sync; the directory must be empty, or files could escape."""
     async with _tar(directory, ("--extract", "--same-permissions"), (0,)) as tar:
         assert tar.stdin is not None  # noqa: S101 - it was asked for
         # If tar fails, drain the input: the sender reads the error only after sending

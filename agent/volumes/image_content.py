@@ -41,12 +41,12 @@ def fill(volume: str, root: Path, destination: str, target: Path, marker: Path |
 
 
 def marker_of(mountpoint: str) -> Path:
-    """Return the `marker` of a local volume."""
+    """Return the path of the file that marks a volume's copy as in progress."""
     return Path(mountpoint).with_name("filling")
 
 
 def has_directory(root: Path, destination: str) -> bool:
-    """Whether `fill` would find something to copy."""
+    """Whether the image has a directory at the volume's mount point."""
     try:
         os.close(rootfs.open_inside(root, destination, os.O_PATH | os.O_DIRECTORY))
     except OSError:

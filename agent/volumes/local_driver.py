@@ -79,7 +79,8 @@ class Volumes:
 
     Attributes:
         assigned: the managers' latest volume assignments.
-        outdated: the marks of the copies that a service has moved away from, by volume.
+        outdated: by volume name, markers for stale copies left when a service moved to another
+            node.
     """
 
     def __init__(self, directory: Path, clock: Clock) -> None:
@@ -98,12 +99,12 @@ class Volumes:
 
     @property
     def report(self) -> VolumeReport:
-        """The report for the managers. Computed lazily, since it scans every volume."""
+        """The list of this node's volumes for the managers, computed lazily."""
         return self._current_report()[1]
 
     @property
     def host_mounts(self) -> tuple[str, ...]:
-        """The named volumes of any driver that are a directory or a device of the host."""
+        """Names of volumes, of any driver, backed by a host directory or device."""
         return self._current_report()[2]
 
     def _current_report(self) -> tuple[int, VolumeReport, tuple[str, ...]]:
@@ -121,7 +122,7 @@ class Volumes:
         return self._reported
 
     def assign(self, assigned: AssignedVolumes) -> None:
-        """Mark the copies that have become outdated, and replace the services' claims."""
+        """Apply the managers' volume assignments: service claims and outdated copies."""
         with self._lock:
             for mark in set(assigned.outdated).difference(self.assigned.outdated):
                 self._mark(mark)
@@ -158,7 +159,7 @@ class Volumes:
         return volume is not None and volume.anonymous and not volume.options
 
     def adopted_by(self, service: str) -> dict[str, str]:
-        """Return the anonymous volumes that a new task of a service adopts, by path."""
+        """Return the anonymous volumes that a service's new task reuses, by mount path."""
         return {
             claim.adopted_at: claim.name
             for claim in self.assigned.claimed
@@ -224,7 +225,7 @@ class Volumes:
         self._claims.pop(container, None)
 
     def new_staging_directory(self) -> Path:
-        """Return a directory on the volumes' file system; the next start deletes it."""
+        """Create a temporary directory next to the volumes, deleted on agent restart."""
         directory = self._directory / _STAGING / new_hex_id()
         directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.mkdir(mode=0o755)

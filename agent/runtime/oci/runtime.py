@@ -50,7 +50,7 @@ class OciSettings(msgspec.Struct, frozen=True, kw_only=True):
         root: for runtime state and temporary files; emptied by a reboot (a tmpfs).
         cgroup_parent: `/shoal/<instance>`; the parent of conmon's cgroup, and usually of the
             containers' cgroups.
-        program: the name of the default OCI program.
+        program: the default OCI runtime binary (runc or crun).
         concurrency: how many containers or execs are created at once; more would only wait for
             the CPU.
     """
@@ -71,7 +71,7 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _Container:
-    """A container that this agent created or adopted, and its OCI program."""
+    """A container that this agent created or adopted, with its OCI runtime (runc or crun)."""
 
     def __init__(self, bundle: Bundle, program: OciProgram) -> None:
         linux = bundle.spec.get("linux", {})
@@ -101,7 +101,7 @@ class _Container:
 
 
 class OciRuntime(TaskOwner):
-    """Implements `agent.runtime.runtime.Runtime`; `async with` runs its background tasks."""
+    """Runs containers with runc or crun; `async with` runs its background tasks."""
 
     def __init__(self, settings: OciSettings, clock: Clock) -> None:
         super().__init__()
@@ -418,7 +418,7 @@ class OciRuntime(TaskOwner):
                 tracked.conmon.send(_KILL)
 
     async def _force_delete(self, tracked: _Container) -> None:
-        """Force-remove a container, using its OCI program if that is installed."""
+        """Force-remove a container, using runc or crun if still installed."""
         if tracked.program.path:
             await tracked.program.delete(tracked.id)
             return

@@ -51,7 +51,7 @@ class Rule(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class ArchMap(msgspec.Struct, frozen=True, rename="camel"):
-    """An architecture, and others whose programs it can run."""
+    """A CPU architecture and its compatible sub-architectures."""
 
     architecture: str
     sub_architectures: tuple[str, ...] | None = None

@@ -80,7 +80,7 @@ class _Comparison(ctypes.Structure):
 
 
 def compile_bpf(seccomp: Mapping[str, Any]) -> bytes | None:
-    """Return the BPF program, or None if the filter's default action needs no change. Blocking.
+    """Compile a filter to BPF; None unless it denies calls by default. Blocking.
 
     Raises:
         OSError: libseccomp is missing, or it refuses a rule.
@@ -116,7 +116,7 @@ def _compile(encoded: bytes) -> bytes:
 def _with_enosys(
     program: Sequence[_Instruction], default: int, newest: Mapping[int, int | None]
 ) -> Iterator[_Instruction]:
-    """Replace each return of the default action with a jump to a syscall number check."""
+    """Patch a BPF program to return ENOSYS for syscalls newer than the profile."""
     for position, instruction in enumerate(program):
         is_default = instruction == (_RETURN, 0, 0, default)
         yield (_JUMP, 0, 0, len(program) - position - 1) if is_default else instruction
@@ -132,7 +132,7 @@ def _with_enosys(
 
 
 def _newest_call(arch: int, names: set[str]) -> int | None:
-    """Return the highest number among the calls that libseccomp knows on this architecture."""
+    """Return the highest syscall number among `names` on this architecture."""
     resolve = _libseccomp().seccomp_syscall_resolve_name_arch
     numbers: Iterator[int] = (resolve(ctypes.c_uint32(arch), name.encode()) for name in names)
     return max((number for number in numbers if 0 <= number < _PRIVATE_CALLS), default=None)

@@ -22,7 +22,7 @@ class Security(msgspec.Struct, frozen=True, kw_only=True):
         apparmor: `unconfined` or the name of a profile; empty: the default profile.
         writable_cgroups: None: writable in privileged containers only.
         unconfined_paths: nothing in /proc and /sys is hidden or read-only.
-        lsm_options: options that need AppArmor or SELinux, keyed by those names.
+        lsm_options: options that need a security module, keyed by "AppArmor" or "SELinux".
     """
 
     no_new_privileges: bool = False

@@ -29,7 +29,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         stderr: the file for its error output.
-        pipes: pairs of a descriptor here, which will be closed, and its number in the child.
+        pipes: (parent descriptor, number in the child) pairs; the parent's are closed.
     """
 
     arguments: list[str]
@@ -40,7 +40,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Spawner:
-    """Starts child processes in one cgroup. The thread starts with the first one."""
+    """Starts child processes in one cgroup, from a lazily created thread."""
 
     def __init__(self, hierarchies: Hierarchies, cgroup: str) -> None:
         self._hierarchies = hierarchies

@@ -1,4 +1,4 @@
-"""Looks up a container's `User` in the passwd and group text that `rootfs` reads. Pure."""
+"""Resolves a container's `User` against its /etc/passwd and /etc/group. Pure."""
 
 import re
 from collections.abc import Sequence

@@ -31,7 +31,7 @@ def main_file(path: str) -> str:
 
 
 def with_journals(path: str) -> Iterator[str]:
-    """Yield the paths that would form a single-file database with this one."""
+    """Yield a SQLite or DuckDB file's path and its possible journal paths."""
     main = main_file(path)
     yield main
     yield from (main + suffix for suffix in _JOURNALS)

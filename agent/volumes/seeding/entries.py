@@ -41,7 +41,7 @@ Entries = Mapping[str, Entry]
 
 
 def same_content(first: Entry | None, second: Entry | None) -> bool:
-    """Whether both are missing, or differ at most in owner and mode."""
+    """Whether two entries have equal content (or are both missing)."""
     if first is None or second is None:
         return first is second
     if first.kind is not second.kind:

@@ -1,4 +1,4 @@
-"""Decides which files of a volume a seeding creates, replaces and deletes. Pure.
+"""Plans which files to create, replace and delete when seeding a volume. Pure.
 
 A path may change only while it still has the content of the last seeding; owner and mode are
 ignored. The files of a database change together or not at all.
@@ -39,9 +39,9 @@ class Step(msgspec.Struct, frozen=True):
     """One change to a path.
 
     Attributes:
-        present: the entry that the path must still have when the change is applied.
-        seeded: the path's new entry in the record.
-        mode, owner: of the new file; unlike those of `seeded`, they keep the app's changes.
+        present: the expected current state of the path, checked before the change.
+        seeded: the entry to store in the volume's seeding record.
+        mode, owner: for the new file, preserving any chmod or chown by the app.
     """
 
     action: Action
@@ -57,8 +57,8 @@ class OtherUsers(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         writable: the paths that they have mounted writable.
-        pinned: paths that must keep their inode: those, and mount points of nested mounts.
-        mounted: paths that must not be deleted: those, and read-only mounts.
+        pinned: paths that must keep their inode: writable mounts and nested mount points.
+        mounted: paths that must not be deleted: pinned paths and read-only mounts.
     """
 
     writable: frozenset[str] = frozenset()
@@ -84,10 +84,10 @@ class Plan(msgspec.Struct, kw_only=True):
 def plan_seeding(
     record: Record, found: Entries, seed: Entries, others: OtherUsers, *, keep_untracked: bool
 ) -> Plan:
-    """Plan the changes to a volume. `record` is reconciled with `found`.
+    """Plan a volume's seeding from its record, its current files and the new seed.
 
-    With `keep_untracked`, untracked files of earlier seeds are kept even in an unwritten
-    volume.
+    `record` must be reconciled with `found`. `keep_untracked` keeps previously seeded files
+    that Git does not track, even if the app never wrote to the volume.
     """
     if is_written := record.summary.is_written:
         seed = {path: entry for path, entry in seed.items() if entry.is_tracked}
