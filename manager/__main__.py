@@ -84,7 +84,7 @@ async def _run_until_sigterm(
     manager = Manager(config, host)
 
     def end_startup() -> None:
-        """End the startup phase, but not before the first load of the store.
+        """End the startup memory phase once the store has been loaded.
 
         Objects that become garbage only after that phase would stay in memory.
         """
@@ -183,7 +183,7 @@ class Manager:
     async def _be_manager(self, identity: Identity, kv: KV, *, entered: bool) -> None:
         """Run as a manager until cancelled or removed from the etcd cluster.
 
-        On removal its data is deleted and this returns; the host starts a new process, which
+        On removal, this deletes the etcd data and returns; the host starts a new process, which
         rejoins.
         """
         files = ManagerFiles(self._config)

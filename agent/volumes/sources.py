@@ -28,7 +28,7 @@ _CIFS_TYPES = ("cifs", "smb3")
 _NETWORK_TYPES = ("nfs", "nfs4", *_CIFS_TYPES)
 _OPTION = re.compile(r"[^,]+")
 _CIFS_OPTION = re.compile(r"(?i:pass\w*)=(?:[^,]|,,)*|[^,]+")
-"""A comma in a password is written twice."""
+"""Matches one CIFS mount option; a comma in a password is written twice."""
 _FLAGS = {
     "rw": 0,
     "ro": 1,
@@ -43,7 +43,7 @@ _FLAGS = {
 _SERVER = re.compile(r"(?:(?P<share>//)(?:[^/@]*@)?)?(?P<host>\[[^\]]+\]|[^:/]+)(?=[:/])")
 _UNSAFE = re.compile(r"[\s\\#]")
 _MOUNT_SECONDS = MOUNT_SECONDS - 10
-"""Long enough for a server to spin up its disks, but shorter than the caller's timeout."""
+"""Mount timeout: enough for a server to spin up its disks, but below the caller's."""
 
 Resolve = Callable[[str], str]
 """Returns the address of a host name."""

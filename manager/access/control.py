@@ -106,7 +106,7 @@ class AccessControl:
         )
 
     async def with_port_open(self, added: AddedUser) -> AddedUser:
-        """Wait until a new certificate can be used, or add a warning about why it cannot."""
+        """Wait for the user API port if a new user has a certificate; warn on failure."""
         try:
             if added.certificate:
                 await self.listener.wait_for(added.port)
@@ -136,7 +136,7 @@ class AccessControl:
         )
 
     def _invited(self, user: str, caller: Caller) -> Principal:
-        """Tie the session to the caller's own access, so that it is revoked with it."""
+        """Return the identity that a sign-in code grants: `user`, or else the caller's."""
         if user:
             return Principal.of(self.users.named(user))
         if caller.via == "dashboard":

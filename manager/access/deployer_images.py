@@ -1,4 +1,4 @@
-"""Records the image names that deployers set, so none gains privileges unnoticed. Pure.
+"""Records the image names that deployers set, to keep them from running privileged. Pure.
 
 Records are never deleted: after a name is removed, other nodes may still have copies under it.
 """
@@ -39,8 +39,8 @@ def recording(view: View, images: Iterable[Reference], now: datetime) -> tuple[C
 def is_from_deployer(view: View, image: Reference) -> bool:
     """Whether a deployer may have set the image that a name points to.
 
-    Clients add the digest that they resolve to the tag. A digest without a tag was chosen
-    deliberately.
+    Docker clients send a tag with the digest they resolved, so such a pair is checked too. A
+    digest without a tag is the user's own choice, and is trusted.
     """
     record = view.keyed(DeployerImages, _key(image))
     if record is None or image.tag is None:
@@ -51,7 +51,7 @@ def is_from_deployer(view: View, image: Reference) -> bool:
 
 
 def refusal(image: Reference, use: str) -> PermissionDenied:
-    """Return the error for such an image; `use` is like `service web has the host mount /`."""
+    """Return the error for privileged use of a deployer's image; `use` describes it."""
     name = replace(image, digest=None).familiar
     return PermissionDenied(
         f"a deployer tagged an image as {name}, and {use}: pull or build it yourself; or, if"

@@ -1,4 +1,4 @@
-"""Records the sidecars that deployers wrote, so none gains privileges unnoticed. Pure.
+"""Records the sidecars that deployers wrote, to keep them from gaining privileges. Pure.
 
 A record lasts as long as its service: a rollback can bring the deployer's spec back.
 """
@@ -29,7 +29,7 @@ def recording(
 
 
 def refusal(sidecar: str, privilege: str) -> PermissionDenied:
-    """Return the error for an admin's change that would make such a sidecar privileged."""
+    """Return the error for a change that would make a deployer's sidecar privileged."""
     return PermissionDenied(
         f"a deployer has written service {sidecar}, and it would share {privilege}: remove it"
         f" with `docker service rm {sidecar}` (its named volumes stay), and deploy it yourself"

@@ -8,7 +8,7 @@ from shoal.model.errors import PermissionDenied
 Claims = dict[str, Any]
 
 _VERIFICATION_CLAIMS = ("email_verified", "xms_edov")
-"""Microsoft Entra ID sends only the second: the owner of the email domain is verified."""
+"""Claims that mark an email as verified; Microsoft Entra ID sends only `xms_edov`."""
 
 
 def with_user_info(claims: Claims, info: Claims) -> Claims:
@@ -92,6 +92,6 @@ def _why_no_email(claims: Claims) -> str:
 
 
 def _has_too_many_groups(settings: OidcSettings, claims: Claims) -> bool:
-    """Detect Microsoft Entra ID's reference that replaces lists of over 200 groups."""
+    """Whether Microsoft Entra ID omitted the groups, as it does above 200."""
     references = claims.get("_claim_names")
     return isinstance(references, dict) and settings.groups_claim in references

@@ -29,7 +29,7 @@ class Passwords:
             return await asyncio.to_thread(_hash, password)
 
     async def matches(self, password: str, hashed: bytes) -> bool:
-        """Verify a password; as slow without a hash, so timing does not reveal who exists."""
+        """Verify a password; a missing hash takes as long, to hide which users exist."""
         async with self._turn:
             return await asyncio.to_thread(_matches, password, hashed)
 

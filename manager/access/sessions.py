@@ -31,8 +31,8 @@ class Principal(msgspec.Struct, frozen=True):
     """An authenticated identity.
 
     Attributes:
-        source: the ID of the user or provider that vouches for it while that has `stamp`. Empty
-            for a caller on a manager's socket.
+        source: the ID of the user or OIDC provider; the identity is valid while that object's
+            stamp equals `stamp`. Empty for a caller on a manager's socket.
     """
 
     name: str
@@ -51,7 +51,7 @@ class Principal(msgspec.Struct, frozen=True):
 
 
 class Session(msgspec.Struct, frozen=True):
-    """The content of a session token; `stamp` is the access settings' stamp."""
+    """The content of a session token; valid while `stamp` matches the access settings."""
 
     id: str
     principal: Principal
@@ -109,7 +109,7 @@ class Sessions:
         await self._operations.writer.write(decide)
 
     def seal(self, value: msgspec.Struct) -> str:
-        """Return text that a browser can keep, but neither read nor change."""
+        """Encrypt a value into a token that a browser can neither read nor change."""
         sealed = self._operations.sealer.seal(msgspec.json.encode(value), type(value).__name__)
         return base64.urlsafe_b64encode(sealed).decode()
 

@@ -1,4 +1,4 @@
-"""The record of a seeded volume, and when to seed it again. Pure."""
+"""Tracks the project files copied (seeded) into a volume, and when to copy again. Pure."""
 
 from collections.abc import Collection, Mapping
 
@@ -16,11 +16,11 @@ from agent.volumes.seeding.entries import (
 from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, content_digest
 
 MAX_UNTRACKED_FILES = 100_000
-"""A volume seeded with more files counts as written: checking them would delay deploys."""
+"""Above this many untracked files, a volume counts as written; checking them is too slow."""
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):
-    """The images that a mount's labels name; either may be empty."""
+    """The images with the tracked and untracked files to copy into a volume; each optional."""
 
     tracked: str = ""
     untracked: str = ""
@@ -48,7 +48,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     """The header of a record. A task with an unchanged seed reads nothing else.
 
     Attributes:
-        inode: of the volume's directory. The record is invalid if that was replaced.
+        inode: of the volume's directory. The record is invalid if the directory was replaced.
         applied: the last seed applied to the volume.
         untracked: the image whose untracked files were fully applied.
         is_written: the app has written to the volume. Never reset.

@@ -29,7 +29,7 @@ class _Entries(msgspec.Struct):
 
 
 class RecordFile:
-    """The record of the volume whose files are in `root`."""
+    """Reads and writes the seed record of the volume whose files are in `root`."""
 
     def __init__(self, root: Path) -> None:
         self._root = root

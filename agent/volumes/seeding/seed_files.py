@@ -22,7 +22,7 @@ _KINDS = {stat.S_IFDIR: Kind.DIRECTORY, stat.S_IFREG: Kind.FILE, stat.S_IFLNK: K
 
 
 class SeedDirectories(msgspec.Struct, frozen=True, kw_only=True):
-    """The unpacked seed images; None for an image that is absent or not needed."""
+    """The directories of a seed's unpacked images; None if absent or not needed."""
 
     tracked: Path | None = None
     untracked: Path | None = None
@@ -48,7 +48,7 @@ class SeedDirectories(msgspec.Struct, frozen=True, kw_only=True):
                     )
 
     def source(self, path: str) -> str:
-        """Return the file that `walk` yields for a path."""
+        """Return the source file to copy to a path in the volume."""
         if self.tracked is not None and _exists_without_symlinks(self.tracked, path):
             return f"{self.tracked}/{path}"
         return f"{self.untracked}/{path}"

@@ -40,7 +40,7 @@ _MAX_NAMED = 20
 
 
 class UnpackedSeed(msgspec.Struct, frozen=True, kw_only=True):
-    """A seed with its needed and available images; `entries` lists their files."""
+    """A seed with its images unpacked on this host; `entries` lists their files."""
 
     seed: Seed
     directories: SeedDirectories
@@ -52,7 +52,7 @@ class UnpackedSeed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SeededVolume:
-    """The volume whose files are in `root`."""
+    """Copies seeds into the volume at `root`, and detects the app's own writes."""
 
     def __init__(
         self, root: Path, new_staging_directory: Callable[[], Path], progress: Progress
@@ -93,7 +93,7 @@ class SeededVolume:
             sync_directory(self._root.parent)
 
     def _copy(self, seed: SeedDirectories, staged: Path) -> tuple[dict[str, Entry], bool]:
-        """Return the entries for the record, and whether they are complete."""
+        """Copy a seed to `staged`; return its entries, and whether all are listed."""
         files = {ROOT: entry_of(staged.stat())}
         directories: list[tuple[str, str]] = []
         linked: dict[int, tuple[str, bytes]] = {}
@@ -121,7 +121,7 @@ class SeededVolume:
         return files, untracked <= MAX_UNTRACKED_FILES
 
     def rebuild_record(self, unpacked: UnpackedSeed, mount_points: frozenset[str]) -> None:
-        """Rebuild a lost record, assuming that all differences from this seed are the app's."""
+        """Rebuild a lost seed record; differences from the seed count as app writes."""
         status = self._root.stat()
         summary = Summary(inode=status.st_ino, mount_points=mount_points)
         files = {ROOT: entry_of(status)}

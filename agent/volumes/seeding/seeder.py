@@ -92,7 +92,7 @@ class Seeder:
         return await asyncio.to_thread(self._open(volume, Progress()).recorded_state)
 
     async def labels(self, volume: Volume) -> Mapping[str, str]:
-        """Return a volume's labels with its last seed, which a move passes to `replacing`."""
+        """Return a volume's labels plus labels for its last seed, to move the volume."""
         file = RecordFile(Path(volume.mountpoint))
         seed = await asyncio.to_thread(file.last_seed) or Seed()
         images = {TRACKED_LABEL: seed.tracked, UNTRACKED_LABEL: seed.untracked}

@@ -31,13 +31,13 @@ from agent.volumes.seeding.volume_files import (
 from shoal.common.linux.libc import sync_file_system
 
 _MAX_SINGLE_SYNCS = 32
-"""Above this, syncing the whole file system is faster, although it waits for other writers."""
+"""Above this many files, one sync of the whole file system is faster than one per file."""
 
 
 class Result(Enum):
     """A step's result. `CHANGED`: the app just changed the path.
 
-    `BUSY`: it has the file open for writing.
+    `BUSY`: the app has the file open for writing.
     """
 
     DONE = auto()
@@ -175,7 +175,7 @@ def _lease(file: int, kind: int) -> bool:
 def _swap(
     step: Step, staged: str, directory: int, name: str, held: int, leased: int | None
 ) -> Result:
-    """Move the checked entry out of the volume, and back if the app raced with it."""
+    """Atomically replace or delete an entry; undo that if the app just touched it."""
     if step.action is Action.DELETE:
         os.rename(name, staged, src_dir_fd=directory)
     else:

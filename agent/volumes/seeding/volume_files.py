@@ -31,7 +31,7 @@ from agent.volumes.seeding.record import Record
 from agent.volumes.seeding.seed_files import entry_of, link_digest, read_content
 
 MAX_VERIFIED_BYTES = 256 << 20
-"""How much untracked data one scan reads after a `chown -R`. The rest counts as written."""
+"""Untracked bytes that a scan rehashes, as after `chown -R`; the rest count as written."""
 PATH_CHANGED = frozenset(
     {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EEXIST, errno.ENOTEMPTY, errno.EISDIR}
 )
@@ -69,7 +69,7 @@ def reopen(held: int, flags: int) -> int:
 
 
 def stamp_of(status: os.stat_result, *, is_private: bool = False) -> tuple[int, int] | None:
-    """Return the inode and ctime; None if a write now might not change the ctime.
+    """Return (inode, ctime) to detect changes; None if the ctime is too recent.
 
     `is_private`: no container can reach the file for at least a clock tick.
     """
@@ -82,7 +82,7 @@ def stamp_of(status: os.stat_result, *, is_private: bool = False) -> tuple[int, 
 def inspect(
     held: int, expected: Iterable[Entry | None], progress: Progress, *, may_read: bool = True
 ) -> Entry:
-    """Describe an O_PATH entry. A file is read only if it could match `expected`."""
+    """Describe an open O_PATH entry; hash a file only if it may match `expected`."""
     status = os.fstat(held)
     entry, stamp = entry_of(status), stamp_of(status)
     if entry.kind is Kind.SYMLINK:
@@ -102,8 +102,8 @@ def inspect(
 def scan(root: Path, record: Record, seed: Entries, progress: Progress) -> dict[str, Entry]:
     """Return the entries needed to plan a seeding, without scanning all app files.
 
-    These are the paths of the record and the seed and, in each of their directories, the files
-    that mark a database and one other entry.
+    The scan covers the paths in the record and the seed. In each of their directories it also
+    covers database marker files, and one unknown entry if there is any.
     """
     return _Scan(root, record, seed, progress).run()
 

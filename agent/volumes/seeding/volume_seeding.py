@@ -1,4 +1,4 @@
-"""Seeds one volume for one task, and does the slow parts while the old task still runs."""
+"""Seeds one volume for one task, doing the slow parts while the old task still runs."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -111,7 +111,7 @@ class VolumeSeeding:
         return True
 
     async def _rebuild_record(self, volume: Volume, file: RecordFile) -> None:
-        """Rebuild the record from the seed before the move, or else the current one."""
+        """Rebuild a lost record from the volume's previous seed, or the current one."""
         origin, current = await asyncio.to_thread(file.last_seed), self.request.seed
         is_other = origin is not None and origin.key != current.key
         for seed in (origin, current) if origin and is_other else (current,):
@@ -173,7 +173,7 @@ class VolumeSeeding:
     async def _unpacked(
         self, seed: Seed, *, skip_untracked: bool = False, is_required: bool = False
     ) -> AsyncIterator[UnpackedSeed]:
-        """Hold the unpacked images. A missing untracked one is skipped unless `is_required`."""
+        """Yield a seed's unpacked images; the untracked one is optional unless required."""
         async with AsyncExitStack() as stack:
             tracked = untracked = None
             if seed.tracked:
