@@ -1,4 +1,4 @@
-"""A manager on a real host: provides the environment for `manager.wiring`, plus servers.
+"""Runs a manager on a real host: builds `manager.wiring`'s parts and its servers.
 
 Built by `manager.__main__` once the host has joined the store.
 """
@@ -92,7 +92,7 @@ class ActiveManager:
         await self.parts.load(group)
 
     def start(self, group: asyncio.TaskGroup) -> None:
-        """Start everything else."""
+        """Start the manager's components, gRPC server and join listener; after `load`."""
         self.parts.start(group)
         for name, serve in (
             ("agents", self._serve_grpc),

@@ -54,7 +54,7 @@ class Users:
         return user
 
     def with_certificate(self, der: bytes | None) -> User:
-        """Return the owner of a certificate that TLS has verified."""
+        """Return the user who owns a TLS-verified client certificate."""
         if der is None:
             raise Unauthenticated("this needs a client certificate from `shoal access add`")
         shown, now = hashlib.sha256(der).digest().hex(":").upper(), self._clock.now()
@@ -95,7 +95,7 @@ class Users:
         return await self._write(new, request)
 
     async def update(self, name: str, request: UserRequest) -> AddedUser:
-        """Change a user. New credentials end their sessions."""
+        """Update a user; changing credentials ends the user's sessions."""
         return await self._write(lambda: self.named(name), request)
 
     async def remove(self, name: str) -> None:

@@ -16,11 +16,11 @@ from shoal.model.ids import NodeID
 
 OPEN_SECONDS = 3.0
 HANDSHAKE_SECONDS = 10.0
-"""The kernel accepts a connection immediately, but a busy agent is slow to respond."""
+"""TLS handshake timeout; longer than the connect timeout, as a busy agent is slow."""
 
 
 class AgentConnections:
-    """Implements `manager.agents.connector.AgentConnector`."""
+    """The `AgentConnector` that connects to agents over TCP with mutual TLS."""
 
     def __init__(self, memory: Memory, current: CurrentIdentity, config: HostConfig) -> None:
         self._memory = memory
@@ -69,7 +69,7 @@ async def _open_socket(address: tuple[str, int]) -> socket.socket:
 
 
 class AgentLeaves:
-    """Rejects leave requests: only the agent, which owns identity and containers, can leave."""
+    """Rejects `swarm leave` sent to the manager: only the node's agent can leave a cluster."""
 
     async def leave(self, *, force: bool) -> None:
         del force

@@ -22,7 +22,7 @@ class _Version(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class NodeQueries:
-    """Requests that share one limit. The `seconds` of each start when it gets its turn."""
+    """Sends GETs to nodes with limited concurrency; `seconds` excludes time in the queue."""
 
     def __init__(self, ask: AskAgent, seconds: float) -> None:
         self._ask = ask
@@ -38,7 +38,7 @@ class NodeQueries:
             raise Unavailable(f"no response within {self._seconds:g} s") from error
 
     async def read(self, node: NodeID, target: str, kind: type[T]) -> T:
-        """Return the decoded body; raise `ClusterError` unless it is valid, with status 200."""
+        """GET and decode JSON; raise `ClusterError` on a non-200 or invalid response."""
         status, body = await self.get(node, target)
         if status != HTTPStatus.OK:
             raise Unavailable(f"status {status}")

@@ -20,7 +20,7 @@ from shoal.model.formats.image_reference import parse_reference
 
 
 class AccessHandlers:
-    """No response contains a password, a hash or a private key."""
+    """Handlers for users, OIDC and the dashboard. They never return secrets."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -28,7 +28,7 @@ class AccessHandlers:
 
     @handles(shoal_routes.IMAGE_USE_CHECK)
     async def check_use(self, call: Call) -> web.StreamResponse:
-        """Reject a deployer's image. Reads memory: container creation needs no quorum."""
+        """Reject privileged use of an image that a deployer supplied. Needs no quorum."""
         image = parse_reference(call.text("image"))
         if deployer_images.is_from_deployer(self._access.operations.memory, image):
             raise deployer_images.refusal(image, call.text("use"))

@@ -25,7 +25,7 @@ _HOSTS_AT_ONCE = 16
 _TIMELINE_KINDS = frozenset(
     {"app", "service", "node", "swarm", "network", "secret", "config", "ingress", "certificate"}
 )
-"""The audit entries shown as activity. Viewers can read it, so no logins or users."""
+"""Audit entry kinds in the activity feed; no logins or users, as viewers read it."""
 
 
 class AuditHandlers:

@@ -17,7 +17,7 @@ from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 
 LOCAL_READ = "X-Shoal-Read"
-"""A header: with the value `local`, a read does not wait for memory to be current."""
+"""Request header; `local` reads this manager's state without waiting for it to sync."""
 
 
 class Membership(Protocol):
@@ -60,7 +60,7 @@ class Backend:
         self.backups: Backups | None = None
 
     async def catch_up(self, call: Call) -> bool:
-        """Wait as `read` does; return False if there is no quorum."""
+        """Wait until this manager's state is current; False if there is no quorum."""
         try:
             await self.read(call)
         except Unavailable:
@@ -68,7 +68,7 @@ class Backend:
         return True
 
     async def read(self, call: Call) -> Operations:
-        """Return the operations once memory is current; at once with `X-Shoal-Read: local`."""
+        """Return the cluster operations once state is current, unless the read is local."""
         if call.request.headers.get(LOCAL_READ, "").lower() != "local":
             await self.operations.barrier.wait()
         return self.operations

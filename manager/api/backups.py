@@ -18,7 +18,7 @@ from shoal.model.errors import Unimplemented
 
 
 class BackupHandlers:
-    """No response contains a passphrase or an S3 key."""
+    """Handlers for backups and their schedule. They never return a passphrase or S3 key."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend

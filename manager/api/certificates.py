@@ -10,7 +10,7 @@ from shoal.model.ingress.certificates import IngressRoot, OwnCertificate
 
 
 class CertificateHandlers:
-    """No response contains a private key."""
+    """Handlers for ingress certificates. They never return a private key."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend

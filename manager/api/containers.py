@@ -30,7 +30,7 @@ from shoal.model.states import NodeState
 _log = structlog.get_logger(__name__)
 
 SEARCH_SECONDS = 3.0
-"""Wait this long for all nodes, so that a name on two nodes resolves consistently."""
+"""After a match, wait up to this long for other nodes, so duplicates resolve consistently."""
 _GIVE_UP_SECONDS = 15.0
 _METHODS = ("GET", "HEAD", "POST", "PUT", "DELETE")
 
@@ -86,7 +86,8 @@ class ContainerHandlers:
         """Query all other ready nodes in parallel; return one that has the object.
 
         Raises:
-            NotFound: even if a node times out, as clients try other kinds only after a 404.
+            NotFound: no node has it. Also after a timeout, since clients need a 404 to try
+                other object types.
         """
         operations = self._backend.operations
         target = build_target(f"/{route}", name_or_id, "json")

@@ -48,7 +48,7 @@ class RecordedEvent(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EventHandlers:
-    """Records events from its creation on, and streams them."""
+    """Records cluster events from startup, and streams them to clients."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -144,7 +144,8 @@ def matches(filters: Filters, recorded: RecordedEvent) -> bool:
 def _matches_task(filters: Filters, message: EventMessage) -> bool:
     """Whether a task event matches the filters.
 
-    Task events are sent only with the filter `type=task`; `service` and `node` select by owner.
+    Task events need the filter `type=task`; `service` and `node` match the task's service and
+    node.
     """
     attributes = message.attributes
     return (

@@ -22,7 +22,7 @@ B = TypeVar("B")
 
 
 class _Entry(msgspec.Struct, frozen=True, gc=False):
-    """Cached JSON and the values it was made from."""
+    """An object's cached JSON, with the object and context it was encoded from."""
 
     item: object
     context: object
@@ -30,13 +30,12 @@ class _Entry(msgspec.Struct, frozen=True, gc=False):
 
 
 class JSONCache(Generic[T, B]):
-    """The cache for one kind of list.
+    """Caches the JSON of one object type for list responses.
 
     Args:
         memory: reports changed objects.
-        to_json: returns an object as the list shows it. Its second argument, the context, is
-            what the JSON shows of other objects, such as the leader or the number of tasks; a
-            cached entry is used only if the context is the same.
+        to_json: converts an object and its context to JSON. The context holds related data,
+            such as the leader or task count; a cached entry is used only if it is unchanged.
         limit: how many bytes all entries may take.
     """
 

@@ -78,7 +78,7 @@ class SourceHandlers:
         return await self._source(call)
 
     async def _source_of_removed(self, app: str) -> Source:
-        """Return the files of an app without services, or its last version as a file."""
+        """Return a removed app's Compose files, or generate one from its last version."""
         if not (versions := stored_versions(self._view, app)):
             raise missing_app(self._view, app)
         notices = ("The app has no services. Roll back or deploy it again to edit this file.",)
@@ -208,7 +208,7 @@ class SourceHandlers:
         return await self._deployer.version(call.parts["app"], RollbackRequest(version=number))
 
     async def _editor(self, call: Call, *, generated: bool) -> Editor:
-        """Open the app's or service's files; a service may use its app's files."""
+        """Return an editor for an app's or service's Compose files."""
         services, app = await self._services(call), call.parts.get("app", "")
         today = await asyncio.to_thread(tables_of, self._view.objects())
         if not app and not generated and (outer := app_of(services[0].spec.labels)):
@@ -275,7 +275,7 @@ def _specs(target: Target) -> list[ServiceSpec]:
 
 
 def _visible(spec: ServiceSpec) -> ServiceSpec:
-    """Return a spec as the caller may see it."""
+    """Return the spec, with sensitive values masked for non-admin callers."""
     return masked_spec(spec) if caller_is_limited() else spec
 
 
@@ -284,5 +284,5 @@ def _visible_services(services: Iterable[Service]) -> list[Service]:
 
 
 def _is_hidden(kept: WrittenProject | None) -> bool:
-    """Whether the caller must get a generated file instead of the stored ones."""
+    """Whether to hide stored Compose files with driver options from a non-admin."""
     return kept is not None and caller_is_limited() and has_driver_options(kept)

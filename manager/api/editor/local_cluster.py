@@ -16,7 +16,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class LocalCluster:
-    """Acts for the caller of the current request, within that caller's role."""
+    """Cluster access for deploy checks, limited to the current caller's role."""
 
     def __init__(self, backend: Backend, deployer: Deployer) -> None:
         self._operations = backend.operations

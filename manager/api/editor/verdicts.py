@@ -165,7 +165,7 @@ class _Events:
 async def _send_events(
     send: Send, before: Verdict, check: Callable[[Display], Awaitable[Verdict]]
 ) -> None:
-    """Run a check and send its events. On error, send `before` marked as failed."""
+    """Run a check and stream its events; on error, send verdict `before` as failed."""
     events = _Events()
 
     async def run() -> None:

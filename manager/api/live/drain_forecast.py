@@ -1,4 +1,4 @@
-"""Forecasts a node's drain or loss by running the leader's deciders on a copy."""
+"""Forecasts a node's drain or failure by simulating the leader on a copy of the state."""
 
 from collections import Counter
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Lists images, volumes, networks, secrets and configs with their users."""
+"""Lists images, volumes, networks, secrets and configs, and what uses each."""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

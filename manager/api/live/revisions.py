@@ -17,7 +17,7 @@ from shoal.model.objects import Node, Service, Task
 def following_revisions(
     memory: Memory, hosts: Mapping[NodeID, HostUsage]
 ) -> Iterator[Callable[[], Revisions]]:
-    """Yield a getter for the current revisions, which all start as changed."""
+    """Track changes during the block; yield a function that returns the revisions."""
     numbers = dict.fromkeys(("timeline", "alerts", "objects"), memory.revision)
 
     def note(events: Sequence[Event]) -> None:
@@ -47,7 +47,7 @@ def _checksum(*counts: object) -> int:
 
 
 def _touched(event: Event) -> tuple[str, ...]:
-    """Return the revisions an event bumps; activity is written with its object."""
+    """Return the names of the revision counters that an event increments."""
     if isinstance(event.object, Alert | AlertChannel | AlertSettings | AlertSilence):
         return ("alerts", "timeline")
     match event.before, event.after:
