@@ -59,7 +59,7 @@ MAX_TIMEOUT = 7 * 24 * 3600
 _REPORT_SECONDS = 4
 _BATCH_BYTES = 500 << 10
 _BATCH_OBJECTS = 200
-"""With up to three versions, this much fits into one transaction."""
+"""Objects per transaction, leaving room for up to three app versions."""
 
 
 class UnconfirmedRisks(Conflict):
@@ -71,7 +71,7 @@ class UnconfirmedRisks(Conflict):
 
 
 class Deployer:
-    """Turns requests into targets, and targets into plans and rollouts."""
+    """Turns a deploy request into a target (the desired app), a plan and a rollout."""
 
     def __init__(self, operations: Operations, clock: Clock, ask_agent: AskAgent) -> None:
         self._operations = operations
@@ -138,7 +138,7 @@ class Deployer:
         return with_credentials(await self._with_options_checked(target), request.credentials)
 
     async def mark_failed(self, app: str, number: str) -> None:
-        """Mark a version as failed although its tasks run, for later rollbacks."""
+        """Mark a running app version as failed, so that later rollbacks avoid it."""
 
         def decide() -> tuple[Group, None]:
             version = self._memory.keyed(AppVersion, f"{app}/{number}")
@@ -160,7 +160,7 @@ class Deployer:
         return Plan(changes=changes, notices=notices, risks=plan.risks)
 
     async def begin(self, target: Target, patience: int) -> Rollout:
-        """Validate, then write everything but services, usually in one transaction.
+        """Start a deploy: validate it, store all objects but services, return the rollout.
 
         `patience` is how many seconds a service may make no progress; 0 uses the defaults.
         """
@@ -199,7 +199,7 @@ class Deployer:
             await records.record_edits([step.spec_change for step in plan.services])
 
     def _next_write(self, target: Target, copy: View, plan: DeployPlan) -> tuple[Group, bool]:
-        """Return the next changes, none if the plan is stale, and whether they are the last."""
+        """Return the next transaction (empty if the plan is stale) and whether it is last."""
         if _state_of(self._memory, target) != _state_of(copy, target):
             return Group(()), False
         batch, is_all = _first_batch([step for step in plan.objects if step.changes])
@@ -237,7 +237,7 @@ class Deployer:
 
 
 def _state_of(view: View, target: Target) -> tuple[object, ...]:
-    """Return the state that a plan depends on; each service's write rechecks the rest."""
+    """Return the cluster state that a plan depends on, to detect a stale plan."""
     app = target.app
     names = {network.name for network in app.networks} | {
         payload.name for payload in app.secrets + app.configs
@@ -260,7 +260,7 @@ def _state_of(view: View, target: Target) -> tuple[object, ...]:
 
 
 def _first_batch(steps: list[ObjectStep]) -> tuple[list[ObjectStep], bool]:
-    """Return the next transaction's steps, and whether the version fits too."""
+    """Return the steps that fit in one transaction, and whether all of them did."""
     size = 0
     for count, step in enumerate(steps, start=1):
         size += sum(len(encode_object(change.object)) for change in step.changes)

@@ -1,4 +1,4 @@
-"""The dry run: runs the leader's deciders on a cluster copy where every task starts.
+"""Dry run of a deploy: simulates the leader's control loop on a copy of the cluster state.
 
 The clock is frozen in the copy, so no deadline expires and no node is lost.
 """

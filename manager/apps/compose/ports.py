@@ -149,7 +149,7 @@ def _route_text(route: DomainRoute) -> str:
 
 
 def _domains(service: Element) -> Element:
-    """Return the domains under either key. Errors are reported under the current one."""
+    """Return the service's domains, from `x-shoal-domain` or its older spelling."""
     domains, older = service[DOMAIN_KEY], service[WIRE_DOMAIN_KEY]
     if not domains.is_given:
         domains.value = older.value
@@ -200,7 +200,7 @@ def _has_router_without_port(service: Element) -> bool:
 
 
 def _exposed(service: Element) -> set[int]:
-    """Return the exposed TCP ports. A range yields two, enough to detect ambiguity."""
+    """Return the exposed TCP ports; only the first two of a range."""
     found: set[int] = set()
     for item in service["expose"].items():
         text, _, protocol = item.text().lower().partition("/")

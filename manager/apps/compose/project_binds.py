@@ -1,7 +1,7 @@
 """Parses bind mounts with relative sources, from the project directory. Pure.
 
-Their conversion depends on the app's existing volumes, so `manager.apps.project_binds` turns
-them into mounts. Only a small read-only file is converted here, to a config.
+`manager.apps.project_binds` turns these binds into mounts, because that depends on the app's
+existing volumes. Only a small read-only file is converted here, to a config.
 """
 
 import posixpath
@@ -94,7 +94,7 @@ def device_path(document: Document, item: Element) -> str:
 
 
 def bound_device(volume: Element) -> str:
-    """Return the relative `device` of a top-level volume that binds it; else ""."""
+    """Return the relative `device` of a volume with `o: bind`; "" for other volumes."""
     if is_external(volume) or is_volume_plugin(volume["driver"].text()):
         return ""
     options = volume["driver_opts"].text_map()

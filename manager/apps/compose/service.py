@@ -125,7 +125,7 @@ def convert_service(
 
 
 def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:
-    """Convert a service that others wait on to complete into a job (default: one attempt)."""
+    """Convert a service awaited with `service_completed_successfully` to a job."""
     if is_job(spec):
         return spec
     policy = spec.task_template.restart_policy or RestartPolicy(condition="none")

@@ -21,7 +21,7 @@ def names_other_service(mode: Element) -> bool:
 
 
 def owner_keys(document: Document, key: str) -> dict[str, str]:
-    """Map each namespace element of the service to the service key it names."""
+    """Map `network_mode`, `pid` and `ipc` to the other services that they name."""
     service = document.root["services"][key]
     found = {
         element: _owner_key(document, service[element])
@@ -87,7 +87,7 @@ def check_owners(document: Document, services: Mapping[str, AppService]) -> None
 
 
 def _owner_key(document: Document, mode: Element) -> str:
-    """Return the service key that a mode names, or "" if it is rejected."""
+    """Return the service named by `service:X` or `container:X`; "" if invalid."""
     kind, _, name = mode.text().partition(":")
     if f"{kind}:" == SERVICE_MODE:
         return name if document.check_declared("services", name, mode) else ""

@@ -80,7 +80,7 @@ def check_converted_network(network: Element, spec: NetworkSpec) -> None:
 
 @contextmanager
 def refusing(element: Element, keys: Mapping[str, str] | None = None) -> Iterator[None]:
-    """Report errors as refusals of `element`. `keys` maps spec fields to Compose keys."""
+    """Report errors as Compose errors at `element`; `keys` maps spec fields to keys."""
     try:
         yield
     except ClusterError as error:

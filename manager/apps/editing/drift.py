@@ -1,7 +1,7 @@
 """Finds drift between services and their Compose files. Pure.
 
-It comes from commands such as `docker service update`. Both sides are compared as generated
-documents, which spell equal settings alike.
+Drift comes from commands such as `docker service update`. Both sides are compared as generated
+Compose documents, so that equal settings are spelled alike.
 """
 
 from collections.abc import Iterator

@@ -1,7 +1,8 @@
-"""Provides the Compose files of an app or service to the editor, and interprets edits.
+"""Loads the Compose files of an app or service for the editor, and applies edits.
 
-Stored files are updated each time they are shown, so other writers of services need not know
-about them. If there are none, one is generated from the specs. All of this runs in a thread.
+Stored files are synced with the running services each time they are shown, so other code that
+changes services can ignore them. Without stored files, one is generated from the specs. Runs in
+a thread.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -31,7 +32,7 @@ from shoal.model.objects import Service
 MAX_CHARACTERS = 1 << 20
 _NEW_FILE = "compose.yaml"
 _CATCH_UP_CHARACTERS = 300_000
-"""Limit on characters parsed in total: each change to the files needs another parse."""
+"""Total characters parsed when syncing drift; each changed value needs another parse."""
 _NAMED_PLACES = 8
 
 
@@ -50,7 +51,7 @@ class _Reading(msgspec.Struct, frozen=True):
 
 
 def base_of(services: Iterable[Service], kept: WrittenProject | None) -> str:
-    """Return a hash that changes with any of the specs or files."""
+    """Hash the specs and files, to detect concurrent edits."""
     versions = sorted((service.id, service.spec_version) for service in services)
     return sha256(msgspec.json.encode([versions, kept])).hexdigest()[:16]
 
@@ -105,7 +106,7 @@ class Editor:
         )
 
     def edit(self, source: Source) -> Edit:
-        """Return the edit for a changed source, or raise with all refusals."""
+        """Validate edited files and return the resulting edit; raise with all errors."""
         if source.base not in ("", self.base):
             raise Conflict("another user has changed this since you opened it; reload it")
         before = self._written or self._read(self._shown)
@@ -192,7 +193,7 @@ def _listed(places: Iterable[Place]) -> str:
 
 
 def _with_values(project: WrittenProject, values: Mapping[Place, object]) -> WrittenProject:
-    """Write each value into the last file that has most of its key path."""
+    """Write each value into the Compose file that best matches its key path."""
     texts = dict(project.texts)
     for place, value in values.items():
         depths = [
@@ -206,7 +207,7 @@ def _with_values(project: WrittenProject, values: Mapping[Place, object]) -> Wri
 
 
 def _check_single(document: Mapping[str, Any], key: str) -> None:
-    """Check that a service's file only defines it and references networks, secrets, configs."""
+    """Reject a single service's file if it defines anything besides that service."""
     if list(document["services"]) != [key]:
         raise InvalidArgument(f"services: this file must have {key}, and no other")
     for section in ("networks", "secrets", "configs"):

@@ -42,7 +42,7 @@ from shoal.model.volumes.local_volumes import volume_warnings
 
 
 class Converted(Struct, frozen=True):
-    """A document, its converted app, and its services' stored specs by key."""
+    """A Compose document, its app spec, and its services' stored specs by key."""
 
     document: Mapping[str, Any]
     app: AppSpec
@@ -72,7 +72,7 @@ def converted(
 def _with_flags(
     document: Mapping[str, Any], stored: Mapping[str, ServiceSpec]
 ) -> Mapping[str, Any]:
-    """Add `--domain` values to services with ports, which the ingress may use."""
+    """Add `--domain` values to the document, so the ingress can take over ports."""
     services = document.get("services")
     if not isinstance(services, Mapping):
         return document
@@ -108,7 +108,7 @@ def _with_stored_binds(service: AppService, stored: ServiceSpec | None) -> Servi
 def as_deployed(
     view: View, stored: ServiceSpec, shown: ServiceSpec, spec: ServiceSpec
 ) -> ServiceSpec:
-    """Apply the `shoal deploy` defaults to `spec` if the service has them."""
+    """Add the `shoal deploy` defaults to `spec` if the stored service uses them."""
     present = view.service_named(stored.name)
     spec = keeping_one_shot(spec, stored)
     has_defaults = shown.update_config is None and (

@@ -16,13 +16,13 @@ _NAMED_BY: Mapping[type, tuple[str, ...]] = {
     SecretReference: ("secret_name", "file"),
     ConfigReference: ("config_name", "file"),
 }
-"""Identifying fields of list items whose stored spec may have more settings than the file."""
+"""The fields that identify a list item, to match items between specs."""
 _PLACES: Mapping[type, str] = {
     Mount: "target",
     SecretReference: "file",
     ConfigReference: "file",
 }
-"""An item that differs from a removed one only in this field was moved."""
+"""The location field of each item type: if only that field differs, the item was moved."""
 
 
 def merged(stored: Any, before: Any, after: Any) -> Any:

@@ -1,4 +1,4 @@
-"""Applies a single change to a service's spec as it is at write time."""
+"""One-step service changes, such as pause, restart or scale, applied to the latest spec."""
 
 from collections.abc import Callable
 
@@ -29,7 +29,7 @@ Decide = Callable[[Service], Service]
 
 
 class SingleChanges:
-    """Each method returns the service to store, or raises if the change is rejected."""
+    """Service changes; each method returns the updated service or raises an error."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
