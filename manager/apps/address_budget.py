@@ -35,7 +35,7 @@ class AddressBudget:
             self.reserve(step)
 
     def allows(self, step: ServiceStep) -> bool:
-        """Whether the step may start; a network's first always may, even if it then fails."""
+        """Whether enough IP addresses are free to start updating this service."""
         if not _is_rolling_update(step):
             return True
         needed = self._extra_tasks(step)

@@ -1,8 +1,8 @@
 """Plans an app's IP addresses on networks with a user-defined subnet. Pure.
 
-Fixed addresses are reserved before any service is written. Such a subnet never grows, and
-Compose needs one address per container. So the app gets no virtual IPs there if they do not
-fit, and updates stop the old task first if one more task does not fit.
+Fixed IP addresses are reserved before any service is written. A user-defined subnet cannot grow
+and may be sized for Compose, with one address per container. If it is too small, the app gets
+no virtual IPs there; with no spare address, updates use stop-first.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -31,7 +31,7 @@ from shoal.model.states import UpdateOrder
 
 
 class PlannedAddresses(msgspec.Struct, frozen=True):
-    """The changes of the app's `AddressPlan`, and the ids of networks with no spare address."""
+    """Changes to the app's `AddressPlan`, and the IDs of networks with no spare IP address."""
 
     changes: tuple[Change, ...] = ()
     full_networks: frozenset[str] = frozenset()
@@ -39,7 +39,7 @@ class PlannedAddresses(msgspec.Struct, frozen=True):
 
 
 def plan_addresses(view: View, target: Target, now: datetime) -> PlannedAddresses:
-    """Plan the app's addresses; `view` has the deploy's networks but the earlier services."""
+    """Plan an app's IP addresses; `view` has the new networks but the old services."""
     if not target.app.name:  # an edit of a service of no app
         return PlannedAddresses()
     stored = view.keyed(AddressPlan, target.app.name)
@@ -112,9 +112,9 @@ def _fixed_on(network: Network, specs: Iterable[ServiceSpec]) -> set[str]:
 def _spare_addresses(
     view: View, target: Target, network: Network, reserved: set[str]
 ) -> tuple[int | None, int]:
-    """Return the IPv4 addresses left after the deploy, and how many virtual IPs the app wants.
+    """Return (IPv4 addresses free after the deploy, virtual IPs the app needs).
 
-    The first is None if only the IPv6 subnet is chosen: the IPv4 one grows.
+    The free count is None without a user-defined IPv4 subnet: automatic subnets grow.
     """
     spans = [
         range_of_pool(network, p) for p in chosen_pools(network) if family_of(p.subnet) == 4
@@ -175,7 +175,7 @@ def with_stop_first(spec: ServiceSpec, full_networks: frozenset[str]) -> Service
 def check_addresses_free(
     view: View, spec: ServiceSpec, before: ServiceSpec | None, releasing: Sequence[str]
 ) -> None:
-    """Reject a new fixed address that is taken. `view` includes the whole deploy."""
+    """Reject new fixed IP addresses that are in use in the post-deploy `view`."""
     for network in networks_with_options(view, spec):
         kept = fixed_addresses(before.task_template, network.id) if before is not None else ()
         for address in fixed_addresses(spec.task_template, network.id):

@@ -1,4 +1,4 @@
-"""Writes an app's origin and its manual edits.
+"""Records where an app was deployed from, and manual edits to its services.
 
 They are only used for later warnings, so a failed write is logged and does not fail the
 request.
@@ -22,7 +22,7 @@ _log = structlog.get_logger(__name__)
 
 
 class AppRecords:
-    """The records of one app."""
+    """Stores one app's origin and manual edits."""
 
     def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
         self._operations = operations
@@ -58,7 +58,7 @@ class AppRecords:
     async def forget_edits(self, services: Collection[str], unscaled: Collection[str]) -> None:
         """Forget the edits of services that match the project again.
 
-        Replica edits are kept for `unscaled`, where the project sets none.
+        Manual scaling is kept for `unscaled` services, whose Compose file sets no replicas.
         """
         if not edits_of(self._memory, self._app):
             return

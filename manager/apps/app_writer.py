@@ -1,4 +1,4 @@
-"""The writes of one deploy: idempotent, and rejected once a newer deploy starts.
+"""Writes a deploy's changes to the store, idempotently, until a newer deploy supersedes it.
 
 There is no lock, so a dead client or manager blocks nothing. A started write completes even if
 the client disconnects, because other users' writes may share its transaction.
@@ -26,7 +26,7 @@ from shoal.model.states import UpdateState
 
 
 class AppWriter:
-    """Writes for the deploy that began when `version` was the app's newest."""
+    """Store writes for one deploy; they fail once a deploy newer than `version` starts."""
 
     def __init__(self, operations: Operations, clock: Clock, version: AppVersion) -> None:
         self._operations = operations
@@ -66,7 +66,7 @@ class AppWriter:
     def _with_credentials(
         self, step: ServiceStep, present: Service | None, wanted: Service | None
     ) -> Change | None:
-        """Return the change, with the credentials for the registry that the image names."""
+        """Return a change that stores `wanted` with credentials for its registry."""
         if wanted is None:
             return None
         sealer, registry = self._operations.sealer, image_registry(wanted.spec)
@@ -91,7 +91,7 @@ class AppWriter:
         await self._write(decide)
 
     async def roll_back(self, service: Service) -> None:
-        """Roll a service back, unless its spec has changed since."""
+        """Roll back a service, unless its spec has changed since it was read."""
 
         def decide() -> Change | None:
             present = self._memory.service(service.id)

@@ -1,4 +1,4 @@
-"""Chooses the images for a project path from the client's scan of it. Pure."""
+"""Chooses the images that carry a bind-mounted project path's files to the nodes. Pure."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -31,7 +31,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
         is_known: an earlier deploy has given the path this volume.
         current: the images that services use for it now; None if none mounts it.
         reusable: images by content digest.
-        local: None if the client has not described the path.
+        local: the client's scan of the path; None if it sent none.
     """
 
     path: str
@@ -56,7 +56,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def wanted_volume(self) -> BindVolume | None:
-        """The volume for the path's current type. A file missing from a clone stays a file."""
+        """The volume, marked as file or directory to match the local path if it exists."""
         if self.volume is None or self.local is None or (self.is_missing and self.state.exists):
             return self.volume
         return replace(self.volume, is_file=self.local.kind == PathKind.FILE)

@@ -29,7 +29,7 @@ _OK = 200
 
 
 class ReusableImages:
-    """Lookup for one request. Only images of the app's services and last version count."""
+    """Finds reusable images among the app's services and last version, cached per request."""
 
     def __init__(self, operations: Operations, app: str, ask: AskAgent) -> None:
         self._operations = operations
@@ -49,7 +49,7 @@ class ReusableImages:
         state: VolumeState,
         users: Sequence[ServiceSpec],
     ) -> dict[str, str]:
-        """Return images by content digest, for a volume or (without one) a read-only path.
+        """Return reusable images by content digest; `volume` is "" for read-only paths.
 
         `preferred` are the images that services use now; reusing them avoids a restart.
         """

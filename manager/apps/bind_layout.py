@@ -36,7 +36,7 @@ class Layout:
         return self._below.get(path, {})
 
     def roots(self, binds: Iterable[ProjectBind]) -> list[str]:
-        """Return the root paths that these binds mount."""
+        """Return the project paths that need a volume or an image for these binds."""
         found: set[str] = set()
         for bind in binds:
             if not bind.config:
@@ -50,7 +50,7 @@ def layout_of(
     written: Collection[str],
     taken: Collection[str],
 ) -> Layout:
-    """Return the layout of a whole project.
+    """Decide which bind-mounted paths of a project become volumes.
 
     Args:
         app: all its services, not only those selected for a deploy.

@@ -96,7 +96,7 @@ class BindMounts(msgspec.Struct, frozen=True):
 
 
 def with_seeds(spec: ServiceSpec, seeds: Mapping[str, Images]) -> ServiceSpec:
-    """Return the spec with the seed images of the volumes in `seeds` replaced."""
+    """Return the spec with its bind volumes' seed images replaced from `seeds`."""
     if not has_bind_volume(spec):
         return spec
     mounts = (

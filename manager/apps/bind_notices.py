@@ -116,7 +116,7 @@ def left_out_notices(path: str, volume: str, state: VolumeState) -> Iterator[str
 
 
 def root_risks(root: Root) -> Iterator[RiskyChange]:
-    """Yield the risks of a path's volume."""
+    """Yield warnings about unexpected data in the volume that backs a path."""
     if root.volume is None:
         return
     name = root.volume.name
@@ -133,7 +133,7 @@ def root_risks(root: Root) -> Iterator[RiskyChange]:
 
 
 def _untracked_risk(root: Root, volume: str) -> str:
-    """Describe the change to untracked files in an unwritten volume; "" if none."""
+    """Describe how the deploy changes untracked files in a volume without app data."""
     untracked, earlier = root.untracked, (root.current or Images()).untracked
     has_untracked = any(len(copy.applied) > 1 for copy in root.state.copies.values())
     if untracked is not None and root.state.has_applied(untracked.digest):

@@ -61,7 +61,7 @@ def taken_names(view: View, app: str) -> set[str]:
 
 
 def nodes_with(view: View, volume: str) -> list[Node]:
-    """Return the nodes that have or are about to create a copy that tasks may use."""
+    """Return the nodes that have, or will create, an up-to-date copy of a volume."""
     ids = {claim.node_id for claim in view.all_keyed(VolumeClaim) if claim.volume == volume}
     for service in view.services():
         if any(mount.source == volume for mount in volume_mounts(service.spec)):

@@ -23,8 +23,8 @@ class Dependency(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         service: its key in `AppSpec.services`.
-        restart: the dependent service restarts when a deploy replaces this one's tasks.
-        required: if false, its failure is only a warning.
+        restart: restart the dependent service when a deploy replaces the dependency's tasks.
+        required: if false, a failed dependency is only a warning.
     """
 
     service: str

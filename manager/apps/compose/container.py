@@ -118,7 +118,7 @@ def _dns(service: Element) -> DNSConfig | None:
 
 
 def _capabilities(service: Element) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return added and dropped capabilities. `ALL` replaces other names; adding wins."""
+    """Return (added, dropped) capabilities; `cap_add` wins over `cap_drop`."""
     added, dropped = (
         {capability(name.strip()) or name for name in service[key].texts()}
         for key in ("cap_add", "cap_drop")

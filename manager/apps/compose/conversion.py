@@ -31,7 +31,7 @@ from shoal.model.spec.network import NetworkSpec
 
 MAX_SERVICES = 500
 MAX_APP_PORTS = 5000
-"""Port ranges expand to many ports, and the conflict check is quadratic."""
+"""Limit on published ports: ranges expand to many, and the conflict check is quadratic."""
 
 
 def convert(

@@ -75,7 +75,7 @@ def _policy_condition(given: Element) -> str:
 
 
 def update_config(given: Element, *, overlaps: bool) -> UpdateConfig | None:
-    """Return `update_config` or `rollback_config`; `overlaps` makes start-first the default."""
+    """Convert `update_config` or `rollback_config`; `overlaps` defaults to start-first."""
     if not given.is_given:
         return None
     parallelism = given["parallelism"].integer()
@@ -172,7 +172,7 @@ def _swap(given: Element, memory: int) -> int | None:
 
 
 def _either(short: Element, long: Element, read: Callable[[Element], int | None]) -> int | None:
-    """Return a number that can be set by either of two keys."""
+    """Read a number that two alternative keys can set; reject conflicting values."""
     first, second = read(short), read(long)
     if None not in (first, second) and first != second:
         short.refuse(f"{long.path} has another value: remove one of the two")

@@ -41,7 +41,7 @@ class Document(msgspec.Struct, frozen=True):
         return object_name(name, _NAME_LENGTHS[section]) if section in _NAME_LENGTHS else name
 
     def check_declared(self, section: str, key: str, user: Element) -> bool:
-        """Whether a top-level section has the key. If not, reject the `user` element."""
+        """Whether `key` is declared in a top-level section; if not, report it at `user`."""
         declared = self.root[section].value
         known = declared if isinstance(declared, Mapping) else {}
         if key not in known:
@@ -50,7 +50,7 @@ class Document(msgspec.Struct, frozen=True):
         return key in known
 
     def read(self, path: str, user: Element) -> bytes | None:
-        """Return a project file. If the client did not send it, reject `user`."""
+        """Return a project file's content; report an error at `user` if it is missing."""
         if path not in self.files:
             user.refuse(f"{path!r} is not a regular file: create it, or correct the path")
         return self.files.get(path)

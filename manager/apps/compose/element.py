@@ -52,7 +52,10 @@ class TooManyRefusals(Exception):
 
 
 class Element:
-    """One value. If it is absent or of the wrong type, the accessors return an empty result."""
+    """A value in a Compose document.
+
+    Accessors return an empty result if it is missing or invalid.
+    """
 
     def __init__(self, value: object, path: str, findings: Findings) -> None:
         self.value = value
@@ -126,11 +129,11 @@ class Element:
         return self._number(_parse_integer, "a whole number")
 
     def size(self) -> int | None:
-        """Return bytes; -1 means no limit."""
+        """Parse a size in bytes; -1 means no limit."""
         return -1 if self.text() == "-1" else self._number(parse_size, "a size such as 512m")
 
     def duration(self) -> int | None:
-        """Return nanoseconds."""
+        """Parse a duration in nanoseconds."""
         return self._number(parse_duration, "a duration with a unit, such as 30s or 1m30s")
 
     def billionths(self) -> int | None:
@@ -157,7 +160,7 @@ class Element:
         self._findings.notices[f"{self.path}: {sentence}"] = None
 
     def settle(self) -> None:
-        """Accept this element's unread keys, which are handled elsewhere."""
+        """Exempt this element from the check for unknown keys."""
         self._is_settled = True
 
     def refuse_unknown_keys(self) -> None:

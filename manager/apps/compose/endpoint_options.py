@@ -8,7 +8,7 @@ from shoal.model.spec.network import ENABLE_IPV6, TRUE
 
 
 def attachment_options(given: Element, network: Element, mac: Element | None) -> dict[str, str]:
-    """Return the driver options of an attachment to a top-level network.
+    """Return the driver options for a service's attachment to a network.
 
     `mac` is the service's own `mac_address`, for its first network.
     """

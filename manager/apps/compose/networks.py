@@ -84,7 +84,7 @@ def _ipam(ipam: Element) -> IPAM:
 
 
 def isolated_network(document: Document, service: Element, name: str) -> NetworkSpec | None:
-    """Return an internal network for `network_mode: none`, or the task gets a default route."""
+    """Return an internal network that emulates `network_mode: none`, if it is set."""
     if service["network_mode"].text() != "none":
         return None
     service["network_mode"].notice(
