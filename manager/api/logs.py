@@ -115,7 +115,7 @@ def _log_options(call: Call, *, terminal: bool) -> LogOptions:
 
 
 class LogCollector:
-    """Reads the logs of many tasks into one bounded queue; None in the queue is the end."""
+    """Reads the logs of many tasks into one bounded queue, which ends with None."""
 
     def __init__(self, backend: Backend, options: LogOptions) -> None:
         self._backend = backend
@@ -162,7 +162,7 @@ class LogCollector:
         return [task for task in present if task is not None]
 
     def _may_need_readers(self, tasks: Sequence[Task], service: ServiceID | None) -> bool:
-        """Whether new tasks may appear, or one of these tasks may still get its container."""
+        """Whether more logs may appear: from new tasks, or from tasks not yet started."""
         if service is not None:
             return self._memory.service(service) is not None
         return any(task.id not in self._started and not task.ended for task in tasks)
@@ -296,7 +296,7 @@ class TaskLogReader:
     def _is_repeated(self, timestamp: bytes) -> bool:
         """Whether the client got this line before the connection broke.
 
-        Several lines may have the same timestamp, so these are counted.
+        Several lines may share a timestamp, so those with the last timestamp are counted.
         """
         if timestamp < self._last_timestamp:
             return True

@@ -27,11 +27,14 @@ from shoal.model.states import Availability
 from shoal.model.subnet_conflicts import RouteConflicts
 
 _Context = tuple[Cluster | None, NodeID | None, RouteConflicts]
-"""The cluster, its leader, and conflicts between host routes and cluster subnets."""
+"""Data needed to render a node: the cluster, its leader, and host route conflicts."""
 
 
 class NodeUpdate(SwarmJSON, frozen=True, kw_only=True):
-    """A node update's body. Requires a role: `NodeSpec`'s default would demote a manager."""
+    """The body of a node update.
+
+    `role` has no default, as `NodeSpec`'s would demote managers.
+    """
 
     name: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)

@@ -156,7 +156,7 @@ async def _read_response(reader: asyncio.StreamReader, url: URL) -> tuple[ProbeO
 
 
 def _redirects_to_itself(head: bytes, url: URL) -> bool:
-    """Whether this is a redirect loop; with a cookie, the next response may differ."""
+    """Whether a response redirects to its own URL without setting a cookie."""
     location = _LOCATION.search(head)
     if location is None or b"\r\nset-cookie:" in head.lower():
         return False

@@ -96,7 +96,7 @@ class ServiceHandlers:
         return call.json({"Warnings": [*_warnings(spec), *ignored, *risks] or None})
 
     async def _ignored_volume_options(self, spec: ServiceSpec) -> Sequence[str]:
-        """Return warnings for new options on existing volumes, which Swarm accepts."""
+        """Warn about volume options that are ignored because the volume already exists."""
         backend = self._backend
         ask = partial(agent_http.get, backend.agents)
         found = await changed_volumes(backend.operations.memory, [spec], ask, only_new=True)

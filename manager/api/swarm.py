@@ -1,7 +1,7 @@
 """`/swarm`, and the cluster's part of `/info`, which the agent merges into its own.
 
-Served only on nodes in a cluster. Otherwise the agent handles `GET /swarm` and `join`, and
-`manager.__main__` handles `init`.
+Served only on nodes that are in a cluster. On other hosts, the agent handles `GET /swarm` and
+`join`, and `manager.__main__` handles `init`.
 """
 
 import msgspec
@@ -77,7 +77,7 @@ class SwarmHandlers:
 
     @handles(shoal_routes.MANAGER_INFO)
     async def info(self, call: Call) -> web.StreamResponse:
-        """Return the Swarm section and warnings; `Swarm.Error` reports lost quorum."""
+        """Return the Swarm section of `docker info` and warnings, even without a quorum."""
         operations = self._backend.operations
         error = ""
         try:

@@ -18,7 +18,7 @@ from shoal.model.objects import Network, Service, Task
 from shoal.model.states import NodeState
 
 _Context = tuple[tuple[str, NodeState] | None, Iterable[Network], Service | None, TakenPorts]
-"""A task's node subnet and state, the networks, its service, and the ports in use."""
+"""Data needed to render a task: node subnet and state, networks, service, port conflicts."""
 
 
 class TaskHandlers:

@@ -82,7 +82,7 @@ def _manager_sessions(memory: Memory) -> dict[NodeID, NodeSession | None]:
 
 
 def rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]) -> Group:
-    """Return the format change, unless the managers changed since the query."""
+    """Return the write that raises the store format; fail if the managers have changed."""
     if _manager_sessions(memory) != asked:
         raise Unavailable("a manager has just joined or restarted: try again", retry_after=1.0)
     before = memory.keyed(ClusterFormat, CLUSTER_FORMAT)

@@ -51,7 +51,7 @@ class VolumeTransferHandlers:
 
     @handles(shoal_routes.HOLD_CREATE)
     async def hold(self, call: Call) -> web.StreamResponse:
-        """Create a hold; with `check`, only validate it (dry run)."""
+        """Create a hold, which stops a volume's tasks for a copy; `check` is a dry run."""
         request, name = await call.body(HoldRequest), self._backend.operations.ids.new()
 
         def decide() -> tuple[Group, HoldStatus]:
@@ -93,7 +93,7 @@ class VolumeTransferHandlers:
 
     @handles(shoal_routes.HOLD_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:
-        """Copy the volume `name` to the hold's target, passing the query along."""
+        """Copy the volume `name` from the hold's source node to its target node."""
         await self._backend.read(call)
         hold, name = (
             volume_moves.stopped_hold(self._memory, call.parts["id"]),

@@ -36,7 +36,7 @@ class _ServiceRows(Struct, frozen=True):
 
 
 class Picture(Struct, frozen=True, kw_only=True):
-    """A snapshot of all rows. Snapshots share the rows of unchanged services."""
+    """A snapshot of the dashboard's rows. Rows of unchanged services are reused."""
 
     cluster: ClusterRow | None = None
     revisions: Revisions | None = None
@@ -78,7 +78,7 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
 
 
 def _faults(problems: Sequence[Problem]) -> dict[str, str]:
-    """Return the title of each service's worst error, even if its tasks run."""
+    """Map service names to the title of their worst problem, ignoring warnings."""
     return {
         name: problem.title
         for problem in reversed(problems)
@@ -106,7 +106,7 @@ def difference(old: Picture, new: Picture) -> StateChange:
 
 
 def snapshot(picture: Picture) -> Iterator[StateChange]:
-    """Yield the full state for a new client; the first line suffices to render."""
+    """Yield the full state for a new client: everything but tasks first, then tasks."""
     whole = difference(Picture(), picture)
     yield replace(whole, reset=True, tasks=())
     for start in range(0, len(whole.tasks), _TASKS_IN_A_LINE):

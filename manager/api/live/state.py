@@ -1,7 +1,8 @@
-"""`/shoal/v1/problems` and `/shoal/v1/state`.
+"""Handles `/shoal/v1/problems` and the dashboard's live stream, `/shoal/v1/state`.
 
-One client's request computes and encodes the changes for all clients. When it ends, the next
-takes over. With no clients, nothing runs and nothing is cached.
+One client's request computes and encodes the changes for all clients. When that client
+disconnects, another client's request takes over. With no clients, nothing runs and nothing is
+cached.
 """
 
 import asyncio
@@ -80,7 +81,7 @@ class _Feed:
         self._turn = asyncio.Lock()  # held by the request that computes
 
     async def send(self, stream: Stream, *, follow: bool) -> None:
-        """Send the state, then changes; a slow client gets the full state again."""
+        """Stream the state, then its changes; resend the state if the client falls behind."""
         await self._has_picture.wait()
         while True:
             with self._lines.subscribe(_QUEUED_LINES) as lines:
@@ -94,7 +95,7 @@ class _Feed:
                     await stream.write(line)
 
     async def compute(self) -> None:
-        """Wait for this request's turn, then publish changes until cancelled."""
+        """Wait until no other request computes the feed, then publish until cancelled."""
         async with self._turn, asyncio.TaskGroup() as group:
             group.create_task(self._watch.follow(), name="quorum and hosts")
             # The first render must not show a healthy cluster before that is known.

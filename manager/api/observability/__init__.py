@@ -1,4 +1,4 @@
 """Logs and charts, fetched from the nodes on request, and cluster metrics.
 
-None of it needs a quorum, because users need it most during an outage.
+These routes work without a quorum, because users need them most during an outage.
 """

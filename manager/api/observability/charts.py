@@ -21,7 +21,7 @@ from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
 
 _SETTLED_SECONDS = 3
-"""A minute is omitted until all nodes have started measuring it, or the sum would dip."""
+"""The newest minute is omitted for this long, or nodes that lag would make the sum dip."""
 
 
 async def gather_charts(backend: Backend, call: Call) -> Charts:

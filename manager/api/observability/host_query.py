@@ -21,7 +21,7 @@ ANSWER_SECONDS = 30.0
 
 
 class HostQuery:
-    """One query, sent to many nodes."""
+    """Sends one log or chart query to many nodes."""
 
     def __init__(self, backend: Backend, path: str) -> None:
         self._backend = backend
@@ -58,7 +58,7 @@ class HostQuery:
             raise Unavailable(f"its response cannot be parsed: {error}") from error
 
     async def _wait_for_turn(self) -> None:
-        """Admit one node per event loop iteration, however many respond at once."""
+        """Handle one node per event loop iteration, so a burst cannot block the loop."""
         async with self._turn:
             await asyncio.sleep(0)
 

@@ -193,5 +193,5 @@ class _ClusterSearch:
             self._all_answered.set()
 
     def _warnings(self) -> tuple[str, ...]:
-        """Return the current warnings; a reconnected node has already caught up."""
+        """Return the current warnings; those of nodes that have reconnected are dropped."""
         return *self._first_page.warnings, *filter(None, self._broken.values()), *self._skipped

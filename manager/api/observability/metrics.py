@@ -1,4 +1,4 @@
-"""The metrics of the cluster, the control loop and the store, for this host's agent."""
+"""Metrics of the cluster, the control loop and the store, fetched by this host's agent."""
 
 import asyncio
 from collections import Counter
@@ -23,7 +23,7 @@ _USAGE_SECONDS = 3.0
 
 
 async def manager_samples(backend: Backend) -> list[Sample]:
-    """Return the samples. Without a quorum, the cluster's are stale and left out."""
+    """Return the manager's metrics. Without a quorum, omit the stale cluster metrics."""
     operations, view = backend.operations, backend.operations.memory
     async with asyncio.TaskGroup() as group:
         is_current = group.create_task(_is_current(operations), name="read barrier")

@@ -9,7 +9,7 @@ from shoal.model.objects import Node
 
 
 def selected_services(view: View, call: Call) -> frozenset[str]:
-    """Return names (empty: all). Unknown names may be removed services."""
+    """Return the selected service names (empty: all), which may be of removed services."""
     names = {
         service.spec.name
         if (service := view.service(ServiceID(text)) or view.service_named(text))
@@ -24,7 +24,7 @@ def selected_services(view: View, call: Call) -> frozenset[str]:
 
 
 def selected_node(view: View, call: Call) -> NodeID | None:
-    """Return the node; None means all."""
+    """Return the node selected by `?node=`, or None for all nodes."""
     return find_node(view, call.text("node")).id if call.text("node") else None
 
 

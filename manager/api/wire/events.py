@@ -59,8 +59,8 @@ def event_message(event: Event) -> EventMessage | None:
 def _task_message(event: Event, task: Task) -> EventMessage | None:
     """Return `create`, `remove`, or the task's new state as an event.
 
-    Tasks that represent a standalone container on a cluster network have no events: the agent
-    sends the container's.
+    Tasks that represent a standalone container on a cluster network have no events, because the
+    agent sends the container's own.
     """
     if task.attached is not None:
         return None
@@ -85,7 +85,7 @@ def _task_message(event: Event, task: Task) -> EventMessage | None:
 
 
 def _network_message(event: Event, network: Network) -> EventMessage | None:
-    """Return the event `create`, or `remove` once it is marked for removal; otherwise None."""
+    """Return a network's `create` or `remove` event; pending removal counts as removed."""
     attributes = {"name": network.name, "type": network.spec.driver}
     was_there = isinstance(event.before, Network) and not event.before.pending_delete
     is_there = isinstance(event.after, Network) and not event.after.pending_delete
@@ -108,7 +108,7 @@ def _name(stored: StoredObject) -> str:
 
 
 def _differences(before: StoredObject, after: StoredObject) -> dict[str, str] | None:
-    """Return old and new values of changed fields; None if users set or see none of them."""
+    """Return old and new values of changed fields; None if no change is user-visible."""
     if isinstance(before, Service) and isinstance(after, Service):
         changes = _changed(_service_facts(before), _service_facts(after))
         return changes if changes or before.spec != after.spec else None

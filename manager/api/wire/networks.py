@@ -15,7 +15,7 @@ _NONE = "<nil>"
 
 
 def network_json(network: Network) -> Json:
-    """Return the network; the agent adds the containers of its host."""
+    """Return a network as JSON, without containers: the agent adds its host's."""
     spec = network.spec
     return {
         "Name": spec.name,
@@ -42,7 +42,7 @@ def network_json(network: Network) -> Json:
 
 
 def predefined_json(view: View, name: str) -> Json:
-    """Return a predefined network, like `host` or `bridge`: usable by services but unlisted."""
+    """Return a predefined network (`host`, `bridge`), which is usable but not listed."""
     cluster = view.cluster()
     epoch = datetime.fromtimestamp(0, UTC)
     created = cluster.created_at if cluster is not None else epoch
@@ -63,7 +63,7 @@ def _options(network: Network) -> Json:
 
 
 def _ipam_configs(network: Network) -> list[Json]:
-    """Return the allocated subnets or, until then, the requested ones."""
+    """Return the allocated subnets, or the requested ones before allocation."""
     if network.pools:
         given = ((p.subnet, p.ip_range, p.gateway, p.reserved) for p in network.pools)
     else:

@@ -35,7 +35,7 @@ def _taken_ports(node: Node) -> str:
 
 
 def reachability(node: Node) -> Reachability:
-    """Return a manager's reachability from its node's state: host and etcd fail together."""
+    """Derive a manager's reachability from its node state; etcd fails with its host."""
     if node.state is NodeState.READY:
         return Reachability.REACHABLE
     if node.state in (NodeState.DOWN, NodeState.DISCONNECTED):
@@ -84,7 +84,7 @@ def _description(node: Node, tls_info: TLSInfo) -> Json:
 
 
 def tls_json(tls_info: TLSInfo) -> Json:
-    """Return the CA as the `TLSInfo` JSON that clients compare."""
+    """Return the CA's root certificate and issuer as Docker's `TLSInfo` JSON."""
     return {
         "TrustRoot": tls_info.trust_root,
         "CertIssuerSubject": tls_info.issuer_subject,

@@ -84,8 +84,8 @@ def _network(view: View, identity: NetworkID) -> Json:
 def shown_slot(task: Task) -> int:
     """Return the slot as Docker numbers it.
 
-    Slots of a replicated job begin with 0, which is left out. The progress display of clients
-    relies on it.
+    Docker numbers the slots of a replicated job from 0, and omits a slot of 0. Clients'
+    progress displays rely on this.
     """
     return task.slot - 1 if task.slot and task.job_iteration is not None else task.slot
 
