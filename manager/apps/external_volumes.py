@@ -17,7 +17,7 @@ from shoal.model.volumes.locations import NodeVolumes
 
 
 def missing_volumes(view: View, app: AppSpec) -> tuple[list[str], list[str]]:
-    """Return refusals for missing volumes and notices for uncertain ones; mounted ones pass."""
+    """Check new external volumes: errors if missing, notices if possibly missing."""
     refusals, notices = [], []
     for spec in (service.spec for service in app.services.values()):
         present = view.service_named(spec.name)

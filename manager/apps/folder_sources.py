@@ -25,7 +25,7 @@ Document = Mapping[str, Any]
 async def travelling_sources(
     view: View, ask: AskAgent, app: str, document: Document, directory: str
 ) -> set[str]:
-    """Return the absolute sources to treat as relative. Existing binds keep their kind."""
+    """Return the absolute bind sources to upload from the project folder."""
     specs = list(current_specs(view, app).values())
     mounts = (mount for spec in specs for mount in mounts_in(spec))
     on_hosts = {posixpath.normpath(mount.source) for mount in mounts if mount.type == "bind"}
@@ -51,7 +51,7 @@ def deployed_sources(
     specs: Collection[ServiceSpec],
     volumes: Iterable[str] = (),
 ) -> set[str]:
-    """Return the absolute sources that an earlier deploy uploaded."""
+    """Return the absolute bind sources that an earlier deploy uploaded."""
     paths = {*volumes, *bind_volumes(specs)}
     mounts = [mount for spec in specs for mount in mounts_in(spec)]
     targets = {m.target for m in mounts if bind_path(m) or is_uploaded(m.source)}
@@ -67,7 +67,7 @@ def deployed_sources(
 def with_relative_sources(
     document: Document, directory: str, sources: Collection[str]
 ) -> Document:
-    """Return the document with these absolute sources of binds made relative."""
+    """Return the Compose document with the bind `sources` made relative."""
     if not sources:
         return document
     services = dict(document["services"])
@@ -83,7 +83,7 @@ def with_relative_sources(
 
 
 def _binds(document: Document, directory: str) -> Iterator[tuple[str, str]]:
-    """Yield source and target of each bind of an absolute path in the directory."""
+    """Yield (source, target) of binds with an absolute source inside `directory`."""
     for _, mounts in _volume_lists(document):
         for mount in mounts:
             if folder_path(_source(mount), directory):

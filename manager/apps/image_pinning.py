@@ -66,7 +66,7 @@ class _Pin(msgspec.Struct, frozen=True):
 
 
 class ImagePinner:
-    """Pins the images of one request."""
+    """Resolves the image tags of one deploy request to digests."""
 
     def __init__(self, view: View, me: NodeID, ask: AskAgent, request: DeployRequest) -> None:
         self._view = view
@@ -79,7 +79,7 @@ class ImagePinner:
         self._refusals: list[str] = []
 
     async def pinned(self, target: Target) -> Target:
-        """Return the target with digests, or raise listing the missing images."""
+        """Return the deploy with its images pinned; raise if any image is missing."""
         # Match by image name: other services may use an image that one service builds.
         keys = {
             key.replace(".", "-") for key in (*self._request.images, *self._request.unbuilt)
@@ -148,9 +148,9 @@ class ImagePinner:
             return found
 
     def _check_sharing(self) -> None:
-        """Require image sharing on all nodes.
+        """Reject a locally built image unless all nodes support image sharing.
 
-        Without it, the agent describes the registry's image, not the built one.
+        Without image sharing, the agent would resolve the registry's image instead.
         """
         if hosts := sorted(node.hostname for node in nodes_without_image_sharing(self._view)):
             raise InvalidArgument(
@@ -159,7 +159,7 @@ class ImagePinner:
             )
 
     def _running(self, spec: ServiceSpec, reference: Reference) -> _Pin | None:
-        """Return the service's current image, if it was deployed by the same name."""
+        """Return the service's current pinned image, if its name is `reference`."""
         present = self._view.service_named(spec.name)
         image = image_of(present.spec) if present is not None else ""
         if present is None or reference.familiar not in (image, image.partition("@")[0]):
@@ -167,7 +167,7 @@ class ImagePinner:
         return _Pin(image, (present.spec.task_template.placement or Placement()).platforms)
 
     async def _on_hosts(self, reference: Reference, running: _Pin | None) -> _Pin | None:
-        """Look for the image on managers. A pulled copy may be older than the running image."""
+        """Find the image on a manager. The running image wins over a pulled copy."""
         pulled: list[Reference] = []
         for host in dict.fromkeys((self._me, *managers_in(self._view))):
             node = self._view.node(host)
@@ -188,7 +188,7 @@ class ImagePinner:
         return running or _Pin(replace(reference, digest=pulled[0].digest).familiar)
 
     async def _is_own_name(self, host: NodeID, reference: Reference) -> bool:
-        """Whether a node shares an image under this name; pulled images are not."""
+        """Whether a node has the image under this name from a build, load or tag."""
         path = f"{IMAGE_ALLOW.path()}?{urlencode({'image': reference.full})}"
         try:
             await self._ask(host, path, {}, dict)

@@ -1,7 +1,7 @@
-"""Finds an image's VOLUME that a service does not mount.
+"""Warns about an image's VOLUME paths that have no mount in the service's spec.
 
-Only a single-replica service passes such a volume on to its next task, and only on the same
-node. Only a task's node is certain to have the image, so it is queried once the task runs.
+Such an anonymous volume survives an update only for a single replica on the same node. Only a
+task's node is certain to have the image, so it is queried once the task runs.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from shoal.model.volumes.locations import OutdatedCopy
 _log = structlog.get_logger(__name__)
 
 _SECONDS = 5.0
-"""Timeout for all services together, since it delays the verdict."""
+"""Total timeout for all services, since the check delays the deploy's result."""
 
 
 class _Mount(SwarmJSON, frozen=True):

@@ -60,7 +60,7 @@ def check_ingress_ports(view: View, target: Target, *, is_admin: bool) -> tuple[
 
 
 def with_present_domains(view: View, target: Target) -> Target:
-    """Let a rollback keep the domain of a service whose old version published 80 or 443.
+    """On rollback, keep current domains instead of republishing ports 80 and 443.
 
     The ingress now owns these ports.
     """
@@ -88,7 +88,7 @@ def with_present_domains(view: View, target: Target) -> Target:
 
 
 def _domain_labels(labels: Mapping[str, str], taken: list[PortConfig]) -> dict[str, str]:
-    """Return a service's domain labels, with the target that port 80 had earlier."""
+    """Return the domain labels to keep, pointed at port 80's old target port."""
     names = (DOMAIN_LABEL, TLS_PORT_LABEL, DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE)
     kept = {name: labels[name] for name in names if name in labels}
     targets = [str(port.target_port) for port in taken if _number(port) == ("tcp", 80)]
@@ -152,7 +152,7 @@ def _has_domain(view: View, name: str) -> bool:
 
 
 def _clashes_with_apps(spec: ServiceSpec, holders: list[ServiceSpec]) -> Iterator[str]:
-    """Yield port conflicts with other apps. Two host-mode ports just use different nodes."""
+    """Yield conflicts with other apps on ports 80 and 443, unless both are host mode."""
     for holder in holders:
         shared = [
             own
@@ -175,7 +175,7 @@ def _number(port: PortConfig) -> tuple[str, int]:
 
 
 def _handed_over(view: View, spec: ServiceSpec) -> list[PortConfig]:
-    """Return the ports that a running service gives up for a domain."""
+    """Return the web ports that a service stops publishing as it gains a domain."""
     present = view.service_named(spec.name)
     if present is None or DOMAIN_LABEL not in spec.labels or web_ports(spec):
         return []

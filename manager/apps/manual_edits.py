@@ -23,10 +23,10 @@ from shoal.model.spec_differences import named_fields
 from shoal.model.stack_labels import IMAGE_LABEL
 
 MAX_EDITS = 300
-"""Per app; older edits are dropped."""
+"""Maximum number of edits stored per app; older ones are dropped."""
 REPLICAS = "replicas"
 EXISTENCE = "service"
-"""The setting that adding or removing a service changes."""
+"""The pseudo-setting used to record that a service was added or removed."""
 _DOMAIN = "domain"
 _BY_ITEM = (REPLICAS, "environment", "labels", "secrets", "configs")
 _NO_SETTINGS = ("name", "restart")
@@ -44,9 +44,9 @@ def edits_of(view: View, app: str) -> tuple[ManualEdit, ...]:
 def with_edit(
     edits: Iterable[ManualEdit], change: SpecChange, caller: Caller, now: datetime
 ) -> tuple[ManualEdit, ...]:
-    """Record the settings that a change modifies.
+    """Return `edits` plus an entry for each setting that `change` modifies.
 
-    Edits that were in effect before it are kept, because the update may be rolled back.
+    Edits in effect before the change are kept, because the update may be rolled back.
     """
     before, after = change
     spec = before or after

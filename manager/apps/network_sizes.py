@@ -20,9 +20,9 @@ from shoal.model.objects import Network, Service
 def growth_changes(
     view: View, app: str, now: datetime
 ) -> Iterator[tuple[Network, list[Change]]]:
-    """Yield the app's networks that are too small; `view` is the cluster after the deploy.
+    """Yield each undersized network of the app, with the changes that grow it.
 
-    A new network also gets headroom for rolling updates. An existing one grows only when full.
+    `view` is the state after the deploy. Only new networks get headroom for rolling updates.
     """
     cluster = view.cluster()
     for network in visible_networks(view):

@@ -29,8 +29,8 @@ class Feature(msgspec.Struct, frozen=True):
 
     Attributes:
         name: completes the sentence "service web uses ...".
-        needs_answer: an old node would cause damage, such as starting a task on empty data. So
-            a ready node that does not report its version also blocks the deploy.
+        needs_answer: also block the deploy if a ready node does not report its version, because
+            an old node would cause damage, such as starting a task on empty data.
     """
 
     name: str

@@ -112,11 +112,11 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         version: the app's newest version once `version_changes` are written.
-        is_last_version: `version` is the one to deploy. If false, an earlier version keeps
+        is_last_version: the services will match `version`; if false, an earlier one keeps
             running.
         all_changes: the combined changes to networks, secrets, configs and services.
         extended_networks: the networks that get an additional subnet.
-        notices: the plan's own notices, in addition to the target's.
+        notices: notices from planning, in addition to those from the Compose file.
         details: notices that only a dry run shows.
         placement_changes: the part of `version_changes` that the scheduler reads.
     """
@@ -297,7 +297,7 @@ class Planner:
         )
 
     def _plan_network_sizes(self) -> tuple[str, ...]:
-        """Grow networks that are too small. Return the names of those that already exist."""
+        """Plan growth of undersized networks; return the existing ones that grow."""
         extended = []
         steps = {(step.kind, step.name): step for step in self._objects}
         for network, changes in list(
@@ -359,7 +359,7 @@ class Planner:
         )
 
     def _plan_version(self) -> None:
-        """Add the version, superseding unfinished deploys, unless it is already the latest."""
+        """Plan a new app version if needed, and close any unfinished versions."""
         app, draft = self._target.app.name, self._draft
         if (unstored := versions.unstored_version(self._view, app)) is not None:
             self._apply(*versions.adding(draft, unstored))
@@ -381,7 +381,7 @@ class Planner:
         )
 
     def _closed(self, version: AppVersion) -> AppVersion:
-        """Close an unfinished version. It may have succeeded after its client disconnected."""
+        """Return an unfinished version with its outcome, or marked as superseded."""
         version = versions.settled(self._view, version)
         if version.state is VersionState.UNFINISHED:
             return replace(version, state=VersionState.SUPERSEDED)

@@ -1,7 +1,7 @@
 """Groups an app's services that should run on the same node.
 
-Services are merged while some node suits them all: first those that must be co-located, then
-those that only should be. So constraints, data and running tasks take precedence.
+Services are grouped as long as some node suits them all: first for required co-location, then
+for preferred. So constraints, data and running tasks take precedence.
 """
 
 from collections import defaultdict
@@ -53,7 +53,7 @@ class Link(NamedTuple):
 
 
 class Candidate(msgspec.Struct, kw_only=True, eq=False):
-    """A group that has no node yet.
+    """A group of services to co-locate, before its node is chosen.
 
     Attributes:
         required: the nodes that constraints and data allow.
@@ -61,7 +61,7 @@ class Candidate(msgspec.Struct, kw_only=True, eq=False):
         suitable: the nodes that could run a task of each member now.
         has_data: a member has a local volume or a pinned path.
         is_settled: a member already has data or tasks.
-        left: as in `NodeGroup`.
+        left: the node the group had to move away from; see `NodeGroup`.
     """
 
     members: list[Member]
@@ -78,7 +78,7 @@ class Candidate(msgspec.Struct, kw_only=True, eq=False):
 
 
 class Grouping:
-    """Builds the groups. `by_service` maps each single-node service to its group."""
+    """Groups services to co-locate; `by_service` maps single-node services to groups."""
 
     def __init__(
         self, view: View, members: Sequence[Member], needs: Sequence[PathNeed], room: Room
@@ -102,7 +102,7 @@ class Grouping:
             self._join(link)
 
     def volume_nodes(self, member: Member) -> dict[str, Nodes]:
-        """Return the nodes of each existing volume of a service."""
+        """Map each existing local volume of a service to the nodes that have it."""
         names = list(local_volumes(member.spec, self._is_shared))
         if member.before is not None:
             expanded = volumes_of_slot(member.before, 1, self._is_shared)
@@ -157,7 +157,7 @@ class Grouping:
             yield Link(Reason.SOCKET, [*users, *others])
 
     def _directory_links(self) -> Iterator[Link]:
-        """Link the readers of a pinned path's parent, and users of a new directory in /run."""
+        """Yield links between services sharing a parent or /run host directory."""
         for need in self._needs:
             if need.is_pinned or is_global(need.member.spec) or need.on_network:
                 continue
@@ -176,7 +176,7 @@ class Grouping:
                 yield Link(Reason.DIRECTORY, names, f"host path {need.path}")
 
     def _join(self, link: Link) -> None:
-        """Merge each service into the first compatible group of the link."""
+        """Merge the groups of a link's services wherever they can share a node."""
         names = [name for name in link.services if name in self.by_service]
         if link.reason is not Reason.SOCKET:  # socket links list the socket's user first
             names.sort(key=lambda name: len(self.by_service[name].possible))

@@ -28,7 +28,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
         is_changed: the deploy creates or updates it.
         is_replaced: all its tasks are replaced.
         running: the nodes of its current tasks.
-        allowed: the nodes that its constraints allow and that it has not abandoned.
+        allowed: the nodes its constraints allow, minus those in `shoal.volumes.abandon`.
         rules: its stored path rules, by path.
         must_exist: the paths with `create_host_path: false`.
     """
@@ -85,7 +85,7 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
 
 
 def staying_tasks(view: View, step: ServiceStep) -> list[Task]:
-    """Return the tasks that keep running; new constraints replace only those violating them."""
+    """Return the service's tasks that this deploy step leaves running."""
     if step.before is None or step.action in (Action.REMOVE, Action.RECREATE):
         return []
     if not compare_specs(step.before.spec, step.spec)[1]:
@@ -99,7 +99,7 @@ def staying_tasks(view: View, step: ServiceStep) -> list[Task]:
 
 
 def nodes_using(view: View, member: Member, path: str) -> frozenset[NodeID]:
-    """Return the nodes whose tasks use a path, or last did if it has no stored rule."""
+    """Return the nodes where the service uses a host path, or last used it."""
     tasks = view.tasks_of_service(member.before.id) if member.before is not None else ()
     users = [t for t in tasks if has_started(t) and path in host_paths(t.service_spec)]
     current = [task for task in users if task.wanted and not task.ended]

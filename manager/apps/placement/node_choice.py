@@ -1,4 +1,4 @@
-"""Chooses the node of each group."""
+"""Chooses a node for each group of co-located services."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -37,7 +37,7 @@ class NodeChoice:
                 )
 
     def choose(self, groups: Iterable[Candidate]) -> dict[Candidate, NodeID]:
-        """Place the most constrained groups first; the others prefer their nodes."""
+        """Return a node per group, placing the most constrained groups first."""
         ordered = sorted(
             groups, key=lambda g: (len(g.possible) > 1, not _wants_me(g), not g.needs)
         )

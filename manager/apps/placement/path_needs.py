@@ -25,7 +25,7 @@ _NOT_ASKED = PathState(kind=PathKind.UNKNOWN, error="it was not asked")
 
 
 class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
-    """One host path of one service.
+    """A host path that a service mounts, and what is known about it on each node.
 
     Attributes:
         states: the path's state on every node.
@@ -62,7 +62,7 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def holders(self) -> Nodes:
-        """The nodes that are known to have the content."""
+        """The nodes known to have the path's data."""
         if self.on_network:
             return self.on_network & (self.present | self.creatable)
         rule = self.member.rules.get(self.path)
@@ -152,7 +152,7 @@ def _with_use(view: View, need: PathNeed, written: set[str]) -> PathNeed:
 
 
 def _pins(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:
-    """Yield the nodes where the app has written to the path, unless it was deleted."""
+    """Yield (node id, hostname) where the app wrote the path and still has it."""
     member = need.member
     for identity, hostname in _earlier_nodes(view, need):
         state = need.states.get(identity)

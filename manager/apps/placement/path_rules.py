@@ -30,9 +30,9 @@ def _name(view: View, identity: NodeID) -> str:
 
 
 class PathOutcome:
-    """The placement result for one host path of one service.
+    """The placement rule, plan message and error for one host path of one service.
 
-    `chosen` is the node of the service's group; `possible` are all its candidates.
+    `chosen` is the node of the service's group; `possible` are the group's candidate nodes.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class PathOutcome:
 
     @property
     def _created_on(self) -> Nodes:
-        """The group's node, if it lacks a directory that is empty wherever it exists."""
+        """The chosen node, if the path must be created there and no node has data."""
         need = self._need
         return frozenset() if need.holders else need.creatable & {self._chosen}
 

@@ -26,11 +26,11 @@ from shoal.model.host_paths import api_sockets, host_paths
 from shoal.model.ids import NodeID
 
 _KEPT_PINS = 200
-"""The limit on pins kept for paths that the app no longer mounts."""
+"""Maximum number of node pins remembered for paths the app no longer mounts."""
 
 
 def has_placement(view: View, target: Target) -> bool:
-    """Whether placement applies.
+    """Whether Shoal's automatic node placement applies to this deploy.
 
     A `docker stack deploy` stack keeps Swarm's behavior through edits and rollbacks.
     """
@@ -52,10 +52,10 @@ def with_placement(
     me: NodeID,
     now: datetime,
 ) -> DeployPlan:
-    """Add the app's record to a plan. Paths that are not in the survey keep their rules.
+    """Add the app's node placement to a plan; unsurveyed paths keep their rules.
 
     Raises:
-        InvalidArgument: a service that the deploy changes cannot start with its paths.
+        InvalidArgument: a changed service could not start with its host paths.
     """
     app, room = target.app.name, Room(view, plan.services)
     members = members_of(view, target, plan.services)
@@ -142,7 +142,7 @@ def _conflicts(
 def _all_rules(
     view: View, app: str, members: Sequence[Member], new: Mapping[str, Mapping[str, PathRule]]
 ) -> dict[str, tuple[PathRule, ...]]:
-    """Add the stored rules that a task of an earlier spec, or a later deploy, may need."""
+    """Merge the `new` path rules with stored ones that may still be needed."""
     record = view.keyed(AppPlacement, app)
     in_use = {m.name: {*host_paths(m.spec), *_paths_before(m)} for m in members}
     merged = {service: dict(rules) for service, rules in new.items()}

@@ -17,7 +17,7 @@ from shoal.model.ids import NodeID
 
 
 class Usage(msgspec.Struct, frozen=True):
-    """The combined reservations of new tasks. A duplicate host port fits on no node."""
+    """The combined CPU, memory and host port reservations of new tasks."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -32,7 +32,7 @@ class Usage(msgspec.Struct, frozen=True):
 
 
 class Room:
-    """The free resources of nodes, excluding the tasks that the deploy stops."""
+    """Tracks free node resources, counting those of tasks the deploy stops as free."""
 
     def __init__(self, view: Tables, steps: Sequence[ServiceStep]) -> None:
         self._view = Draft(view)
