@@ -44,7 +44,7 @@ _Use = tuple[ServiceSpec, ProjectBind]
 
 
 class ProjectBinds:
-    """Converts the project of one request."""
+    """Converts a deploy request's project, turning its relative bind mounts into mounts."""
 
     def __init__(
         self, operations: Operations, ask: AskAgent, app: str, request: DeployRequest
@@ -59,7 +59,7 @@ class ProjectBinds:
         self._states: dict[str, VolumeState] = {}
 
     async def roots(self) -> list[BindRoot]:
-        """Return the paths that the client must scan."""
+        """Return the project paths that the client must scan for files to upload."""
         _, layout, roots = await self._survey(await self._document(has_files=True))
         return [
             BindRoot(
@@ -116,7 +116,7 @@ class ProjectBinds:
     async def _document(self, *, has_files: bool) -> Document:
         """Return the document with project paths made relative.
 
-        If the client sends no files, absolute paths keep their meaning.
+        If the client sends no files, absolute paths remain paths on the host.
         """
         document, origin = self._request.document, self._request.origin
         if origin is None:
@@ -165,7 +165,7 @@ class ProjectBinds:
         return app, layout, roots
 
     async def _root(self, layout: Layout, path: str, uses: Sequence[_Use]) -> Root:
-        """Build a `Root`. `uses` are the binds of the path, selected services first."""
+        """Collect the state of a bound project path; `uses` lists selected services first."""
         volume = layout.volumes.get(path)
         name = volume.name if volume is not None else ""
         state = self._states.get(name, VolumeState())
@@ -189,7 +189,7 @@ class ProjectBinds:
     def _current_images(
         self, uses: Sequence[_Use], volume: str, sharing: Sequence[ServiceSpec]
     ) -> Images | None:
-        """Return the images that currently back a path; None if no service mounts it."""
+        """Return the uploaded images now mounted for a path; None if it is not mounted."""
         running = [(self._current[s.name], bind) for s, bind in uses if s.name in self._current]
         if volume:
             return seeds_of([*(spec for spec, _ in running), *sharing]).get(volume)

@@ -70,7 +70,7 @@ class AppRemover:
         )
 
     def _recreations(self) -> Iterator[Change]:
-        """Yield the creations that authorize a deployer to delete removed services' history."""
+        """Yield hypothetical service creations, to authorize deleting their history."""
         if not caller_is_limited() or self._memory.services_of_app(self._app):
             return
         now = self._clock.now()

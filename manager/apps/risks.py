@@ -112,7 +112,7 @@ def _short(image: str) -> str:
 def _removal(
     spec: ServiceSpec, mounts: Mapping[str, Storage], steps: Sequence[ServiceStep]
 ) -> Iterator[RiskyChange]:
-    """Warn about detached data, unless another service mounts it at the same path."""
+    """Warn if removing a service leaves data that no other service mounts there."""
     if is_job(spec) or not mounts:
         return
     staying = {

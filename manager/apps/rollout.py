@@ -71,7 +71,7 @@ class Rollout:
         self._sent_at = monotonic()
 
     async def run(self, send: Send) -> None:
-        """Send progress events, then the verdict."""
+        """Run the deploy, sending progress events and then the result."""
         for notice in (*self._plan.notices, *(risk.warning for risk in self._plan.risks)):
             await send(DeployEvent(notice=notice))
         for step in self._plan.objects:

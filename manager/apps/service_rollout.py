@@ -59,7 +59,7 @@ class ServiceRollout:
     Attributes:
         refusal: why its write was rejected; the write is retried while other services progress.
         notices: notices not yet sent to the client.
-        failure: also None if it failed only because a dependency failed.
+        failure: why it failed; None if it has not, or only because a dependency failed.
     """
 
     def __init__(
@@ -140,7 +140,7 @@ class ServiceRollout:
             )
 
     def _may_begin(self, others: Mapping[str, "ServiceRollout"]) -> bool:
-        """Check dependencies. An unchanged service waits too, and so do its dependents."""
+        """Whether the `depends_on` conditions are met; unchanged services wait too."""
         awaited = []
         for dependency in self.step.depends_on:
             other = others[dependency.service]
@@ -156,10 +156,10 @@ class ServiceRollout:
         return not awaited
 
     def _may_join(self, other: "ServiceRollout") -> bool:
-        """Whether this is a sidecar of `other` that is written before `other` is ready.
+        """Whether this sidecar may be updated before its owner `other` is ready.
 
-        Otherwise it would restart twice when both get new tasks; its agent preserves the start
-        order. The owner may also be waiting for a routed port that the sidecar opens.
+        Waiting would restart the sidecar twice when both get new tasks, and the owner may need
+        a routed port that the sidecar opens. The agent still starts them in order.
         """
         is_written = other.phase is Phase.WATCHING and other._rolls_back_for is None
         is_owner = other.step.spec.name in owner_names(self.step.spec)
@@ -173,7 +173,7 @@ class ServiceRollout:
         return self.step.replaces_tasks or self.step.action is Action.RECREATE
 
     def _pause_for_owners(self, others: Mapping[str, "ServiceRollout"]) -> None:
-        """Pause the timeout until the owners are ready: they have their own timeouts."""
+        """Pause a sidecar's timeout while its owners start; they have their own."""
         for owner in filter(None, map(others.get, owner_names(self.step.spec))):
             is_coming = owner.phase is Phase.WATCHING and not owner.meets(Condition.HEALTHY)
             if is_coming and self._watch is not None:
@@ -327,7 +327,7 @@ class ServiceRollout:
 
 
 def _may_roll_back(service: Service) -> bool:
-    """Whether the updater would roll back, too, but only at its deadline."""
+    """Whether to roll back now, rather than at the updater's deadline."""
     return (
         update_state(service) is UpdateState.UPDATING
         and update_rule(service.spec).failure_action is FailureAction.ROLLBACK

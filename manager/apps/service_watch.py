@@ -1,7 +1,7 @@
 """Decides whether a service is running, has failed, or needs more time. Pure.
 
-The orchestrators retry forever, but a deploy must finish. A watch keeps only its own
-observations, so repeating a deploy resets the service's timeout.
+The orchestrators retry forever, but a deploy must finish. Timeouts are kept only in memory, so
+repeating a deploy resets them.
 """
 
 from collections import Counter
@@ -42,9 +42,9 @@ PORT_WAITS = {
     ClosedPort.OTHER_ADDRESS: timedelta(seconds=15),
     ClosedPort.OTHER_PORT: timedelta(minutes=2),
 }
-"""Timeouts for a routed port; a program that is not listening has until the update deadline."""
+"""How long a routed port may stay closed, by cause; otherwise the update deadline applies."""
 HOOK_WAIT = timedelta(minutes=10)
-"""Added to the update's deadline. Unlike a health check, a hook has no timeout of its own."""
+"""Extra time beyond the update deadline for hooks, which have no timeout of their own."""
 
 
 class Trouble(msgspec.Struct, frozen=True):

@@ -1,7 +1,7 @@
-"""Keeps the seed of a bind's volume the same in all services that mount it. Pure.
+"""Gives all services that mount a project bind's volume the same seed (its files). Pure.
 
-Otherwise the files would depend on which service starts last, once the volume has moved or
-been created again.
+Otherwise, after the volume is moved or recreated, its files would depend on which service
+starts last.
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,7 +21,7 @@ from shoal.model.spec.service import ServiceSpec
 def reseeded_services(
     view: View, app: str, deployed: Mapping[str, AppService]
 ) -> Iterator[AppService]:
-    """Yield the app's other services that share a volume, with the deployed seed.
+    """Yield undeployed services that share a volume, updated to its new seed.
 
     Jobs without a schedule are skipped: a new spec would rerun them.
     """
@@ -41,7 +41,7 @@ def reseeded_services(
 def without_deleted_seeds(
     version: Mapping[str, ServiceSpec], current: Mapping[str, ServiceSpec]
 ) -> dict[str, ServiceSpec]:
-    """Keep the current data seeds in a rollback: nodes delete those once applied."""
+    """Keep the current data images in a rollback; nodes deleted the old ones."""
     today = seeds_of(current.values())
     seeds = {
         volume: replace(images, untracked=today.get(volume, Images()).untracked)

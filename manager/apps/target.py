@@ -30,7 +30,7 @@ class BindOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """The effects of a project's binds on a deploy, other than their mounts.
 
     Attributes:
-        volumes: by path; with `admin_images`, what the deploy adds to `AppBinds`.
+        volumes: the binds' volumes by path; stored in `AppBinds` together with `admin_images`.
         not_uploaded: paths whose files the cluster lacks. Allowed only in a plan.
         released: volumes without app data that no bind needs any more.
         details: notices that only a dry run shows.
@@ -59,7 +59,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         is_unbuilt: some images are not built yet, so more may change than the plan shows.
         resolved_tags: services whose image tag was just resolved to a digest.
         previous_origin: the project that the app was last deployed from.
-        confirmed: as in `DeployRequest`.
+        confirmed: the warnings of risky changes that the user has accepted.
         reseeded: unselected services that only get the new seed of a shared volume.
     """
 
@@ -127,7 +127,7 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
 
 
 def origin_of(written: WrittenProject | None) -> ProjectOrigin | None:
-    """Derive the origin from the Compose files; version 0.2 sent and stored no other."""
+    """Derive the project's origin from its Compose files, for Shoal 0.2 data."""
     return ProjectOrigin(directory=written.directory) if written is not None else None
 
 
@@ -148,7 +148,7 @@ def with_services(app: AppSpec, services: Mapping[str, AppService]) -> AppSpec:
 
 
 def with_reseeded_services(view: View, target: Target) -> Target:
-    """Add the services that share a bind's volume with those of the target."""
+    """Extend the deploy to services that share a bind mount's volume with it."""
     app = target.app
     others = {
         service.spec.name: service

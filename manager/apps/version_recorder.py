@@ -40,7 +40,7 @@ class _Batch(msgspec.Struct):
 
 
 class VersionRecorder:
-    """Is notified of Engine API requests for services before they are executed."""
+    """Groups Engine API service requests into app versions; called before each request."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
@@ -49,7 +49,7 @@ class VersionRecorder:
         self._batches: dict[str, _Batch] = {}
 
     def listed(self, label_filters: Iterable[str]) -> None:
-        """Start a batch if the filters select an app."""
+        """Handle a service list request; filtering by app starts a new batch."""
         for name, _, app in (text.partition("=") for text in label_filters):
             if name == APP_LABEL:
                 before = self._open_batch(app)
