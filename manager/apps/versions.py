@@ -1,7 +1,7 @@
 """An app's version history, and the changes that add a version. Pure.
 
-A deploy stores its version before it changes a service. Changes by Engine API clients form the
-newest version, which is not stored until it is about to be changed.
+A deploy stores its version before changing any service. Changes made through the Engine API
+count as an implicit newest version, which is stored just before the next change.
 """
 
 from collections.abc import Mapping, Sequence
@@ -63,7 +63,7 @@ def next_version(view: View, app: str, source: str, now: datetime) -> AppVersion
 
 
 def unstored_version(view: View, app: str) -> AppVersion | None:
-    """Return the version formed by Engine API changes since the last one, if any."""
+    """Return the implicit version for Engine API changes since the last deploy."""
     services, stored = view.services_of_app(app), stored_versions(view, app)
     if not services or (stored and _results_from(stored, current_specs(view, app))):
         return None
@@ -82,7 +82,7 @@ def unstored_version(view: View, app: str) -> AppVersion | None:
 
 
 def _results_from(stored: Sequence[AppVersion], specs: Mapping[str, ServiceSpec]) -> bool:
-    """Whether these are the last version's specs, or a mix left by its failure."""
+    """Whether `specs` are the result of the last deploy, even a failed one."""
     if stored[-1].state is VersionState.DEPLOYED:
         return stored[-1].services == specs
     return all(
@@ -117,7 +117,7 @@ def adding(view: View, version: AppVersion) -> tuple[Change, ...]:
 
 
 def current_number(view: View, app: str) -> int:
-    """Return the newest version that matches the services; 0 for a mix of versions."""
+    """Return the number of the running version; 0 if the services match none."""
     specs = current_specs(view, app)
     same = (version.number for version in kept_versions(view, app) if version.services == specs)
     return max(same, default=0)
@@ -126,7 +126,7 @@ def current_number(view: View, app: str) -> int:
 def settled(view: View, version: AppVersion) -> AppVersion:
     """Infer the outcome of an unfinished version from its services, if possible.
 
-    Updates continue after the client disconnects, but then no verdict is stored.
+    Updates continue after the client disconnects, but their result is not stored.
     """
     if version.state is not VersionState.UNFINISHED:
         return version
@@ -185,7 +185,7 @@ def history(view: View, app: str) -> list[HistoryEntry]:
 def rollback_version(view: View, app: str, number: int) -> AppVersion:
     """Return the rollback target.
 
-    For 0, use the last successful version that differs from the current state.
+    `number` 0 selects the last successful version that differs from the current state.
     """
     versions = _existing(view, app)
     number = number or _default_number(versions, current_specs(view, app))
@@ -222,7 +222,7 @@ def _differs(version: AppVersion, specs: Mapping[str, ServiceSpec]) -> bool:
 
 
 def missing_app(view: View, app: str) -> NotFound:
-    """Return the error for a request that needs the services of an app without any."""
+    """Return the NotFound error for an app that has no services."""
     if not stored_versions(view, app):
         return NotFound(f"app {app} not found")
     return NotFound(

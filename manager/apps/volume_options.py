@@ -33,7 +33,7 @@ _PLAIN = DriverConfig()
 
 
 class Mismatch(NamedTuple):
-    """A mismatch message; `is_new` if the stored service does not yet declare the volume so."""
+    """A message about mismatched volume options; `is_new` if this deploy changes them."""
 
     sentence: str
     is_new: bool
@@ -51,7 +51,7 @@ class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class _Declared(NamedTuple):
-    """`before` is None if no stored service mounts the volume."""
+    """A volume's requested and current driver config; `before` is None for a new mount."""
 
     source: str
     app: str
@@ -79,7 +79,7 @@ async def changed_volumes(
 
 
 def _declared(view: View, specs: Iterable[ServiceSpec]) -> Iterator[_Declared]:
-    """Yield volumes to compare, except external and unchanged plain ones."""
+    """Yield the volumes to check, skipping external and unchanged default ones."""
     for spec in specs:
         present, app = view.service_named(spec.name), app_of(spec.labels)
         stored = {m.source: _config(m) for m in volume_mounts(present.spec)} if present else {}
@@ -147,7 +147,7 @@ def _mismatch(
 def _stop_commands(view: View, source: str) -> Iterator[str]:
     """Yield commands that stop the volume's services.
 
-    One with anonymous volumes is scaled to 0, because removing it would delete them.
+    Services with anonymous volumes are scaled to 0, since removal would delete those volumes.
     """
     for service in view.services():
         if any(mount.source == source for mount in volume_mounts(service.spec)):
@@ -157,7 +157,7 @@ def _stop_commands(view: View, source: str) -> Iterator[str]:
 
 
 def _last_known(view: View, node: Node, declared: _Declared) -> list[_Volume]:
-    """Assume an unresponsive node has the volume as the stored service declares."""
+    """Guess an unresponsive node's volumes from its last report and the stored spec."""
     report, before = report_of(view, node.id), declared.before
     if before is None:
         return []

@@ -147,7 +147,7 @@ def _public_values(stored: StoredObject) -> dict[str, str]:
 
 
 def _of_app(change: Change, version: AppVersion) -> Iterator[Description]:
-    """Yield a deploy's start or end; other versions are only history."""
+    """Yield an audit description if this version change starts or ends a deploy."""
     if isinstance(change, Delete):
         return
     number = f"version {version.number}"

@@ -13,7 +13,7 @@ from shoal.model.ids import NodeID
 async def note_election(
     memory: Memory, me: NodeID, elected_at: datetime, commit: Commit
 ) -> None:
-    """Controller: write the entry, once in each epoch."""
+    """Log this manager's election as leader; runs once per term."""
     if (node := memory.node(me)) is not None and node.hostname:
         entry = Entry(
             time=elected_at, caller=SHOAL, kind="node", action="lead", name=node.hostname

@@ -28,7 +28,7 @@ _log = structlog.get_logger(__name__)
 
 KEPT = {keys.AUDIT: KEPT_ENTRIES, keys.EVENTS: 2000, keys.DEATHS: 2000}
 TRIM_STEP = 200
-"""A log may exceed its limit by this much, so that it is not listed after every write."""
+"""Excess entries allowed before a log is trimmed, to avoid a scan after every write."""
 TIDY_SECONDS = 10.0
 _PAGE = 500
 _MAX_POSTPONED = 1000
@@ -79,7 +79,7 @@ class StoredLog:
             self._postponed.append(record)
 
     async def read(self, log: str, selection: Selection) -> list[Entry]:
-        """Return the newest selected entries that this manager has; needs no quorum."""
+        """Return the newest matching entries from the local store; needs no quorum."""
         span = span_of(Prefix(log.encode()))
         if selection.until is not None:
             span = Span(keys.entry_key(log, selection.until, ""), span.end)

@@ -55,7 +55,7 @@ class BackupFiles:
 
 
 async def _delete_if_allowed(storage: Storage, name: str) -> None:
-    """Delete a file unless it is locked; failing would add a locked file on each retry."""
+    """Delete an old backup, only logging a refusal such as an object lock."""
     try:
         await storage.delete(name)
     except FailedPrecondition as error:

@@ -13,7 +13,7 @@ from shoal.model.volumes.locations import VolumeClaim
 
 
 def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:
-    """Prefer a node that the volume's services may use, and that has their other volumes."""
+    """Pick a node, preferring one that meets constraints and has related volumes."""
     claims = [claim for claim in view.all_keyed(VolumeClaim) if claim.volume == volume]
     having = {node.id for node in view.nodes() if volume in report_of(view, node.id).local}
     homes = {claim.node_id for claim in claims} or having

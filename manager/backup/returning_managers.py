@@ -1,8 +1,7 @@
 """On the leader, promotes the managers that survived a restore.
 
-A manager promoted too early would continue with its old store. An agent that gets a worker
-certificate deletes the store before it starts a manager again, so that certificate shows that
-promotion is safe.
+Promoted too early, a manager would reuse its old store. An agent with a worker certificate
+deletes that store before starting a manager, so promotion waits for that certificate.
 """
 
 from contextlib import closing
@@ -28,7 +27,7 @@ _RETRY_SECONDS = 0.5
 
 
 class ReturningManagers:
-    """Checks the certificates of connected returning managers."""
+    """Promotes each surviving manager once it connects with a worker certificate."""
 
     def __init__(
         self, memory: Memory, commit: Commit, agents: AgentConnector, clock: Clock

@@ -19,14 +19,17 @@ _log = structlog.get_logger(__name__)
 
 RETRY = timedelta(minutes=1)
 _LONGEST_SLEEP = 60.0
-"""The wall clock may be set while the leader sleeps."""
+"""Maximum sleep, since the wall clock may change meanwhile."""
 
 Save = Callable[[BackupSchedule, datetime | None], Awaitable[str]]
-"""Takes a backup and returns where it is. The time is that of the last restore."""
+"""Takes a backup, given the schedule and the last restore time; returns its location."""
 
 
 class ScheduledBackups:
-    """All state is in the store, so a new leader makes up for a backup that was missed."""
+    """Takes scheduled backups.
+
+    State is in the store, so a new leader catches up on missed ones.
+    """
 
     def __init__(self, memory: Memory, commit: Commit, save: Save, clock: Clock) -> None:
         self._memory = memory
@@ -78,5 +81,5 @@ class ScheduledBackups:
 
 
 def _next(schedule: BackupSchedule, after: datetime) -> datetime:
-    """A schedule that was accepted repeats; a year only stands in for what cannot happen."""
+    """Return the next scheduled backup time; valid schedules always have one."""
     return next_run(schedule.spec.cron, after) or after + timedelta(days=365)

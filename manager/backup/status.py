@@ -9,7 +9,7 @@ from shoal.model.backup import SCHEDULED, BackupSchedule, BackupStatus, LastBack
 from shoal.model.changes import Change, Create, Update
 
 GRACE = timedelta(minutes=5)
-"""How long a backup that is due may take before it is overdue."""
+"""Grace period before a due backup is reported as overdue."""
 
 
 def due_at(view: View, schedule: BackupSchedule) -> datetime:

@@ -26,7 +26,7 @@ _POLL_SECONDS = 0.05
 
 @asynccontextmanager
 async def scratch_member(config: HostConfig) -> AsyncIterator[KV]:
-    """Yield an empty store, which is deleted at the end."""
+    """Run a temporary etcd and yield its client; delete the data on exit."""
     directory = Path(config.state) / "scratch"
     log_path = directory.with_suffix(".log")
     with await open_in_thread(lambda: log_path.open("ab")) as log:

@@ -1,9 +1,8 @@
 """Reconciles the tasks of a restored store with those running on the nodes. Pure.
 
-Afterwards the ordinary deciders take over. A task that matches its service's spec gets the
-service's spec version and is left alone. Any other gets its own version, so the updater
-replaces it under the service's update settings. Tasks of unknown services are not adopted, and
-their agents remove them.
+A task that matches its service's spec gets the service's spec version and keeps running. Any
+other task gets a separate version, so a normal rolling update replaces it. Tasks of unknown
+services are not adopted, and their agents remove them.
 """
 
 from collections.abc import Iterator
@@ -50,7 +49,7 @@ def forget_past_tasks(view: View, states: States) -> Iterator[Change]:
 
 
 def adopt_tasks(view: View, states: States, now: datetime) -> Iterator[Change]:
-    """Update known tasks, and create the unknown ones that have not ended."""
+    """Update the backup's tasks from node state, and add newer tasks still running."""
     outdated: dict[str, list[Task]] = {}
     for node in view.nodes():
         state = states.get(node.id)
@@ -170,7 +169,7 @@ def _spec_of(found: AssignedTask, current: ServiceSpec) -> ServiceSpec:
 
 
 def _with_own_versions(service: Service, tasks: list[Task]) -> Iterator[Change]:
-    """Store the tasks' specs as versions, followed by the service's own spec."""
+    """Store adopted tasks under new spec versions, keeping the service's newest."""
     specs: list[ServiceSpec] = []
     for task in tasks:
         spec = task.service_spec

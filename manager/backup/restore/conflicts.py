@@ -17,7 +17,7 @@ from shoal.model.states import TaskState
 def free_slots_and_addresses(
     view: View, states: States, known: Container[TaskID]
 ) -> Iterator[Change]:
-    """Drop tasks and virtual IPs that conflict with adopted tasks; `known` are the backup's."""
+    """Drop tasks and virtual IPs whose slot or IP address an adopted task now uses."""
     adopted = [task for task in view.tasks() if task.id not in known]
     slots = {(task.service_id, slot_key_of(task)) for task in adopted if task.wanted}
     addresses = {address for task in adopted for address in _addresses(task)}

@@ -1,7 +1,7 @@
 """Chooses which of the backup's managers this host replaces, taking its node ID.
 
-Agents accept only the managers in their last assignment. The only way to find which of the
-backup's managers those are is to connect with a certificate of each.
+Agents accept only the managers listed in their last assignment, so the restore tries a
+certificate for each of the backup's managers.
 """
 
 import asyncio
@@ -22,7 +22,10 @@ _LONGEST_WAIT_SECONDS = 15
 
 
 class NodeChoice:
-    """Chooses a node ID. `sign` issues an identity for one; `own` is this host's state."""
+    """Picks the node ID for this host.
+
+    `sign` issues a certificate; `own` is the local state.
+    """
 
     def __init__(
         self,
@@ -47,7 +50,7 @@ class NodeChoice:
         return survey
 
     async def choose(self, *, force: bool) -> Survey:
-        """Return the survey of the lost manager that the fewest nodes reject."""
+        """Pick the lost manager that the fewest nodes reject, and return its survey."""
         managers = [node for node in self._backup.nodes() if node.manager is not None]
         surveys: list[Survey] = []
         for node in sorted(managers, key=self._unlikeness):
@@ -68,7 +71,7 @@ class NodeChoice:
         return node.hostname != self._config.hostname, node.addr != self._config.address
 
     async def _checked(self, survey: Survey) -> Survey:
-        """Refuse if the cluster has a working manager, or if no node would follow."""
+        """Refuse if the cluster has a working manager, or no node would reconnect."""
         if _working_manager(survey):  # agents notice a lost manager after two heartbeats
             seconds = 3 * heartbeat_interval(self._backup.cluster()).total_seconds()
             await asyncio.sleep(min(seconds, _LONGEST_WAIT_SECONDS))

@@ -50,7 +50,7 @@ Step = Callable[[View], Iterable[Change]]
 
 
 class Restored(Struct, frozen=True):
-    """This host's identity and the hosts expected to connect; `survivors` are the managers."""
+    """A restore's result: this host's identity, and the nodes and managers that will rejoin."""
 
     identity: Identity
     followers: frozenset[NodeID]
@@ -211,7 +211,7 @@ class Restorer(Struct, frozen=True):
 
 
 def _was_beside_swarm(snapshot: Snapshot) -> bool:
-    """Whether the cluster ran beside a Swarm, so its agents use the alternate port."""
+    """Whether the cluster shared its hosts with Docker Swarm, using alternate ports."""
     managers = [node.manager for node in snapshot.memory.nodes() if node.manager is not None]
     return snapshot.cluster.data_path_port != USUAL.vxlan_port and any(
         manager.addr.endswith(f":{BESIDE_SWARM.port}") for manager in managers

@@ -32,7 +32,7 @@ async def restore_and_serve(
     be_manager: Callable[[Identity], Awaitable[None]],
     ready: Callable[[], Awaitable[Memory]],
 ) -> None:
-    """Wait for a backup, then run `be_manager`; `ready` returns once that serves."""
+    """Restore an uploaded backup, then run as a manager through `be_manager`."""
     restored: asyncio.Future[Identity] = asyncio.get_running_loop().create_future()
     try:
         present = restorer.identities.load()

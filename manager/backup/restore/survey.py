@@ -23,14 +23,14 @@ _ANSWER_BYTES = 256 << 20
 
 
 class Survey:
-    """The nodes' responses to one manager identity.
+    """Collects the nodes' state by connecting to them as one of the backup's managers.
 
     Attributes:
         states: the states of the nodes that responded.
         certified: nodes that presented a manager certificate.
         refusing: nodes that do not recognize this node as a manager.
         other_ca: nodes whose certificate is not signed by the backup's CA.
-        failures: the reason for each node without a state.
+        failures: why each failed query failed, by node.
     """
 
     def __init__(self, identity: Identity, port: int) -> None:

@@ -18,10 +18,9 @@ States = Mapping[NodeID, HostState]
 
 
 def next_incarnation(cluster: Cluster, states: States, now: datetime) -> int:
-    """Return an incarnation above all earlier ones, including other restores.
+    """Return a cluster incarnation number higher than any used before.
 
-    The clock ensures that for offline nodes; the nodes' stamps ensure it if the clock is
-    behind.
+    It exceeds both the current time (for offline nodes) and every number that the nodes report.
     """
     known = (cluster.incarnation, *(state.stamp.incarnation for state in states.values()))
     return max(int(now.timestamp() * 1000), max(known) + 1)
@@ -61,8 +60,8 @@ def surviving_managers(
 ) -> set[NodeID]:
     """Return the nodes that are still managers; `certified` have a manager certificate.
 
-    A demoted node may keep its certificate and report anything. So no node may disagree, and
-    another node or the backup must agree.
+    A demoted node may keep its certificate and lie. So every reported manager list must include
+    the node, and another node or the backup must confirm it.
     """
     lists = {
         node: {manager.node_id for manager in state.assignments.managers.managers}
@@ -79,7 +78,7 @@ def surviving_managers(
 
 
 def mark_returning(view: View, survivors: Container[NodeID]) -> Iterator[Change]:
-    """Keep survivors' manager role for constraints; `returning_managers` does the rest."""
+    """Keep surviving managers' role, so that placement constraints still match."""
     for node in view.nodes():
         if node.id in survivors:
             yield Update(replace(node, role=NodeRole.MANAGER))

@@ -19,9 +19,9 @@ from shoal.model.volumes.locations import NodeVolumes, OutdatedCopy, VolumeClaim
 
 
 def follow_moves(view: View, states: States, now: datetime) -> Iterator[Change]:
-    """Move claims to nodes whose assignments are newer than the backup's node's.
+    """Update the claims of volumes that have moved to another node since the backup.
 
-    The backup's node may have been down since the move, so its copy is not marked outdated.
+    The old node may have been down since the move, and so never marked its copy outdated.
     """
     copies: list[OutdatedCopy] = []
     outdated = outdated_copies(view)
@@ -92,7 +92,7 @@ def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
 
 
 def correct_volume_reports(view: View, states: States) -> Iterator[Change]:
-    """Drop missing volumes from reports: scheduling runs before nodes report again."""
+    """Remove volumes that no longer exist from the nodes' stored volume reports."""
     for node, state in states.items():
         if (known := view.keyed(NodeVolumes, node)) is not None:
             kept = [name for name in known.report.local if name in state.volumes]
@@ -101,5 +101,5 @@ def correct_volume_reports(view: View, states: States) -> Iterator[Change]:
 
 
 def lost_disk(node: NodeID) -> NodeID:
-    """Return an unused node ID, which is treated as a removed node."""
+    """Return a fake node ID for claims whose disk is lost; it counts as removed."""
     return NodeID(f"{node}-lost")
