@@ -110,8 +110,9 @@ class NetworkAssignments:
     def _networks_listing(self, service: ServiceID, *, is_late: bool) -> Iterable[NetworkID]:
         """Yield networks whose assignment lists the service or one of its tasks.
 
-        A network with its tasks normally lists the service. Endpoints are searched only if the
-        service arrived after its tasks, or the network's assignment could not be built.
+        A network with the service's tasks normally lists the service too. Endpoints are
+        searched only if the service arrived after its tasks, or the assignment could not be
+        built.
         """
         for network, assignment in self._assignments.items():
             is_listed = assignment is not None and f"{network}/{service}" in assignment.services
@@ -255,7 +256,7 @@ def _visible_of_task(obj: StoredObject | None) -> object:
 
 
 def _container_id(task: Task) -> str:
-    """Return the id of the task's container, or of the attached one that it represents."""
+    """Return the ID of the task's container, or of its attached standalone one."""
     if task.attached is not None:
         return task.attached.container_id
     started = task.status.container
@@ -392,7 +393,7 @@ def _network_endpoint(
 def _services(
     view: View, network: Network, built: Iterable[_BuiltEndpoint]
 ) -> Iterable[NetworkService]:
-    """Yield the services on the network, and former ones that still have tasks."""
+    """Yield the services on the network, and those that left but have tasks there."""
     named = {service.id: service for service in view.services_on_network(network.id)}
     listed_for_tasks: dict[ServiceID, Service] = {}
     for built_endpoint in built:
@@ -408,7 +409,7 @@ def _services(
 
 
 def network_service(service: Service, network: NetworkID, app: str = "") -> NetworkService:
-    """Return a service as it is known on one network."""
+    """Return the DNS names, virtual IPs and ports of a service on one network."""
     aliases = [
         alias
         for attachment in service.spec.task_template.networks

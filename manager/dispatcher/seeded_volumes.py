@@ -35,7 +35,7 @@ def volumes_to_ask(
 
 
 def is_done_with(state: SeedState | None, image: str) -> bool:
-    """Whether a volume is seeded from the image or never will be. None: unknown."""
+    """Whether a volume no longer needs the data image; False if its state is unknown."""
     return state is not None and (content_digest(image) in state.applied or state.is_written)
 
 

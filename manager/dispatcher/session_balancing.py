@@ -25,7 +25,7 @@ PAUSE_SECONDS = 3.0
 RETRY_SECONDS = 60.0
 """Delay after a check that found an imbalance but could not close any session."""
 MOST_ENDED_AT_ONCE = 50
-"""How many sessions to close at once; each costs a few writes and full assignments."""
+"""The most sessions to close at once; each reconnect resends all assignments."""
 LEAVE_ALONE_SECONDS = 600.0
 """How long a moved agent is exempt from balancing: it may reach no other manager."""
 

@@ -51,11 +51,11 @@ RETRY_SECONDS = 0.3
 MOVE_SECONDS = 2.0
 """How long to keep the key of a session closed for balancing, while its agent reconnects."""
 UNKNOWN_OUTCOME_SECONDS = 10.0
-"""How long a write with unknown outcome may still happen: more than etcd's own limit (7 s)."""
+"""How long a timed-out write may still be applied; above etcd's own limit of 7 s."""
 
 
 class StoredKey(msgspec.Struct, frozen=True):
-    """A session key to delete while it has this value; `until` is when to stop trying."""
+    """A session key to delete if it still has this value; retried until `until`."""
 
     key: bytes
     value: bytes
@@ -67,9 +67,9 @@ class AgentSession:
     """One agent's session: assignments sent and applied, and the time of its last message.
 
     Attributes:
-        applied: what the agent had applied when it registered, possibly from other managers.
+        applied: the assignment version that the agent had at registration, from any manager.
         shares_images: the agent gets images from other hosts.
-        reported: the stored writes of the node's last description.
+        reported: the store writes for the node's last description, to skip unchanged ones.
         last_sent: the last assignments that were sent.
         stale: whether the assignments may have changed since.
         moves_to_other_manager: whether the session was closed for balancing.

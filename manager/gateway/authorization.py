@@ -1,4 +1,4 @@
-"""The only path from the user API port to the API: authorizes each request by role."""
+"""Authorizes each request on the user API port by role, and forwards it to the API."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -127,7 +127,7 @@ class Gateway:
 
 
 def _checked_json(data: bytes) -> bytes:
-    """Re-encode an upgrade's body, so that it cannot smuggle a second request."""
+    """Re-encode an HTTP upgrade's JSON body, to prevent request smuggling."""
     return msgspec.json.encode(body.parse(data)) if data.strip() else b""
 
 
@@ -152,7 +152,7 @@ def _restrict_to_role(role: Role, route: Route, answer: Response) -> None:
 
 
 async def _masked(chunks: AsyncIterator[bytes], stream: MaskedStream) -> AsyncIterator[bytes]:
-    """Mask in a thread: a small chunk may complete a large object."""
+    """Mask secrets in a response stream, in a thread because objects can be large."""
     try:
         async for chunk in chunks:
             if part := await asyncio.to_thread(stream.feed, chunk):

@@ -20,7 +20,7 @@ PAGE_POLICY = (
     " img-src 'self' data:; font-src 'self'; connect-src 'self'; base-uri 'none';"
     " form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 )
-"""The terminal writes its colours and sizes into style elements."""
+"""The dashboard's CSP. Inline styles are allowed because the terminal needs them."""
 
 
 def own_origin(call: Call) -> str:
@@ -39,6 +39,6 @@ def check_same_origin(call: Call) -> None:
 
 
 def check_no_browser(call: Call) -> None:
-    """Reject browsers, which present their client certificate for any page."""
+    """Reject browser requests: any web page could use their client certificate."""
     if "Sec-Fetch-Site" in call.request.headers or "Origin" in call.request.headers:
         raise PermissionDenied("this URL is for docker clients; the dashboard is at /")

@@ -100,7 +100,7 @@ class Connections:
                 served.close()
 
     def _context(self) -> ssl.SSLContext:
-        """Request client certificates only if a user has one: browsers prompt for it."""
+        """Return the TLS context; it asks for client certificates only if a user has one."""
         settings, asks = self._settings.get(), self._settings.has_client_certificates()
         key = (settings.certificate, asks)
         if key not in self._contexts:

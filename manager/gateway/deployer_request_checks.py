@@ -1,4 +1,4 @@
-"""Enforces the deployer role's limits on host requests: the routes' `Check`s.
+"""Rejects deployers' container, volume, network and build requests that need privileges.
 
 A request is forwarded exactly as it was validated: its body is re-encoded, and container names
 are replaced with full ids, since a name can move to another container.
@@ -51,7 +51,7 @@ class _Connection(EngineJSON, frozen=True, kw_only=True):
 
 
 class RequestLimits:
-    """Inspects containers through the API, so the limits hold on nodes of any version."""
+    """Checks deployers' requests, inspecting objects via the API to cover older nodes."""
 
     def __init__(self, upstream: Client, hosts: HostResources, store: StoreLimits) -> None:
         self._store = store
@@ -59,7 +59,7 @@ class RequestLimits:
         self._hosts = hosts
 
     async def checked(self, check: Check, request: Request, name: str) -> Request:
-        """Return the request to send. `name` is the id or name in its path."""
+        """Check a request and return it for forwarding; `name` is the object in its path."""
         data = b""
         match check:
             case Check.CONTAINER:

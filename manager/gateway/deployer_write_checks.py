@@ -43,7 +43,7 @@ class StoreLimits:
         self._hosts = hosts
 
     async def admit(self, changes: Sequence[Change]) -> Sequence[Change]:
-        """Raise if the changes are forbidden; return extra records to write."""
+        """Raise if the changes are forbidden; return the deployer records to add."""
         by_deployer = caller_is_limited()
         await (self._admit_deployer if by_deployer else self._admit_admin)(changes)
         now = self._clock.now()
@@ -146,7 +146,7 @@ class StoreLimits:
             refuse(subject, await self.privileges(other.spec))
 
     async def _check_seeds(self, before: Service | None, after: Service) -> None:
-        """Check seeds: one may be a script that a privileged service runs."""
+        """Reject copying project files into a volume that a privileged service mounts."""
         old, new = (
             {
                 (mount.source, *seed_images(mount))
@@ -166,7 +166,7 @@ class StoreLimits:
                     refuse(subject, await self.privileges(spec))
 
     def _login_moved(self, before: Service | None, after: Service) -> Iterator[str]:
-        """Flag stored credentials that a 0.1 manager would send to a new registry."""
+        """Yield a violation if a 0.1 manager could leak a login to a new registry."""
         if before is None or image_registry(before.spec) == image_registry(after.spec):
             return
         if keeps_login(self._sealer, before, after):
@@ -205,7 +205,7 @@ def _container(service: Service | None) -> ContainerSpec:
 
 
 def _secrets_moved(before: Service | None, after: Service) -> Iterator[str]:
-    """Yield added and removed secrets; a deployer cannot roll back a removal."""
+    """Yield a violation for each secret that a change adds or removes."""
     old, new = (
         {secret.secret_id: secret.secret_name for secret in _container(service).secrets}
         for service in (before, after)

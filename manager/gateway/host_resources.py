@@ -44,7 +44,7 @@ class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class HostResources:
-    """Describes host resources as privileges, like `shoal.model.access.privileges`."""
+    """Finds the ports, volumes and networks whose use counts as a host privilege."""
 
     def __init__(self, backend: Backend, config: HostConfig) -> None:
         self._backend = backend
@@ -53,12 +53,12 @@ class HostResources:
         self._ports: list[int] = [getattr(config, port.setting) for port in ports]
 
     def reserved_ports(self, published: Container[int]) -> list[str]:
-        """Find Shoal's ports. A service on the dashboard's could steal its sessions."""
+        """List the published ports that are Shoal's own, such as the dashboard's."""
         reserved = (*self._ports, self._backend.access.settings.get().port)
         return [f"Shoal's port {port}" for port in reserved if port in published]
 
     async def host_volumes(self, names: Iterable[str]) -> list[str]:
-        """Find the volumes that mount a directory or device on any node, up or down."""
+        """List the named volumes that bind a host path or device on any node."""
         if not (wanted := list(filter(None, names))):
             return []
         found = _matching(known_host_mounts(self._memory), wanted)
@@ -71,7 +71,7 @@ class HostResources:
         return [f"the volume {name}, which is a host mount" for name in found]
 
     def cluster_host_networks(self, names: Container[str]) -> list[str]:
-        """Find the cluster networks, by id or name, that attach to a host's own link."""
+        """List the named cluster networks that use a host interface, like macvlan."""
         return [
             privilege
             for network in self._memory.networks()
@@ -80,7 +80,7 @@ class HostResources:
         ]
 
     async def host_networks(self, names: Collection[str]) -> list[str]:
-        """The same for a container, which may also use a local network or a short id."""
+        """List a container's networks, local or cluster, that use a host interface."""
         if not (wanted := tuple(set(names) - BUILT_IN_NETWORKS)):
             return []
         known = [_Network(n.id, n.name, n.spec.driver) for n in self._memory.networks()]
@@ -97,7 +97,7 @@ class HostResources:
         ]
 
     def _check_absent_nodes(self, wanted: Collection[str]) -> None:
-        """Fail if an offline node before 0.3 has a volume that may be a host mount."""
+        """Fail if an offline pre-0.3 node has one of these volumes, of unknown kind."""
         view = self._memory
         for node in view.nodes():
             if node.state is NodeState.READY or details_of(view, node.id) is not None:

@@ -1,6 +1,6 @@
 """Keeps the user API port open while the dashboard is on or a user has a certificate.
 
-Nothing else of this package is imported before it is needed.
+The rest of this package is imported lazily, when the port first opens.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ _RENEWAL_CHECK_SECONDS = 86400.0
 
 
 def limit_writes(backend: Backend, config: HostConfig) -> None:
-    """Enable write checks even while the port is closed: deployer images persist."""
+    """Install the deployer checks on store writes, even while the port is closed."""
     backend.operations.writer.admit = partial(_admit, backend, config)
     backend.operations.writer.privileges = partial(_privileges, backend, config)
 
