@@ -1,4 +1,4 @@
-"""Runs controllers: the manager's background work that does I/O and so cannot be a decider.
+"""Runs controllers: the manager's background loops that do I/O, unlike pure deciders.
 
 A controller is one coroutine function, `reconcile()`. It reads the current state, does what is
 due, and returns the seconds until its next run, or None to run only after a change. The runner
@@ -35,32 +35,32 @@ Parts = TypeVar("Parts")
 Reconcile = Callable[[], Awaitable[float | None]]
 
 MIN_PAUSE_SECONDS = 0.01
-"""A controller that always returns 0 must not keep the event loop busy."""
+"""Minimum delay between runs, so a controller returning 0 cannot hog the event loop."""
 
 
 class Scope(Enum):
     """Where a controller runs."""
 
     LEADER = auto()
-    """On the leader: built anew for each epoch, and cancelled when the epoch ends."""
+    """On the leader only: rebuilt for each leadership epoch, and cancelled when it ends."""
     MANAGER = auto()
     """On every manager."""
     HOST = auto()
-    """On every manager, with its host's files and etcd process. The simulation has neither."""
+    """On every real manager, but not in simulation: needs the host's files or etcd process."""
 
 
 class Controller(Struct, Generic[Parts], frozen=True):
-    """One row of the controller table.
+    """Declares a controller: how to build it, where it runs and what triggers it.
 
     Attributes:
         build: creates the controller and returns its `reconcile`.
         woken_by: the kinds of objects whose changes trigger a run.
-        only_if: selects the changes that matter. It must be fast and must not raise.
+        only_if: filters the changes that trigger a run. Must be fast and must not raise.
         batch_seconds: the delay between a change and the run, so that changes share a run.
         start_after: the delay before the first run.
         retry: the delays after consecutive failures. Changes do not shorten them.
         critical: an error stops the manager instead of being retried.
-        needed_if: the controller is not built before this holds.
+        needed_if: the controller is built only once this returns true.
         imports: modules that `build` imports late, to save memory until they are needed.
     """
 
@@ -78,13 +78,13 @@ class Controller(Struct, Generic[Parts], frozen=True):
 
 
 class Context(Struct, frozen=True):
-    """What the runner gives to one controller.
+    """The dependencies that the runner passes to a controller's `build`.
 
     Attributes:
         commit: writes to the store; on the leader it is fenced by the epoch.
         jobs: runs slow work in the background.
         is_active: False once this manager knows that the controller's epoch has ended.
-        leader_silence: for how many seconds the previous leader had not answered.
+        leader_silence: how many seconds the previous leader had been unresponsive.
     """
 
     commit: Commit
@@ -126,8 +126,8 @@ class ControllerRunner(Generic[Parts]):
     async def lead(self, epoch: int, silence: float) -> None:
         """Let the leader's controllers run in this epoch, until cancelled.
 
-        This does not wait for them to stop. One that is stuck in its clean-up is fenced, and
-        must not keep this manager out of the next election.
+        Cancelling does not wait for the controllers to stop: a stuck one is fenced, and must
+        not keep this manager out of the next election.
         """
         self._term = term = _Term(epoch, silence, asyncio.Event())
         self._elected.set()
@@ -139,7 +139,7 @@ class ControllerRunner(Generic[Parts]):
             term.ended.set()
 
     async def _run_in_each_term(self, row: Controller[Parts]) -> None:
-        """Start the controller in each epoch, but only after its last instance has stopped."""
+        """Run a new controller instance in each epoch, once the previous has stopped."""
         while await self._elected.wait():
             if (term := self._term) is not None:
                 async with asyncio.TaskGroup() as group:
@@ -178,7 +178,7 @@ class ControllerRunner(Generic[Parts]):
         )
 
     def _guarded(self, row: Controller[Parts], context: Context) -> Reconcile:
-        """Skip runs after the epoch. Build in the first run, so that its errors are retried."""
+        """Wrap a controller to build it on first run, and skip runs after its epoch."""
         built: Reconcile | None = None
 
         async def reconcile() -> float | None:
@@ -245,7 +245,7 @@ class _Failures:
         self._count, self._delays = 0, self._backoff.delays(self._rng)
 
     async def back_off(self, error: Exception, **details: str) -> None:
-        """Log a `ClusterError` as a warning, and anything else as a bug with its traceback."""
+        """Log the failure, with a traceback unless it is a `ClusterError`; then sleep."""
         self._count += 1
         delay = next(self._delays)
         log = _log.bind(
@@ -260,7 +260,7 @@ class _Failures:
 
 
 async def _call(reconcile: Reconcile) -> float | None:
-    """Run `reconcile` so that it can neither swallow nor fake the caller's cancellation."""
+    """Run `reconcile` in its own task, isolating its cancellation from ours."""
     try:
         return await in_own_task(reconcile)
     except asyncio.CancelledError as error:

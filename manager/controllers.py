@@ -275,4 +275,4 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
 )
 
 STARTUP_ALERTS = Controller("startup alerts", Scope.HOST, _startup_alerts, start_after=5.0)
-"""Runs before the others, and only until the manager has read the store."""
+"""Sends alerts during manager startup, until the store has been read."""

@@ -22,7 +22,7 @@ from shoal.model.spec.task import RestartPolicy, TaskSpec
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
 
 _Target = tuple[str, str, int, str]
-"""Name, protocol, target port and mode of a published port; several ports may share them."""
+"""A published port's name, protocol, target port and mode; not always unique."""
 
 
 def as_swarm_reads(spec: ServiceSpec) -> ServiceSpec:
@@ -133,9 +133,8 @@ def _port(port: PortConfig) -> PortConfig:
 def updated_endpoint(spec: ServiceSpec, before: Endpoint) -> Endpoint:
     """Return the service's endpoint with the ports of a new spec, which reserves them.
 
-    If the spec has no published port, the current number is kept; without one, the port is
-    omitted until the allocator assigns it. `Endpoint.spec` does not change: the allocator sets
-    it when it is done.
+    A port without a published number keeps its current one, or is omitted until the allocator
+    assigns one. The allocator also updates `Endpoint.spec`.
     """
     wanted = endpoint_of(spec).ports
     named = {port.published_port for port in wanted}

@@ -33,7 +33,7 @@ SMALL_GROWTH_BYTES = 1024
 """An update may always add this much, such as a label or a new replica count."""
 
 TASK_BYTES = 2048
-"""The size of a task in the store, with its status."""
+"""Estimated size of one task in the store, including its status."""
 FEW_TASKS = 10
 """An update may always add this many tasks."""
 
@@ -57,11 +57,11 @@ _KINDS: dict[type[StoredObject], str] = {
     Config: "config",
 }
 _ALWAYS_ALLOWED = (LastBackup, VolumeHold, EndedSession)
-"""Small records, few or short-lived, that backups and sign-out need."""
+"""Record types exempt from the quota: they are small, and backups and sign-out need them."""
 
 
 class Growth(Struct, frozen=True):
-    """The growth caused by a group of changes: its largest object, and the total bytes."""
+    """Store space that changes need: the largest object's name, and the total bytes."""
 
     what: str
     size: int
@@ -81,7 +81,7 @@ class StoreQuota:
 
     @asynccontextmanager
     async def room_for(self, group: Group) -> AsyncIterator[None]:
-        """Reserve room for the group; write it inside this context.
+        """Reserve store space for a group of changes; commit it inside the block.
 
         If space is short, compact the history first and wait for any pending defragmentation.
 
@@ -120,7 +120,7 @@ class StoreQuota:
                 raise Unavailable(MAKING_ROOM, retry_after=ROOM_SECONDS)
 
     async def _recent_usage(self) -> StoreUsage:
-        """Return the cached usage of the fullest member, refreshing it when stale."""
+        """Return the fullest etcd member's usage, cached for a few seconds."""
         usage = self._usage
         if (
             usage is None
@@ -169,7 +169,7 @@ class StoreQuota:
 
 
 def growth_of(memory: Memory, group: Group) -> Growth | None:
-    """Return a group's growth; None if it is small enough to be always allowed."""
+    """Return the store space a group needs; None if too small to check."""
     grown = [_growth(memory, change) for change in group.changes]
     size = sum(growth.size for growth in grown)
     largest = max(grown, key=lambda each: each.size, default=None)
@@ -179,7 +179,7 @@ def growth_of(memory: Memory, group: Group) -> Growth | None:
 
 
 def _growth(memory: Memory, change: Change) -> Growth:
-    """Return a change's growth; size 0 if it is always allowed."""
+    """Return the store space a change needs; size 0 if exempt from the quota."""
     stored = change.object
     if not isinstance(stored, (*_KINDS, KeyedObject)) or isinstance(stored, _ALWAYS_ALLOWED):
         return Growth("", 0)

@@ -1,10 +1,10 @@
 """Writes user changes as optimistic transactions, retrying after conflicts.
 
-A caller passes a function that computes the changes from memory. `StoreWriter` runs it when
-memory is up to date, commits only if the objects are unchanged, and reruns it after a conflict.
-It returns once this manager's memory shows the write, so clients read their own writes. If the
-store's response is lost, the commit determines the outcome: a change is retried only if it was
-not and will not be written.
+A caller passes a function that computes the changes from `Memory`, the in-memory copy of the
+store. `StoreWriter` runs it once memory is current, commits only if the objects are unchanged,
+and reruns it after a conflict. It returns once memory shows the write, so clients read their
+own writes. If the store's response is lost, a change is retried only if it is certain not to be
+written.
 """
 
 import asyncio
@@ -81,7 +81,7 @@ class StoreWriter:
         Set by the access control layer.
         """
         self.privileges: Callable[[ServiceSpec], Awaitable[list[str]]] = _privileges_in_spec
-        """Returns a service's privileges as `admit` sees them; set together with `admit`."""
+        """Returns the host privileges that a service spec needs; set together with `admit`."""
         self._memory = memory
         self._barrier = barrier
         self._commit = GroupCommit(Commit(store, memory, ids))
@@ -90,7 +90,7 @@ class StoreWriter:
     async def write(self, decide: Decide[T], size: int = 0) -> T:
         """Commit the changes from `decide` and return its result. Its errors propagate.
 
-        `size` is the length of the JSON that `decide` validates.
+        `size` is the request's JSON size; for a large one, `decide` runs in a thread.
 
         Raises:
             Unavailable: there is no quorum, or it is unknown whether the change was written.

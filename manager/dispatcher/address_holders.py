@@ -1,4 +1,4 @@
-"""Chooses one task for each fixed address that several tasks have. Pure.
+"""Picks which task gets a fixed IP address when several tasks share it. Pure.
 
 A task shares its fixed address with the replacement that waits for it, and keeps it on a down
 node. Nodes must route the address to exactly one task.

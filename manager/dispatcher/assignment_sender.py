@@ -1,4 +1,4 @@
-"""Follows the store, and sends each agent the assignments that changed for its node."""
+"""Watches the store, and sends each agent the changed assignments for its node."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -120,9 +120,10 @@ class AssignmentSender:
         self._shared = None
 
     def _end_superseded(self, node: Node) -> None:
-        """End a session whose node was removed, has a newer session elsewhere, or is doubted.
+        """End a node's session if the store no longer lists it as current.
 
-        The agent of a living host opens another one at once, which counts.
+        This happens if the node was removed, moved or marked disconnected. A live agent
+        reconnects.
         """
         session = self._sessions.of(node.id)
         if session is None or self._memory.revision < session.revision:
@@ -148,7 +149,7 @@ class AssignmentSender:
             session.woken.clear()
 
     async def _prepare(self, session: AgentSession) -> None:
-        """Build the changed tasks with pauses, and wait for the session's turn."""
+        """Prebuild changed task assignments, yielding so the event loop stays free."""
         view, decrypted = self._memory, cache(self._decrypted)
         async for changed in paced(session.tasks.outdated(view, session.node)):
             if (task := view.task(changed)) and (node := view.node(session.node)):
@@ -202,7 +203,7 @@ class AssignmentSender:
     async def _encode(
         self, session: AgentSession, change: Difference
     ) -> list[dispatcher_pb2.ManagerMessage]:
-        """Stamps and progress are those of the moment of the call: pauses come after them."""
+        """Encode a diff as messages, stamping them all before the first `await`."""
         messages = []
         *first, last = split_difference(replace(change, tasks=()))
         for part in (*first, last):
@@ -226,11 +227,10 @@ class AssignmentSender:
         return heartbeat_interval(self._memory.cluster()).total_seconds()
 
     def _stamp(self, session: AgentSession) -> Stamp:
-        """Return the stamp of the current state.
+        """Return the current incarnation, leader epoch and store revision.
 
-        A manager that started while no manager led knows no epoch; then the agent's counts.
-        That is safe: the agent was registered when this manager had reached what it had
-        applied.
+        A manager that started without a leader knows no epoch, and uses the agent's. That is
+        safe: it caught up with the agent's state before registering it.
         """
         cluster = self._memory.cluster()
         incarnation = cluster.incarnation if cluster is not None else 0
@@ -244,13 +244,13 @@ class AssignmentSender:
 
 
 def _log_failures(failures: Iterable[Failure]) -> None:
-    """Log what could not be built for the assignments."""
+    """Log the errors that occurred while building assignments."""
     for failure in failures:
         _log.error("assignment failed", about=failure.object_id, exc_info=failure.error)
 
 
 def _only_applied_changed(event: Event) -> bool:
-    """Whether only a manager's record of applied revisions changed, which no node is told."""
+    """Whether a node event changed only `applied`, which is not sent to agents."""
     before, after = event.before, event.after
     if not isinstance(before, Node) or not isinstance(after, Node):
         return False
@@ -260,9 +260,9 @@ def _only_applied_changed(event: Event) -> bool:
 
 
 def is_sent_with_tasks(event: Event) -> bool:
-    """Whether a service's change needs no message to all nodes, since its tasks bring the news.
+    """Whether a service change reaches nodes through its tasks alone.
 
-    Published ports are sent to all nodes, and credentials to nodes that already run its tasks.
+    Not so for published ports, which go to all nodes, or for changed registry credentials.
     """
     forms = [one for one in (event.before, event.after) if isinstance(one, Service)]
     if any(ingress_ports(one.endpoint.ports) for one in forms):

@@ -120,7 +120,7 @@ def mesh_prefix6(cluster: ClusterID) -> str:
 
 
 def _ingress(view: View, failures: list[Failure]) -> Iterable[IngressPort]:
-    """Yield the published ports of all services except those whose ports cannot be built."""
+    """Yield all services' published ports; record errors in `failures` and go on."""
     for service in view.services():
         try:
             yield from tuple(_published_ports(view, service))
@@ -151,7 +151,7 @@ def _published_ports(view: View, service: Service) -> Iterable[IngressPort]:
 
 
 class DecryptedSecrets(msgspec.Struct, frozen=True):
-    """Decrypted secrets: registry credentials by service, and a function to open a secret."""
+    """Decrypted registry credentials by service, and a function that decrypts secrets."""
 
     credentials: Mapping[ServiceID, str]
     open_secret: OpenSecret
@@ -177,7 +177,7 @@ class _BuiltTask(msgspec.Struct, frozen=True):
 
 
 class TaskAssignments:
-    """The assigned tasks of one session; a task is built again only if something changed.
+    """Caches one session's task assignments, rebuilding each only when its inputs change.
 
     A task that cannot be built keeps its last assignment, or is assigned so that the agent
     rejects it; the error is added to `failures`.
@@ -225,7 +225,7 @@ class TaskAssignments:
         ]
 
     def keep(self, tasks: Container[TaskID]) -> None:
-        """Evict all other tasks from the cache."""
+        """Evict every task that is not in `tasks` from the cache."""
         for task in [known for known in self._built if known not in tasks]:
             del self._built[task]
 
@@ -333,7 +333,7 @@ def _assigned_despite_error(
     *,
     drained: bool,
 ) -> tuple[AssignedTask, ResolvedContainer]:
-    """Return the assignment of a task that cannot be built; without one it would be stopped.
+    """Return a fallback assignment after an error, so the task is not stopped.
 
     A known task keeps its last assignment with the current desired state. A new one gets a
     secret that is missing, so that the agent rejects it with this error.

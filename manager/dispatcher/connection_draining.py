@@ -1,11 +1,10 @@
 """Connection draining: detects when a stopping task gets no new requests. Pure.
 
-A stopping task is removed from DNS and from virtual IPs and published ports at one revision. It
+A stopping task is removed from DNS, virtual IPs and published ports at one store revision. It
 is drained once every node that could send it requests has applied that revision: nodes with
-another task on one of its networks, nodes that run Traefik, and all nodes if it has published
-ports. Nodes without a session are not waited for, unless they run Traefik and are not down
-yet. A manager knows how far its own sessions are; the others write theirs to the store
-(`Applied`). Nothing is done while no task stops.
+another task on one of its networks, Traefik nodes, and all nodes if it has published ports.
+Disconnected nodes are skipped, unless they run Traefik and are not yet down. Each manager
+tracks its own agents' progress, and reads the others' from the store (`Applied`).
 """
 
 from collections import deque
@@ -26,7 +25,7 @@ from shoal.model.states import TaskState
 
 NOTHING_APPLIED = Applied()
 MOST_REMEMBERED_SERVICES = 1000
-"""How many services with an unpublished port are tracked; their tasks take longer to drain."""
+"""Maximum number of services remembered as having removed a published port."""
 
 
 class AppliedProgress:
@@ -65,7 +64,8 @@ class AppliedProgress:
     def reached(self, current_revision: int, *, current: bool) -> int:
         """Return the revision that the agent has applied.
 
-        If there is nothing more to send (`current`), that is the manager's own revision.
+        `current` means nothing is left to send; a caught-up agent is then at
+        `current_revision`.
         """
         if current and self._last and self._applied == self._last:
             return max(current_revision, self._revision)
@@ -73,7 +73,7 @@ class AppliedProgress:
 
 
 class OwnSession(msgspec.Struct, frozen=True):
-    """A session on this manager: its applied revision and its opening revision."""
+    """An agent session on this manager: the revisions it has applied and was opened at."""
 
     applied: int
     opened: int
@@ -87,7 +87,7 @@ class SessionHolder(msgspec.Struct, frozen=True):
 
 
 class DrainingResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a check: nodes whose assignments changed, and what to write (or None)."""
+    """The nodes to notify of drained tasks, and the progress record to store, if any."""
 
     nodes: frozenset[NodeID] = frozenset()
     record: Applied | None = None
@@ -152,7 +152,7 @@ class ConnectionDraining:
         holders: Mapping[NodeID, SessionHolder],
         written: Applied,
     ) -> DrainingResult:
-        """Check every stopping task whose node has a session.
+        """Find newly drained tasks among the stopping tasks on connected nodes.
 
         Args:
             view: the cluster.
@@ -270,7 +270,7 @@ def _holders_for(
 def _is_drained_elsewhere(
     view: View, task: TaskID, me: NodeID, holders: Iterable[SessionHolder]
 ) -> bool:
-    """Whether the other managers of these sessions report the task as drained.
+    """Whether the other managers in `holders` report the task as drained.
 
     A record written before a session opened does not cover that session.
     """

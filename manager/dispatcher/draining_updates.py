@@ -1,8 +1,8 @@
 """Runs connection draining on this manager, and shares its progress with the others.
 
-Active only while a task that served requests is stopping. This manager's progress is written to
-the store once per task, under its lease, for the managers that hold the sessions of those
-tasks' nodes. `connection_draining` makes the decisions.
+Active only while a task that served requests is stopping. This manager writes its progress to
+the store, once per task and under its lease, for the manager connected to the task's node.
+`connection_draining` makes the decisions.
 """
 
 import asyncio
@@ -71,7 +71,7 @@ class DrainingUpdates:
         self.wake()
 
     def wake(self) -> None:
-        """Check again soon: a session may have applied more."""
+        """Schedule a draining check, since an agent may have made progress."""
         if self._stopping_tasks:
             self._woken.set()
 
@@ -80,7 +80,7 @@ class DrainingUpdates:
         return self._stopping_tasks.drained(self._memory, task)
 
     async def run(self) -> None:
-        """Check and write until cancelled."""
+        """Check stopping tasks and store this manager's progress, until cancelled."""
         while True:
             await self._woken.wait()
             self._woken.clear()

@@ -1,7 +1,7 @@
 """Finalizes the bind mounts of an app's task for its node. Pure.
 
-The service spec does not ask for missing directories to be created: a leader or dispatcher that
-predates pins would then create them on any node.
+`create_mountpoint` is set here rather than in the service spec, because an older manager that
+ignores node pins would create the directories on any node.
 """
 
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from shoal.model.objects import Task
 
 
 def with_host_binds(view: View, task: Task, assigned: AssignedTask) -> AssignedTask:
-    """Let the agent create its node's bind directories and mount its API socket."""
+    """Mark which bind sources the agent may create, and flag Docker socket binds."""
     spec = task.service_spec
     if not assigned.container.mounts or placement_of(view, spec) is None:
         return assigned
