@@ -1,4 +1,4 @@
-"""Starts and finishes volume holds, and moves claims along with the data. Pure."""
+"""Volume moves: holds stop a volume's tasks, and claims follow the copied data. Pure."""
 
 from collections.abc import Iterator
 from datetime import datetime
@@ -72,7 +72,7 @@ def _anonymous_volumes(view: View, claims: list[VolumeClaim]) -> tuple[str, ...]
 
 
 def _is_starting(task: Task) -> bool:
-    """Whether an agent is starting the task, rather than holding it in a crash loop."""
+    """Whether the task is being started now, rather than waiting in a crash loop."""
     is_worked_on = TaskState.PREPARING <= task.status.state <= TaskState.STARTING
     return is_worked_on and task.desired_state > TaskState.READY and not task.status.err
 
@@ -103,7 +103,7 @@ def _pending(view: View, claims: list[VolumeClaim]) -> list[Task]:
 
 
 def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> VolumeHold:
-    """Create a hold, refusing any that would leave a service without its data."""
+    """Create a volume hold; refuse a move that would separate a service from its data."""
     volumes = request.volumes
     if not 0 < len(volumes) <= MAX_VOLUMES or not all(
         0 < len(volume) < 256 for volume in volumes
@@ -155,7 +155,7 @@ def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: No
 
 
 def _volumes_of_linked_tasks(view: View, task: Task, node: NodeID) -> set[str]:
-    """Return the volumes of the task's sidecars and owners, which move with it."""
+    """Return the volumes of the task's sidecars and their owners, which move with it."""
     return {
         volume
         for service in linked_services(view, task.service_spec)
@@ -166,7 +166,7 @@ def _volumes_of_linked_tasks(view: View, task: Task, node: NodeID) -> set[str]:
 
 
 def _check_host_paths(view: View, task: Task, target: Node) -> None:
-    """Refuse to move a task pinned by a host path, unless it is already waiting."""
+    """Refuse to move a scheduled task that a host path pins to another node."""
     spec = current_spec(view, task)
     for pin in pins_of(view, spec) if task.wanted and task.node_id is not None else ():
         if pinned_node(view, spec, pin) != target.id:
@@ -179,7 +179,7 @@ def _check_host_paths(view: View, task: Task, target: Node) -> None:
 
 
 def _is_only_on(view: View, volume: str, target: NodeID, source: NodeID) -> bool:
-    """Whether a volume is on the target already, so that the others can join it."""
+    """Whether a volume is already on the target node and no longer on the source."""
     is_on_source = _claims(view, (volume,), source) or volume in report_of(view, source).local
     return volume in report_of(view, target).local and not is_on_source
 
@@ -231,7 +231,7 @@ def stopped_hold(view: View, name: str) -> VolumeHold:
 
 
 def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
-    """Finish a hold, and move the claims of the copied volumes to its target."""
+    """Release a hold, and pin the copied volumes' services to the target node."""
     target = view.node(hold.target) if hold.target is not None else None
     if target is None:
         return Group((Delete(hold),), "volume read")
@@ -265,7 +265,7 @@ def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
 def _anonymous_names(
     view: View, hold: VolumeHold, target: Node
 ) -> Iterator[tuple[Service, dict[str, str]]]:
-    """Yield each service's anonymous volumes on the target: moved or left earlier."""
+    """Yield services with the anonymous volumes they will use on the target, by path."""
     copies = outdated_copies.records_of(view, target.id, hold.volumes)
     for service in view.services():
         names = {c.path: c.volume for c in copies if c.path and c.service == service.spec.name}
@@ -289,7 +289,7 @@ def _stop(task: Task, now: datetime) -> Change:
 def _lost_host(view: View, hold: VolumeHold) -> NodeID | None:
     """Return the lost node whose volume a restore replaces, if any.
 
-    None if the target has its own claims.
+    None if the target node already has a claim on one of the volumes.
     """
     claims = [claim for claim in view.all_keyed(VolumeClaim) if claim.volume in hold.volumes]
     if any(claim.node_id == hold.target for claim in claims):

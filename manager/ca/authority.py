@@ -1,9 +1,9 @@
 """Signs certificates with the cluster's CAs: for nodes, etcd peers, the ingress and users.
 
-etcd has its own CA because 3.4 accepts every certificate that its trusted CA has signed. Only
-managers get certificates from it, so a worker's certificate never grants access to a peer port.
-Both CAs use only the public key of a signing request. Callers pass the time and decide what may
-be signed; root rotation is in `rotation_steps`.
+etcd has its own CA because etcd 3.4 accepts every certificate that its trusted CA has signed.
+Only managers get certificates from it, so a worker's certificate never grants access to a peer
+port. Both CAs use only the public key of a signing request. Callers pass the time and decide
+what may be signed; root rotation is in `rotation_steps`.
 """
 
 import ipaddress
@@ -135,7 +135,7 @@ class _Authority:
     NAME: ClassVar[str]
 
     def __init__(self, certificate_pem: bytes, key_pem: bytes) -> None:
-        """Raise InvalidArgument if certificate and key are not those of a CA."""
+        """Load the CA; raise InvalidArgument unless certificate and key form a valid CA."""
         self._root = _Root(certificate_pem, key_pem)
 
     @classmethod
@@ -213,14 +213,14 @@ class EtcdAuthority(_Authority):
 
 
 class IngressAuthority(_Authority):
-    """The CA for domains that no public authority signs; nodes do not trust it."""
+    """The CA for ingress domains without a public certificate; nodes do not trust it."""
 
     NAME = "Shoal ingress CA"
 
     def sign(
         self, key_pem: bytes, names: Sequence[str], addresses: Sequence[str], now: datetime
     ) -> bytes:
-        """Return a server certificate. It has no common name: a domain may be too long."""
+        """Sign a server certificate, without a common name since domains may be too long."""
         return self._root.issue(
             load_key(key_pem).public_key(),
             x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "Shoal ingress")]),

@@ -1,6 +1,6 @@
 """The cluster's secrets: CA keys, join tokens and unlock key, encrypted as one value.
 
-Only managers can decrypt it, with the cluster's data key (`manager.store.encryption`).
+Only managers can decrypt them, with the cluster's data key (`manager.store.encryption`).
 """
 
 import msgspec
@@ -14,7 +14,7 @@ _NAME = "cluster/"
 
 
 class ClusterSecrets(msgspec.Struct, frozen=True, kw_only=True):
-    """Keys in PEM; join tokens and unlock key as users type them.
+    """The decrypted cluster secrets: CA keys in PEM, join tokens and the unlock key.
 
     `unlock_key` is empty without autolock. `next_ca_key` is the new CA's key during a rotation,
     and otherwise empty.

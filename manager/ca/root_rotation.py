@@ -1,7 +1,7 @@
 """Advances a CA rotation while this manager is the leader.
 
-The steps are in `manager.ca.rotation_steps`. A node that is down blocks the rotation, because
-it would be locked out at the end: it must come back or be removed.
+The steps are in `manager.ca.rotation_steps`. A node that is down blocks the rotation until it
+returns or is removed, because finishing would lock it out.
 """
 
 import structlog
@@ -21,7 +21,7 @@ from shoal.model.objects import Cluster
 _log = structlog.get_logger(__name__)
 
 _SETTLE_SECONDS = 1.5 * FOLLOW_SECONDS
-"""A node reports its agent's certificate; a manager on the same host loads it a bit later."""
+"""Delay between steps, since a manager loads a new certificate later than its agent."""
 
 
 class RootRotation:

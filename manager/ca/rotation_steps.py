@@ -1,10 +1,10 @@
 """The steps of a CA rotation, during which all nodes keep trusting each other.
 
-First all nodes must also trust the next root, then all must have certificates signed by it.
-Then the old root and its key are deleted, both join tokens are replaced, and nodes fetch the
+First all nodes add the new root to their trusted roots; then all get certificates signed by it.
+Finally the old root and its key are deleted, both join tokens are replaced, and nodes fetch the
 shorter list of roots. `Cluster.trust` is a fingerprint of the issuer and roots that a node must
-have; a node with a different one renews its certificate. Pure, except for creating tokens. Used
-by `manager.ca.root_rotation` and `manager.control.cluster`.
+have; a node with a different fingerprint renews its certificate. Pure, except for creating
+tokens. Used by `manager.ca.root_rotation` and `manager.control.cluster`.
 """
 
 from collections.abc import Iterable
@@ -28,7 +28,7 @@ MIN_VALIDITY = timedelta(days=365)
 def start_rotation(
     cluster: Cluster, secrets: ClusterSecrets, new_ca: ClusterAuthority
 ) -> tuple[Cluster, ClusterSecrets]:
-    """Return the cluster and its secrets at the first step towards `new_ca`."""
+    """Return the cluster and its secrets with a rotation to `new_ca` started."""
     changed = replace(cluster, next_root=new_ca.roots_pem.decode(), rotation=RotationStep.TRUST)
     return _with_trust(changed), replace(secrets, next_ca_key=new_ca.key_pem)
 
@@ -36,7 +36,7 @@ def start_rotation(
 def next_step(
     cluster: Cluster, secrets: ClusterSecrets, random_bytes: RandomBytes
 ) -> tuple[Cluster, ClusterSecrets]:
-    """Return cluster and secrets at the next step; all nodes must have completed this one."""
+    """Advance the rotation by one step, once all nodes have completed the current one."""
     if cluster.rotation is RotationStep.TRUST:
         return _with_trust(replace(cluster, rotation=RotationStep.SIGN)), secrets
     changed = replace(
@@ -53,7 +53,7 @@ def next_step(
 
 
 def outdated_nodes(cluster: Cluster, nodes: Iterable[Node]) -> list[Node]:
-    """Return nodes without the current certificate or roots, except nodes that left."""
+    """Return the member nodes that lack the current certificate or trusted roots."""
     return [node for node in nodes if node.trust != cluster.trust and not node.left]
 
 
@@ -65,7 +65,7 @@ def signing_ca(cluster: Cluster, secrets: ClusterSecrets) -> ClusterAuthority:
 
 
 def roots_pem(cluster: Cluster) -> bytes:
-    """Return all roots that nodes must trust, the one in join tokens first."""
+    """Return all roots that nodes must trust, starting with the join tokens' root."""
     return (cluster.root_ca + cluster.next_root).encode()
 
 

@@ -1,4 +1,4 @@
-"""The gRPC service of the CA: certificates for nodes that already have one.
+"""The CA's gRPC service: issues certificates to nodes that have already joined.
 
 The caller is identified by its certificate. Its role and addresses come from the store, so a
 changed role takes effect with the next renewal. `manager.active_manager` adds the service to

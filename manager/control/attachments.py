@@ -91,7 +91,7 @@ class Attachments:
         return await self._wait_for_addresses(node, await self._writer.write(decide))
 
     def _update_names(self, present: Task, request: AttachmentRequest) -> Group:
-        """Return the change for a repeated request: only the container's names."""
+        """Handle a repeated attach request: update only the container's name and aliases."""
         attached = _check_same_addresses(present, request)
         renamed = replace(
             attached, aliases=request.aliases, container_name=request.container_name
@@ -129,7 +129,7 @@ class Attachments:
         )
 
     async def _wait_for_addresses(self, node: NodeID, task_id: TaskID) -> Task:
-        """Wait until the leader has assigned addresses; if it refused, detach and raise."""
+        """Wait for the leader to assign IP addresses; detach and raise if it cannot."""
 
         def settled() -> bool:
             task = self._memory.task(task_id)

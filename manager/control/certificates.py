@@ -88,7 +88,7 @@ class Certificates:
         )
 
     async def remove(self, name: str) -> None:
-        """Delete a domain's custom certificates, or else those that Shoal obtained."""
+        """Delete a domain's custom certificates, or its automatic ones if it has none."""
         name = _normalized(name)
 
         def decide() -> tuple[Group, None]:
@@ -124,7 +124,7 @@ class Certificates:
 
 
 def _normalized(name: str) -> str:
-    """Normalize a domain. A custom certificate may have a name that is not one."""
+    """Normalize a domain; only lowercase other names, which custom certificates allow."""
     try:
         return parse_domain(name)
     except ValueError:

@@ -79,7 +79,7 @@ class ClusterSettings:
         raise Conflict("swarm is not locked")
 
     async def update(self, spec: ClusterSpec, version: int, rotate: RotateFlags) -> None:
-        """Replace the spec, and the secrets that `rotate` selects."""
+        """Replace the cluster spec, and rotate the secrets that `rotate` selects."""
         check_cluster(spec)
 
         def decide() -> tuple[Group, None]:

@@ -1,9 +1,8 @@
 """Stores the registry credentials of a service, encrypted, in the service object.
 
-A service has one set of credentials, the most recent. They apply only while its image comes
-from the registry they were given for, so that one registry never gets another's password. The
-value is that of the `X-Registry-Auth` header; the API never returns it. Agents get it with the
-service's tasks.
+A service keeps only its most recent credentials. They apply only while its image comes from the
+registry they were given for, so that one registry never gets another's password. The value is
+the `X-Registry-Auth` header; the API never returns it. Agents get it with the service's tasks.
 """
 
 from manager.store.encryption import Sealer
@@ -21,7 +20,7 @@ def _name(service: ServiceID) -> str:
 def seal_registry_auth(
     sealer: Sealer, service: ServiceID, text: str, spec: ServiceSpec
 ) -> bytes:
-    """Encrypt credentials for the image of `spec`, as `Service.registry_auth`; may be empty."""
+    """Encrypt credentials for `Service.registry_auth`, bound to the image's registry."""
     if not text:
         return b""
     return sealer.seal(bind_auth(text, image_registry(spec)).encode(), _name(service))
@@ -49,6 +48,6 @@ def _open(sealer: Sealer, service: Service) -> str:
 
 
 def read_header(text: str) -> str:
-    """Return the header's credentials, readable by all agent versions; "" if logged out."""
+    """Re-encode `X-Registry-Auth` so that all agent versions can read it; "" if empty."""
     auth = decode_auth(text)
     return encode_auth(auth) if auth is not None else ""

@@ -106,7 +106,7 @@ def check_address_free(
 ) -> None:
     """Refuse an address that another service, app or container holds.
 
-    `releasing` names the services that are about to give up their present addresses.
+    `releasing` names services that are about to release their current addresses.
     """
     what = f"fixed address {address} on network {network.name}"
     for other in view.services_on_network(network.id):

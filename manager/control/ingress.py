@@ -1,4 +1,4 @@
-"""Turns the ingress on and off. The settings are written first: alone, they have no effect."""
+"""Turns the ingress on and off: stores its settings and manages the Traefik service."""
 
 from cryptography import x509
 from msgspec.structs import replace
@@ -18,7 +18,7 @@ from shoal.model.validate.ingress import check_ingress
 
 
 class IngressSwitch:
-    """Both operations are idempotent."""
+    """Turns the ingress on and off; both operations are idempotent."""
 
     def __init__(self, writer: StoreWriter, view: View, services: Services) -> None:
         self._writer = writer
@@ -26,7 +26,7 @@ class IngressSwitch:
         self._services = services
 
     async def turn_on(self, spec: IngressSpec) -> None:
-        """Store the settings. Traefik restarts only if its spec changed or it failed."""
+        """Store the settings and deploy Traefik, restarting it only if changed or failed."""
         check_ingress(spec)
         _check_ca(spec.acme_ca)
 

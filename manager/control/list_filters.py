@@ -1,4 +1,4 @@
-"""The filters of lists, and the task counts of services. Pure.
+"""Filters for listing cluster objects, and the task counts of services. Pure.
 
 `id` and `name` match the start of a value, as in Swarm. If several labels are given, all must
 match.
@@ -55,8 +55,8 @@ def list_services(view: View, filters: Filters) -> list[Service]:
 def count_tasks(view: View, service: Service) -> TaskCounts:
     """Count the service's tasks that run, should run, and have completed.
 
-    For a job, only the tasks of its last run count. As in Swarm, the desired number of a
-    replicated job is always how many may run at once.
+    For a job, only the tasks of its last run count. As in Swarm, a replicated job's desired
+    count is always its maximum concurrency.
     """
     running = desired = completed = 0
     run = service.job_status.iteration if service.job_status is not None else None
@@ -120,7 +120,7 @@ def _filtered_tasks(view: View, filters: Filters) -> list[Task]:
 
 
 def is_up_to_date(view: View, task: Task) -> bool:
-    """Whether an update of the service would leave this task as it is."""
+    """Whether the task matches its service's current spec and needs no replacement."""
     service = view.service(task.service_id)
     if service is None:
         return False
@@ -131,7 +131,7 @@ def is_up_to_date(view: View, task: Task) -> bool:
 
 
 def _task_settings(spec: ServiceSpec) -> object:
-    """Return the task template without placement: changing only that replaces no task."""
+    """Return the task template without placement, whose changes replace no tasks."""
     return msgspec.structs.replace(spec.task_template, placement=None)
 
 
@@ -159,7 +159,7 @@ def _engine_labels(node: Node) -> dict[str, str]:
 
 
 def list_secrets(view: View, filters: Filters) -> list[Secret]:
-    """Return the secrets that match; `names` compares whole names, `name` their start."""
+    """Return matching secrets; the `names` filter is exact, `name` matches a prefix."""
     if not filters:
         return visible_payloads(view.secrets())
     return [

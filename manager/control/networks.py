@@ -154,7 +154,7 @@ def check_subnets(view: View, spec: NetworkSpec) -> None:
 
 
 def route_conflicts_of(view: View) -> RouteConflicts:
-    """Return the subnets of the cluster, ready to be compared with the routes of a host.
+    """Return a checker for overlaps between the cluster's subnets and a host's routes.
 
     Where they overlap, containers cannot reach the machines behind the host's route.
     """
@@ -200,7 +200,7 @@ def _has_service(view: View, task: Task) -> bool:
 
 
 def _attached_containers(view: View, network: Network) -> Iterable[Task]:
-    """Yield users' containers on the network, with or without addresses yet."""
+    """Yield the network's standalone containers, even if they have no IP address yet."""
     for task in view.attached_tasks():
         if task.attached is not None and task.attached.network_id == network.id:
             yield task
@@ -213,7 +213,7 @@ def in_use(view: View, network: Network) -> bool:
 
 
 def check_unused(view: View, network: Network) -> None:
-    """Refuse to remove a network that is in use; the error names the users."""
+    """Refuse to remove a network that is in use, naming what uses it."""
     services, tasks = users_of(view, network)
     if network.spec.ingress and services:
         raise failed_precondition(

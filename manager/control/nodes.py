@@ -72,8 +72,8 @@ class Nodes:
     async def remove(self, name_or_id: str, *, force: bool) -> None:
         """Remove a node; its tasks become ORPHANED.
 
-        If the node is being demoted, wait until that is done: users type `demote` and `rm` one
-        after the other.
+        If the node is being demoted, wait for that first: users often run `demote` and `rm`
+        back to back.
         """
 
         def decide() -> tuple[Group, None]:
@@ -128,7 +128,7 @@ def check_demotion(view: View, node: Node) -> None:
 
 
 def _check_plugin_label(node: Node, spec: NodeSpec) -> None:
-    """Refuse cluster-wide plugins that are not enabled on this manager."""
+    """Reject a cluster-wide plugin label unless the node is a manager with that plugin."""
     enabled = plugins.reported(node, plugins.REVISION)
     for name in plugins.labelled(spec.labels):
         if name in plugins.labelled(node.spec.labels):

@@ -1,6 +1,6 @@
 """Checks that the secrets and configs of a service exist. Pure.
 
-From then on the store prevents the removal of objects that a service uses.
+After this check, the store prevents the removal of objects that the service uses.
 """
 
 from manager.view import View

@@ -93,7 +93,7 @@ class Payloads:
         await self._writer.write(decide)
 
     def _secret_maker(self, spec: PayloadSpec) -> Callable[[str], Secret]:
-        """Return a function that makes the secret, with the same id if a write is retried."""
+        """Return a factory for the secret, so that retried writes use the same id."""
         secret = new_secret(self._sealer, spec, SecretID(self._ids.new()), self._clock.now())
         return lambda name: msgspec.structs.replace(secret, name=name)
 
@@ -166,7 +166,7 @@ def new_config(spec: PayloadSpec, identity: ConfigID, now: datetime) -> Config:
 
 
 def secret_seal_name(secret: SecretID) -> str:
-    """Return the name that a secret's encrypted data is bound to."""
+    """Return the name to which a secret's ciphertext is cryptographically bound."""
     return f"secret/{secret}"
 
 
