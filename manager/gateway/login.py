@@ -36,7 +36,7 @@ _SESSIONS_PER_NAME = Rate(burst=100, per_second=1 / 60)
 
 
 class _Login(msgspec.Struct, frozen=True, rename="camel"):
-    """`code` is from `shoal dashboard` or, with `ticket` and `state`, from the provider."""
+    """A sign-in request. `code` comes from a sign-in link or, with `ticket`, from OIDC."""
 
     name: str = ""
     password: str = ""
@@ -112,7 +112,7 @@ class LoginHandlers:
         return call.json({"url": url, "ticket": ticket})
 
     async def oidc_callback(self, call: Call) -> web.StreamResponse:
-        """Pass the provider's response to the page, which holds the ticket."""
+        """Redirect the OIDC provider's callback to the dashboard's sign-in page."""
         query = {name: call.text(name) for name in ("code", "state", "error")}
         location = f"/#/login?{URL.build(query=query).raw_query_string}"
         return web.Response(status=303, headers={"Location": location})
@@ -146,7 +146,7 @@ class LoginHandlers:
             raise Throttled(f"too many attempts: try again in {wait} s", retry_after=wait)
 
     def _network(self, call: Call) -> str:
-        """Return the client's address; with IPv6 one client has a whole /64."""
+        """Return the client's rate limit key: its IPv4 address or IPv6 /64."""
         address = self._connections.peer(call).address.partition("%")[0]
         return (
             str(ipaddress.ip_interface(f"{address}/64").network) if ":" in address else address

@@ -1,8 +1,8 @@
-"""The API on the user API port: for `docker`, the dashboard and its streams.
+"""Proxies API requests on the user API port, from `docker` and the dashboard.
 
-Browsers allow six HTTP/1 connections per origin across all tabs, and cannot hijack them. So the
-dashboard opens a websocket per long request: it sends a `_StreamRequest`, then receives the
-status as text and the body as binary messages. Its own binary messages are terminal input.
+Browsers allow only six HTTP/1 connections per origin and cannot hijack them, so the dashboard
+opens a websocket per streaming request. It sends a `_StreamRequest`, then receives the status
+as text and the body as binary messages. Binary messages from the browser are terminal input.
 """
 
 import asyncio

@@ -28,7 +28,7 @@ from shoal.model.errors import NotFound
 
 
 class DashboardServer(TaskOwner):
-    """Serves the connections that are given to `accept`, while it is open."""
+    """The user API's HTTP server; serves connections passed to `accept`."""
 
     def __init__(self, backend: Backend, config: HostConfig) -> None:
         super().__init__()

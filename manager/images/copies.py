@@ -1,7 +1,7 @@
-"""Replicates each image that services need, and no registry has, to two nodes.
+"""Keeps two copies of each image that services need but no registry has.
 
-Managers come first, because they are queried for every image. Runs on the leader. It rechecks
-every few minutes and when nodes change, and restores lost copies.
+Manager nodes are preferred, because every image lookup queries them. Runs on the leader, and
+replaces lost copies every few minutes and when nodes change.
 """
 
 import asyncio

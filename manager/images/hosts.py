@@ -1,7 +1,7 @@
 """Finds which nodes have an image, and which services need it.
 
-Nodes are queried every time, since only they know. Their responses are cached in memory, to
-report which node had a lost image.
+Nodes are queried on every lookup. Responses are remembered only to report which node had a lost
+image.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ from shoal.model.states import NodeRole, NodeState, TaskState
 _log = structlog.get_logger(__name__)
 
 _LAYERS, _LAYER_HOSTS = 100, 32
-"""Limits: layers that fit into a request URL, and nodes queried for them."""
+"""Limits per lookup: the layers in one request URL, and the nodes to query."""
 COPIES = 2
 _WORKERS = 8
 """The maximum number of workers queried for an image."""
@@ -57,7 +57,7 @@ T = TypeVar("T")
 
 
 class Reader(msgspec.Struct, frozen=True):
-    """A node that wants an image. If it has no ticket support, holders allowlist it."""
+    """A node that wants to pull an image. Without ticket support, source nodes allowlist it."""
 
     node: NodeID = NOBODY
     has_tickets: bool = False
@@ -70,7 +70,7 @@ _NO_READER = Reader()
 
 
 class Relay(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """A manager node that relays image pulls; `address` is not sent by its agent."""
+    """A manager node that relays image pulls; the caller fills in `address`."""
 
     takes_tickets: bool = False
     address: str = ""
@@ -81,10 +81,10 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
     Attributes:
         digest: the digest to request from the node, see `agent.api.images.sharing`.
-        made_here: no registry has it, as far as the node knows.
+        made_here: the image was built or loaded in the cluster, and is in no known registry.
         now: the node's clock; None from version 0.2.0, which ignores tickets.
-        node: the node's id; not sent by the agent.
-        address: the agent API's address and port; not sent either.
+        node: the node's ID, filled in by the manager.
+        address: the agent API's address and port, filled in by the manager.
     """
 
     digest: str
@@ -119,7 +119,7 @@ class ImageHosts:
         return not nodes_without_image_sharing(self._view)
 
     def keepers(self) -> list[Node]:
-        """Return nodes that can hold replicas, best first; workers too if managers are few."""
+        """Return nodes that can store image copies: managers, then workers if needed."""
         able = [n for n in self._view.nodes() if n.state is NodeState.READY and n.shares_images]
         managers = [node for node in able if not _is_worker(node)]
         if len(managers) >= COPIES:
@@ -130,7 +130,7 @@ class ImageHosts:
         ]
 
     def workers_with(self, digest: str) -> list[Node]:
-        """Return some workers that run, once had, or would replicate an image."""
+        """Return a few workers that are likely to have an image."""
         running = self._nodes_of(
             task for task in self._tasks_with(digest) if task.status.state is TaskState.RUNNING
         )
@@ -142,7 +142,7 @@ class ImageHosts:
         return list(found.values())[:_WORKERS]
 
     async def find_relay(self, reader: Reader, holders: Sequence[Copy]) -> Relay | None:
-        """Return a manager node that relays for the reader, if any."""
+        """Return a manager that can relay a pull from `holders` to `reader`, if any."""
         addresses = [holder.address for holder in holders]
         query = urlencode({**reader.query(), "holder": addresses}, doseq=True)
         useless = {reader.node, *(holder.node for holder in holders)}
@@ -171,7 +171,7 @@ class ImageHosts:
     async def ask_waiting(
         self, host: NodeID, reference: Reference, reader: Reader
     ) -> Copy | None:
-        """Return the copy on a node that is pulling an image, or is about to."""
+        """Query a node that is pulling an image, or is about to, as a pull source."""
         node = self._view.node(host)
         return await self._ask(node, reference, reader, soon=True) if node is not None else None
 
@@ -193,7 +193,7 @@ class ImageHosts:
         return list(dict.fromkeys(names))
 
     async def needed(self, digests: Iterable[str]) -> list[str]:
-        """Return the digests and image ids used by a service or a stored app version."""
+        """Return the `digests` that a service or a stored app version uses."""
         names = {name for spec in await self._all_specs() for name in image_names(spec)}
         named = {name.partition("@")[2] for name in names}
         id_prefixes = tuple(
@@ -204,7 +204,7 @@ class ImageHosts:
         ]
 
     async def seeded(self, digests: Collection[str]) -> list[str]:
-        """Return the digests of data images that no volume needs any more."""
+        """Return the digests of seed images that no volume needs any more."""
         specs = await self._all_specs() if digests else []
         images = {
             digest: name
@@ -259,7 +259,7 @@ class ImageHosts:
     async def ask(
         self, hosts: Iterable[Node], reference: Reference, reader: Reader = _NO_READER
     ) -> list[Copy]:
-        """Query the nodes for their copies, skipping the reader."""
+        """Query nodes for their copies of an image, skipping the requesting node."""
         async with asyncio.TaskGroup() as group:
             asked = [
                 group.create_task(self._ask(host, reference, reader))
@@ -274,7 +274,7 @@ class ImageHosts:
     async def with_layers(
         self, digests: Sequence[str], reader: NodeID, since: float
     ) -> list[Copy]:
-        """Return up to two sources per layer: complete copies, then earlier pulls."""
+        """Return up to two nodes per layer that have it or began pulling it earlier."""
         ready = [n for n in self._view.nodes() if n.state is NodeState.READY and n.id != reader]
         digests = digests[:_LAYERS]
         target = f"{IMAGE_LAYERS.path()}?{urlencode({'digests': ','.join(digests)}, safe=':,')}"

@@ -38,7 +38,10 @@ ACCESS: Access = {
 
 
 class ImageLocations(images_pb2_grpc.ImagesServicer):
-    """Implements the gRPC service `Images`. `catch_up` waits until memory is current."""
+    """Implements the gRPC service `Images`.
+
+    `catch_up` waits until the store cache is current.
+    """
 
     def __init__(
         self,
@@ -62,7 +65,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     async def find(
         self, request: images_pb2.FindImageRequest, reader: Reader
     ) -> images_pb2.FindImageResponse:
-        """Return the nodes with an image, and the reader's tickets for them."""
+        """Return the nodes that have an image, with tickets that authorize the pull."""
         reference = parse_reference(request.image).tagged()
         hosts = self._hosts.managers()
         if reference.digest is not None:
@@ -176,8 +179,8 @@ def source_in_line(
 ) -> NodeID | None:
     """Return the node to pull an image from; None means the registry.
 
-    `waiting` lists the nodes that lack it, in order. Each node serves two of them, the registry
-    one.
+    `waiting` is the queue of nodes that lack the image. Each node serves two others, and the
+    registry serves one.
     """
     place = waiting.index(node) if node in waiting else len(waiting)
     sources = [*having, *waiting] if having else [None, *waiting]

@@ -38,7 +38,7 @@ class Servers(msgspec.Struct):
 
 
 def servers_of(view: View, service: Service, backend: str, options: Options) -> Servers:
-    """Return the tasks that get requests; `options` are those of the load balancer."""
+    """Return a backend's Traefik servers, given its load balancer `options`."""
     server = options.get("server", {})
     common = {key: server[key] for key in ("weight", "preservePath") if key in server}
     if server.get("url"):
@@ -65,7 +65,7 @@ def servers_of(view: View, service: Service, backend: str, options: Options) -> 
 def _as_started(
     service: Service, task: Task, backend: str, server: Options
 ) -> tuple[ServiceSpec, Options]:
-    """Return the spec and options for a task's backend port; an outdated task keeps its own."""
+    """Return the spec and server options that a task was started with."""
     made_from, wanted = (
         comparable_template(task.service_spec),
         comparable_template(service.spec),
@@ -90,7 +90,7 @@ def _address(view: View, task: Task) -> str:
 
 
 def _default_port(view: View, spec: ServiceSpec, task: Task) -> int | None:
-    """Return the port of a route without one; 0 if there is none, None if not known yet."""
+    """Return the port for a route that sets none; 0 if missing, None if unknown yet."""
     ports = _published(spec)
     if not ports:
         known = view.keyed(ExposedPorts, task.service_id)
@@ -107,7 +107,7 @@ def _published(spec: ServiceSpec) -> tuple[int, ...]:
 
 
 def is_routed(view: View, task: Task) -> bool:
-    """Whether a task's labels, present or past, make it a backend of the ingress."""
+    """Whether a task is an ingress backend, by its current or earlier labels."""
     if proxy_service(view) is None:
         return False
     service = view.service(task.service_id)
@@ -118,8 +118,8 @@ def is_routed(view: View, task: Task) -> bool:
 def routed_ports(view: View, task: Task) -> RoutedPorts | None:
     """Return the ports that a task must open to count as running; None if none.
 
-    A first deploy turns the ingress on only once its tasks run, so a domain counts even while
-    it is off. Traefik labels do not: they may be meant for the user's own Traefik.
+    Domains count even while the ingress is off, since the first deploy turns it on only after
+    its tasks run. Traefik labels then do not count: they may be for the user's own Traefik.
     """
     is_starting = task.wanted and task.status.state < TaskState.RUNNING
     service = view.service(task.service_id) if is_starting else None

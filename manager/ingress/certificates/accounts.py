@@ -1,7 +1,7 @@
-"""The cluster's account with an ACME authority, which all orders share.
+"""The cluster's account with an ACME CA, shared by all orders.
 
-Its key is stored before the authority sees it, so losing the leader during registration does
-not create a second account.
+The account key is stored before registration, so a leader change cannot create a second
+account.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ ACCOUNT_UNKNOWN = "accountDoesNotExist"
 
 
 class Accounts:
-    """Opens clients with a registered account."""
+    """Opens ACME clients, registering the account if needed."""
 
     def __init__(self, records: Records, sealer: Sealer, clock: Clock) -> None:
         self._records = records

@@ -1,7 +1,7 @@
 """An ACME (RFC 8555) client. `ordering` sequences the requests and stores their state.
 
-certbot's `acme` library does not fit a leader: it blocks a thread that cannot be cancelled when
-the epoch ends, and its errors drop `Retry-After`. Its JOSE library is used for the signatures.
+certbot's `acme` library is not used: it blocks a thread that cannot be cancelled when
+leadership is lost, and its errors drop `Retry-After`. Its JOSE library signs the requests.
 """
 
 import hashlib
@@ -54,7 +54,7 @@ class Problem(Struct, frozen=True):
 
 
 class Challenge(Struct, frozen=True):
-    """One way to prove control of a name."""
+    """An ACME challenge: one way to prove control of a domain."""
 
     type: str
     url: str
@@ -64,7 +64,7 @@ class Challenge(Struct, frozen=True):
 
 
 class Authorization(Struct, frozen=True):
-    """Whether the account may have certificates for a name."""
+    """An ACME authorization: the validation status of one domain."""
 
     status: str
     challenges: tuple[Challenge, ...] = ()
@@ -168,7 +168,7 @@ class AcmeClient:
         return self._directory
 
     async def register(self, email: str) -> None:
-        """Create or find the key's account, or update its email if already known."""
+        """Register the ACME account, or update its email if already registered."""
         contact = {"contact": [f"mailto:{email}"] if email else []}
         if self.account_url:
             await self._post(self.account_url, contact)

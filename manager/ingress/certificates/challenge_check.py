@@ -1,8 +1,8 @@
 """Checks that the nodes serve an HTTP-01 response before the authority validates it.
 
-Each failed validation counts against a rate limit, so the nodes that the domain resolves to
-must respond first. If it resolves to other addresses (NAT, a load balancer), any node may get
-the request: one must respond, and the others get time to receive the token, but do not block.
+Failed validations count against a rate limit, so the nodes that the domain resolves to must
+respond first. Behind NAT or a load balancer, any node may get the request: then one must
+respond, and the others are awaited only until a timeout.
 """
 
 import asyncio
@@ -113,7 +113,7 @@ class ChallengeCheck:
         return [node for node in up if node in in_dns or self._may_serve(node)]
 
     def _may_serve(self, node: Node) -> bool:
-        """A node excluded by `--node-label` may use the port for another program."""
+        """Whether the node's HTTP port may be served by the ingress."""
         taken = {(port.protocol, port.port) for port in node.taken_ports}
         return ("tcp", self._port) not in taken or is_chosen(self._view, node)
 

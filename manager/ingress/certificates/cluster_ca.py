@@ -29,7 +29,7 @@ def new_ca(sealer: Sealer, now: datetime) -> IngressCA:
 
 
 def sign(ca: IngressCA, name: str, sealer: Sealer, now: datetime) -> Certificate:
-    """Return a certificate with a new key."""
+    """Issue a certificate for `name`, with a new key, signed by the cluster's CA."""
     authority = IngressAuthority(ca.certificate.encode(), sealer.open(ca.sealed_key, ca.id))
     key_pem = new_key_pem()
     hosts, addresses = ([], [name]) if is_ip_address(name) else ([name], [])

@@ -1,6 +1,6 @@
-"""The names that routes need, and the stored certificate that serves each. Pure.
+"""Maps the domains of routes to the stored certificates that serve them. Pure.
 
-A certificate belongs to a name, not to a service or a node. So adding a node or redeploying an
+A certificate belongs to a domain, not to a service or node, so adding a node or redeploying an
 app never triggers an order.
 """
 
@@ -77,7 +77,7 @@ class Inventory:
         return renewal.renew_at
 
     def in_use(self) -> frozenset[str]:
-        """Return the ids of the certificates that serve a name."""
+        """Return the IDs of the certificates that currently serve a domain."""
         return frozenset(
             certificate.id
             for certificate in map(self.served, self.names)
@@ -85,7 +85,7 @@ class Inventory:
         )
 
     def ordered_as(self, name: str) -> str | None:
-        """Return the name to order, preferring its wildcard if a route has that too."""
+        """Return the name to order for a domain: its wildcard if routed, else itself."""
         for candidate in (wildcard_of(name), name):
             if candidate in self.names and not why_not_acme(candidate, self.spec):
                 return candidate

@@ -24,7 +24,7 @@ _LONGEST_SLEEP = 600.0  # the wall clock may jump in the meantime
 
 
 class Issuer:
-    """Keeps a valid certificate for each name during one epoch."""
+    """Keeps a valid certificate for each domain while this manager is the leader."""
 
     def __init__(
         self,

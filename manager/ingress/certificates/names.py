@@ -18,7 +18,7 @@ _RESERVED = (
 
 
 def directory_of(spec: IngressSpec) -> str:
-    """Return the ACME directory, or "": terms of service need the user's opt-in."""
+    """Return the ACME directory URL, or "" until the user opts in to ACME."""
     return spec.acme_directory or (LETS_ENCRYPT if spec.email else "")
 
 

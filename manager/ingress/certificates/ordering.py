@@ -1,8 +1,7 @@
 """One attempt to get a name's certificate from the ACME authority.
 
-Each step is stored before it is taken, and the next follows from the stored order and its
-status at the authority. So an attempt can be interrupted anywhere, and the next leader resumes
-it.
+Each step is stored before it runs, so a new leader can resume an interrupted attempt from the
+stored order and its status at the CA.
 """
 
 import asyncio
@@ -53,7 +52,7 @@ _TOKEN = re.compile(r"[A-Za-z0-9_-]{1,256}")
 
 
 class OrderAttempt:
-    """One attempt. It stores a certificate, or records the error and back-off in the order."""
+    """One attempt at an ACME order. Stores the certificate, or the error and retry time."""
 
     def __init__(
         self,

@@ -52,7 +52,7 @@ class Bundle(Struct, frozen=True, kw_only=True):
 
 
 def read_bundle(pem: str) -> Bundle:
-    """Parse a bundle, choosing the key's certificate; raise InvalidArgument with the reason."""
+    """Parse a PEM key with its certificate chain; raise InvalidArgument if unusable."""
     if len(pem) > MAX_PEM_BYTES:
         raise InvalidArgument(
             f"certificate, chain and key may have {MAX_PEM_BYTES // 1024} KiB together"
@@ -117,7 +117,7 @@ def _private_key(blocks: Sequence[bytes]) -> PrivateKeyTypes:
 def _chain(
     certificates: Sequence[x509.Certificate], key: PrivateKeyTypes
 ) -> list[x509.Certificate]:
-    """Return the key's latest certificate, followed by its issuers."""
+    """Return the latest-expiring certificate for the key, followed by its issuers."""
     matching = [
         certificate
         for certificate in certificates

@@ -1,4 +1,4 @@
-"""The leader's writes of certificates, orders and accounts, fenced by its epoch."""
+"""Stores certificates, orders and ACME accounts; writes fail once leadership is lost."""
 
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
@@ -22,7 +22,7 @@ class NotStored(Unavailable):
 
 
 class Records:
-    """Writes through the commit of one epoch."""
+    """Reads and writes certificate records during one leadership term."""
 
     def __init__(self, memory: Memory, commit: Commit) -> None:
         self.memory = memory
@@ -38,7 +38,7 @@ class Records:
         await self.write(lambda: [Update(replace(self.read(kind, name), **fields))])
 
     async def write(self, decide: Callable[[], Iterable[Change]]) -> None:
-        """Write changes atomically, deciding again on conflict; return once memory has them."""
+        """Commit changes, recomputing them on conflict; wait until they are readable."""
         for _ in range(_TRIES):
             changes = tuple(decide())
             if not changes:
