@@ -22,7 +22,7 @@ _log = structlog.get_logger(__name__)
 
 PROBE_SECONDS = 0.25
 PROBE_LIMIT = 0.7
-"""A leader is replaced after this many seconds without a response, and `MISSED_PROBES`."""
+"""Seconds of silence after which a leader is replaced, if it also missed `MISSED_PROBES`."""
 MISSED_PROBES = 2
 RETRY_SECONDS = 0.1
 
@@ -103,7 +103,7 @@ class Leadership:
     async def _until_lost(self, leader: Leader) -> None:
         """Return when the leader changes, or is silent for `PROBE_LIMIT` seconds.
 
-        Time alone is not enough: this process may have been stalled itself.
+        Probes must have been missed too, since this process may itself have been stalled.
         """
         self._last_answer = answered = monotonic()
         missed = 0

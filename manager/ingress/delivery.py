@@ -34,7 +34,7 @@ class IngressDelivery:
         self._sealer = sealer
         self._table: RoutingTable | None = None
         self._names: list[str] | None = None
-        """The names that `_certificates` are for; None if they are out of date."""
+        """The domains that `_certificates` covers; None if it must be rebuilt."""
         self._certificates: Mapping[str, Payload] = {}
         self._challenges: dict[str, str] = {}
         self._default: int | None = None

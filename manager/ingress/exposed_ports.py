@@ -33,7 +33,7 @@ _ASK_SECONDS, _RETRY_SECONDS = 5.0, 1.0
 
 
 def affects_exposed_ports(event: Event, view: View) -> bool:
-    """Changes of tasks matter only while the ingress is on."""
+    """Whether an event matters: service changes always, others if the ingress is on."""
     return isinstance(event.object, Service) or proxy_service(view) is not None
 
 
@@ -73,7 +73,7 @@ class ExposedPortsFinder:
     async def _with_new_images(
         self, service: Service, known: Mapping[str, tuple[int, ...]]
     ) -> dict[str, tuple[int, ...]]:
-        """Return the ports of the images of a service's tasks; nothing if none is new."""
+        """Return a service's exposed ports by image; empty if there is no new image."""
         tasks = [task for task in self._memory.tasks_of_service(service.id) if not task.ended]
         new: dict[str, tuple[int, ...]] = {}
         for task in tasks:

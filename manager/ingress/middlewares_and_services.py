@@ -36,7 +36,7 @@ class Definitions:
     Methods raise ValueError, with a message for the user, for a name that cannot be used.
 
     Attributes:
-        used: the services whose tasks are in it.
+        used: the services whose tasks are backends in the configuration.
         holding: the scheme of each backend whose requests wait while it has no server.
     """
 
@@ -70,7 +70,7 @@ class Definitions:
         return list(self.services.get(backend, {}).get("loadBalancer", {}).get("servers", ()))
 
     def owner(self, backend: str, user: Service) -> Service | None:
-        """Return the service whose tasks a backend's name refers to."""
+        """Return the service that defines a backend name, as seen from `user`."""
         found = self._candidates("service", backend, user)
         return found[0][0] if found else None
 

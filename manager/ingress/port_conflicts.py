@@ -16,7 +16,7 @@ def is_web_port(port: PortConfig) -> bool:
 
 
 def web_ports(spec: ServiceSpec) -> list[PortConfig]:
-    """Return the service's published ports that the ingress needs, on whichever address."""
+    """Return the service's published ports that conflict with the ingress."""
     return list(
         dict.fromkeys(filter(is_web_port, (*endpoint_of(spec).ports, *host_ports(spec))))
     )

@@ -1,7 +1,7 @@
 """Finds the services whose routes a change of another service would affect. Pure.
 
-Any client can set the app label, so that label must not decide about a privileged service.
-`manager.gateway.deployer_write_checks` refuses a deployer's change if it affects one.
+Any client can set the app label, so it cannot protect a privileged service's routes.
+`manager.gateway.deployer_write_checks` refuses a deployer's change that affects such a service.
 """
 
 from collections.abc import Iterator, Sequence
@@ -18,7 +18,7 @@ from shoal.model.ingress.rules import Rule
 from shoal.model.objects import Service
 
 Conflict = tuple[Service, str]
-"""The affected service, and a description of the effect that its name completes."""
+"""The affected service, and the effect as a phrase that precedes the service's name."""
 
 
 def route_conflicts(
@@ -54,7 +54,7 @@ def _app(service: Service) -> str:
 
 
 def _overlaps(rule: Rule, app: str, others: Sequence[Routed]) -> Iterator[Conflict]:
-    """Yield domain overlaps: the routing table excludes only other apps' domains."""
+    """Yield the services that could lose requests to this routing rule."""
     for service, routes in others:
         same_app = _app(service) == app
         for host in routes.hosts:
@@ -71,7 +71,7 @@ def _has_any_host(rule: Rule) -> bool:
 
 
 def _shadowed_auth_services(new: Service, others: Sequence[Routed]) -> Iterator[Conflict]:
-    """Yield services whose `forwardauth` to NAME the new APP_NAME would capture."""
+    """Yield services whose `forwardauth` address would resolve to the new service."""
     for service, routes in others:
         for options in filter(None, routes.middlewares.values()):
             host = _hostname(options.get("forwardAuth", {}).get("address", ""))
@@ -121,7 +121,7 @@ def _changed_middlewares(
 
 
 def _resolved(definitions: Definitions, entry: Routed) -> list[object]:
-    """Return the middlewares and the backend of each router; None for a closed one."""
+    """Return each router's middlewares and backend; None for a broken router."""
     service, routes = entry
     found: list[object] = []
     for router in routes.routers:

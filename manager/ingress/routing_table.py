@@ -31,7 +31,7 @@ _BELOW_ALL_LABELS = -(10**15)
 
 
 class RoutingTable(msgspec.Struct, frozen=True, kw_only=True):
-    """The table; it changes with the tasks of the services in `used`."""
+    """Traefik's routes; they must be rebuilt when tasks of a service in `used` change."""
 
     routing: Routing
     routes: tuple[RouteStatus, ...] = ()
@@ -137,7 +137,7 @@ class _TableWriter:
     def _claim(
         self, requests: tuple[str, str, int], service: Service, router: Router, backend: str
     ) -> bool:
-        """Return whether the router is the first for these requests.
+        """Claim a scheme, rule and priority for a router; False if already claimed.
 
         Services of one app with the same router share its requests, as in a blue-green
         deployment.

@@ -29,7 +29,7 @@ _SECOND = 1_000_000_000
 
 
 def proxy_spec(spec: IngressSpec) -> ServiceSpec:
-    """Return the service's spec. Each agent adds the program, its flags and its file."""
+    """Return Traefik's service spec; agents add its binary, flags and config file."""
     constraints = [f"engine.labels.{CAPABLE_LABEL}==true"]
     if spec.node_label:
         constraints.append(_label_constraint(spec))

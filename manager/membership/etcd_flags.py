@@ -86,7 +86,7 @@ def etcd_argv(
 
 
 def snapshot_entries_of(argv: Sequence[str]) -> int:
-    """Return after how many entries an etcd with this command line takes a snapshot."""
+    """Return the `--snapshot-count` of an etcd command line."""
     found = [flag for flag in argv if flag.startswith(_SNAPSHOT_FLAG)]
     return int(found[0].removeprefix(_SNAPSHOT_FLAG)) if found else SNAPSHOT_ENTRIES
 

@@ -155,7 +155,7 @@ async def watch_for_removal(
     `healthy()` is false, this queries the other managers.
 
     Raises:
-        MemberRemoved: it has to delete its data and join again.
+        MemberRemoved: this host must delete its etcd data and join again.
     """
     while True:
         await asyncio.sleep(STANDING_SECONDS)

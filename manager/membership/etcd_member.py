@@ -239,8 +239,8 @@ def _peer(member: RaftMember, joiner: int, name: str) -> Peer:
 class EtcdMember:
     """The etcd member of this host.
 
-    `kv` is a client of its own socket, `<state>/etcd/...`. Each method can be repeated after a
-    failure or a restart of the manager.
+    `kv` is a client of this member's socket, `<state>/etcd/...`. Each method can be repeated
+    after a failure or a restart of the manager.
     """
 
     def __init__(
@@ -262,7 +262,7 @@ class EtcdMember:
 
     @property
     def url(self) -> str:
-        """The URL at which other members reach it."""
+        """The peer URL of this etcd member."""
         return self._url
 
     @property
@@ -283,7 +283,7 @@ class EtcdMember:
     async def start(self, min_etcd: Version = (), snapshot_entries: int = 0) -> Status:
         """Start this host's member; restart it for new flags, or to reach version `min_etcd`.
 
-        Without `snapshot_entries` it keeps its current value. Return when it responds, with or
+        `snapshot_entries` defaults to the current value. Returns when etcd responds, with or
         without a quorum. If it is still a learner (`is_learner`), call `finish_joining` next.
         """
         if not self.has_data:
@@ -295,7 +295,7 @@ class EtcdMember:
         return await self._wait_for_status(lambda _: True)
 
     async def snapshot_entries(self) -> int:
-        """Return after how many entries it takes a snapshot."""
+        """Return the running etcd's `--snapshot-count`."""
         return snapshot_entries_of((await self._host.status()).etcd_argv)
 
     async def recover(self) -> Status:
@@ -341,7 +341,7 @@ class EtcdMember:
             return await self._promote(member_api, status.member, notify)
 
     async def stop(self, *, purge_state: bool) -> None:
-        """Stop etcd; with `purge_state` also delete its data, after the others removed it."""
+        """Stop etcd; with `purge_state` (for a removed member), also delete its data."""
         await self._host.stop_etcd(purge_state=purge_state)
 
     async def _run(
@@ -362,7 +362,7 @@ class EtcdMember:
         await self._host.start_etcd(argv, _ENVIRONMENT, once)
 
     async def _initial(self) -> tuple[str, ...]:
-        """Return the flags of the first start; different ones would restart etcd."""
+        """Return etcd's current `--initial-cluster` flags, to avoid a restart."""
         prefixes = ("--initial-cluster-state=", "--initial-cluster=")
         argv = (await self._host.status()).etcd_argv
         kept = tuple(flag for flag in argv if flag.startswith(prefixes))

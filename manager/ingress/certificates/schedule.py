@@ -30,7 +30,7 @@ REFUSED_DELAYS = (120, 360, 1200, 3600, 3600, 3 * 3600, 6 * 3600)
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """The changes to write, names to sign with the cluster CA or order, and the next run."""
+    """Due certificate work: store changes, domains to sign or order, and when to run next."""
 
     changes: tuple[Change, ...]
     sign: tuple[str, ...]
@@ -39,7 +39,7 @@ class Plan(Struct, frozen=True, kw_only=True):
 
 
 def plan(inventory: Inventory, now: datetime) -> Plan:
-    """Return what is due. The names that have waited longest are ordered first."""
+    """Return the certificate work that is due; the most overdue orders come first."""
     to_order = {name for name in map(inventory.ordered_as, inventory.names) if name}
     due = {name: renewal_time(inventory, name, now) for name in to_order}
     orders = {
@@ -132,7 +132,7 @@ def _signatures(inventory: Inventory, now: datetime) -> Iterator[tuple[str, date
 def _clean_up(
     inventory: Inventory, due: set[str], now: datetime
 ) -> Iterator[tuple[Change, datetime]]:
-    """Yield cleanup changes with their times. Keeps what a redeployed app would need."""
+    """Yield cleanups of certificates and orders, each with the time when it is due."""
     in_use = inventory.in_use()
     needed = {cert.id for name in inventory.names for cert in inventory.covering(name)}
     for certificate in inventory.certificates:
