@@ -78,7 +78,7 @@ class JoiningBackend(Protocol):
     """The cluster operations that the join listener needs."""
 
     async def roots_pem(self) -> bytes:
-        """Return the current roots, including the one that join tokens name."""
+        """Return the cluster's root CA certificates, including the join tokens' root."""
         ...
 
     async def role_of(self, token: str) -> Role:
@@ -91,7 +91,7 @@ class JoiningBackend(Protocol):
         ...
 
     async def register(self, host: JoiningHost) -> NodeID:
-        """Create the node, or return the one that was created for the same key digest.
+        """Create the node, or return the existing node with the same key digest.
 
         A request may be retried after a lost response; that must not create a second node.
         """

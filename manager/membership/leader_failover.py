@@ -1,14 +1,13 @@
-"""A new leader's first step: finding the nodes lost with the old leader's host.
+"""Lets a new leader quickly detect nodes that failed together with a manager.
 
-Tasks are placed only on nodes that have a session with a manager. The sessions of a dead
-manager stay in the store until its lease expires: 3 s, or more if etcd lost its leader too. So
-a new leader probes each manager that holds sessions once. If one does not respond, its sessions
-are marked as doubted (`Node.doubted`), as is the session of its own node. The grace period of
-these nodes starts immediately rather than when the lease expires. Live nodes lose nothing:
-their agents open a new session immediately (a manager closes the doubted sessions that it
-holds), and hosts that respond get more time (`restart_grace`).
+Tasks are placed only on nodes that have a session with a manager. A dead manager's sessions
+stay in the store until its lease expires: 3 s, or more if etcd lost its leader too. So a new
+leader probes each manager once. If one does not respond, its sessions and its own node's
+session are marked as suspect (`Node.doubted`), which starts their grace period at once. Live
+nodes are unharmed: their agents reconnect immediately, and hosts that respond get more time
+(`restart_grace`).
 
-While the store was unavailable, no node could have a session, so that time is not counted.
+Time during which the store was unavailable does not count toward the grace period.
 """
 
 import asyncio
@@ -59,12 +58,12 @@ async def reset_grace(
 
 
 class LeaderFailover:
-    """Marks the sessions of unreachable managers as doubted.
+    """Marks the sessions of unreachable managers as suspect (`Node.doubted`).
 
     Args:
         me: this manager.
         is_reachable: whether the manager at an address responds.
-        seconds_in_store: for how long nodes could have had sessions with this manager.
+        seconds_in_store: how long this manager has been able to accept sessions.
         silence: how many seconds the previous leader has been unresponsive.
     """
 
@@ -88,7 +87,7 @@ class LeaderFailover:
         self._doubted: Mapping[NodeID, str] | None = None
 
     async def reconcile(self) -> float | None:
-        """Probe the managers once, then mark sessions as doubted until all are written."""
+        """Probe the managers once, then retry until suspect sessions are marked."""
         if self._doubted is None:
             unreachable = await self._unreachable_managers()
             self._doubted = {
@@ -103,7 +102,7 @@ class LeaderFailover:
         return RETRY_SECONDS
 
     async def _unreachable_managers(self) -> frozenset[NodeID]:
-        """Return the unresponsive managers that hold sessions or whose node has one."""
+        """Probe the managers that serve or have a session; return the unresponsive."""
         holders = {node.session.manager for node in self._memory.nodes() if node.session}
         asked = {
             node.id: node.manager.addr
@@ -116,7 +115,7 @@ class LeaderFailover:
         return frozenset(node for node, answered in answers.items() if not answered)
 
     def _groups(self, doubted: Mapping[NodeID, str], since: datetime) -> Iterable[Group]:
-        """Yield the remaining changes, for nodes that still have the doubted session."""
+        """Yield updates that mark the suspect sessions that are still unmarked."""
         now = self._clock.now()
         for node_id, session in doubted.items():
             node = self._memory.node(node_id)

@@ -44,7 +44,7 @@ _log = structlog.get_logger(__name__)
 
 
 def is_abandoned(member: Member, nodes: Iterable[Node]) -> bool:
-    """Whether a learner, which has no name until it starts, is of a demoted or removed node."""
+    """Whether an etcd member is a learner left by a demoted or removed node."""
     addresses = {urlsplit(url).hostname for url in member.peer_urls}
     roles = {
         node.spec.role
@@ -87,8 +87,8 @@ class ManagerList:
     async def remove(self, node: NodeID, *, is_leaving: bool = False) -> None:
         """Remove a manager from the etcd members, then from the list.
 
-        Refuses if that would lose the quorum. Unless it is leaving, its desired role is kept: a
-        user may have promoted it again meanwhile, in which case it rejoins.
+        Refuses if that would lose the quorum. Unless `is_leaving`, the node's desired role is
+        kept, so it rejoins if a user has promoted it again.
         """
         await self._barrier.wait()
         found = self._memory.node(node)
@@ -206,7 +206,7 @@ class MembersService(members_pb2_grpc.MembersServicer):
         return members_pb2.RemoveResponse()
 
     async def _refusal(self, request: members_pb2.AdmitRequest) -> str:
-        """Return why the caller could not open the store, or ""."""
+        """Return why a joining manager's version cannot read the store, or ""."""
         risen = self._memory.format
         if not request.version and risen == Format():
             return ""  # the first version can read any store whose format was never raised
@@ -217,8 +217,7 @@ class MembersService(members_pb2_grpc.MembersServicer):
     async def _caller(self, context: Any) -> NodeID:
         """Return the calling node, rejecting it unless the store lists it as a manager.
 
-        The barrier comes first: a node that has just joined through another manager may not be
-        in memory here yet.
+        Memory is synced first, since the node may have just joined through another manager.
         """
         await self._barrier.wait()
         node = NodeID(peer_of_call(context).node_id)

@@ -51,7 +51,7 @@ class OwnCertificates:
         self._clock = clock
 
     async def renew_if_needed(self) -> None:
-        """Replace expired certificates; etcd reads its files again for each connection."""
+        """Renew this manager's node and etcd certificates if expired or outdated."""
         me = self._memory.node(self._current.get().node_id)
         if me is None:
             raise NotFound("this node is not in the store it manages")

@@ -1,12 +1,11 @@
 """Extends the grace period of nodes whose agent is restarting. Runs on the leader.
 
-When a host's daemons are killed or upgraded, its agent's session ends, and a new one starts
-once they are back: after half a second, or 10 s on a heavily overloaded machine. The containers
-keep running. So before a node's grace period ends, its agent's port is probed. If the kernel
-accepts or refuses the connection, the host is up, and
+When a host's daemons are killed or upgraded, the agent's session ends for 0.5 to 10 s while its
+containers keep running. So before a node's grace period ends, its agent's port is probed. If
+the connection is accepted or refused, the host is up, and
 `manager.orchestration.orchestrator.node_health` waits longer, up to a limit. A host without
-power or network does not respond, and gets no extra time. Unresponsive hosts are probed twice,
-because a busy leader may miss a response.
+power or network gets no extra time. Unresponsive hosts are probed twice, because a busy leader
+may miss a response.
 """
 
 from collections.abc import Sequence

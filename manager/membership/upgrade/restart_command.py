@@ -76,7 +76,7 @@ async def _restart_in_turn(config: HostConfig) -> None:
 
 
 async def _votes_with_others(kv: KV) -> bool:
-    """Whether this member is one of several voters.
+    """Whether the local etcd member is one of several voting members.
 
     False if it is unresponsive: restarting it then cannot affect the quorum.
     """

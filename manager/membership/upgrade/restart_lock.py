@@ -24,7 +24,7 @@ from shoal.model.objects import Node, NodeReport
 _log = structlog.get_logger(__name__)
 
 PATIENCE_SECONDS = 180.0
-"""How long to wait for any single obstacle to clear."""
+"""How long to wait for each blocking condition, such as another manager's restart."""
 
 # The lease cannot be renewed while this host's own member restarts.
 _LEASE = LeaseSettings(ttl=120, renew_every=0.05, retry_every=0.01)
@@ -58,10 +58,10 @@ class RestartTurn:
 
     @asynccontextmanager
     async def taken(self) -> AsyncIterator[None]:
-        """Acquire the turn once no other manager is restarting and quorum would hold.
+        """Hold the restart lock, acquired once restarting would not break quorum.
 
         Raises:
-            Unavailable: on timeout, with the remaining obstacle.
+            Unavailable: timed out; the message says what still blocks the restart.
         """
         try:
             await self._wait(self._try_to_take)
@@ -123,7 +123,7 @@ class RestartTurn:
         return f"the cluster needs this manager while these are down: {', '.join(down)}"
 
     async def _renewed_lease(self) -> HeldLease:
-        """Reuse the lease between attempts: a write whose response was lost may hold it."""
+        """Return the lock's lease, reused in case an unconfirmed write holds it."""
         now = monotonic()
         if self._lease is not None and self._lease.until - now < _LEASE.ttl * 0.75:
             await self._lease.revoke()
@@ -155,7 +155,7 @@ class RestartTurn:
 
 @asynccontextmanager
 async def turn_for_etcd(kv: KV) -> AsyncIterator[None]:
-    """Hold the turn while this host's etcd member restarts and catches up."""
+    """Hold the restart lock while the local etcd member restarts and catches up."""
     turn = RestartTurn(kv, is_listening, lambda why: _log.info("etcd waits", reason=why))
     async with turn.taken():
         yield

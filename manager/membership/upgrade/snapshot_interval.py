@@ -19,7 +19,7 @@ block while its etcd restarts.
 
 
 class SnapshotInterval:
-    """Restarts this host's etcd member, in its turn, when the interval changes."""
+    """Restarts the local etcd member, under the restart lock, when the interval changes."""
 
     def __init__(self, memory: Memory, kv: KV, member: EtcdMember) -> None:
         self._memory = memory

@@ -30,7 +30,7 @@ _GOOGLE_CHAT_HOST = "chat.googleapis.com"
 
 
 def encode_message(spec: ChannelSpec, message: Message) -> tuple[dict[str, str], bytes]:
-    """Return the headers and body. A kind from a later version gets webhook JSON."""
+    """Encode an alert for a channel; unknown channel kinds get webhook JSON."""
     if spec.kind == ChannelKind.NTFY:
         return _for_ntfy(message)
     url = URL(spec.url, encoded=True)
@@ -97,7 +97,7 @@ def _for_google_chat(message: Message) -> Document:
 
 
 def _for_telegram(message: Message) -> Document:
-    """Without `parse_mode` the text has no markup."""
+    """Format for Telegram, as plain text: no `parse_mode`, so no markup."""
     return {
         "text": _without_mentions(_text(message, _CHAT_BYTES)),
         "link_preview_options": {"is_disabled": True},

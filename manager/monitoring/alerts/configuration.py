@@ -66,7 +66,7 @@ class Configuration:
         await self._write(decide)
 
     async def remove_channel(self, name: str) -> None:
-        """Remove a channel; with the last one, also the firing alerts, now untracked."""
+        """Remove a channel; removing the last one also deletes the firing alerts."""
 
         def decide() -> Iterable[Change]:
             yield Delete(self._channel(name))

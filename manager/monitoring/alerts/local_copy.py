@@ -1,4 +1,4 @@
-"""A local file with the state that a manager needs to send an alert about a lost quorum.
+"""Caches alert settings in a local file, so a manager can alert on a lost quorum.
 
 An etcd member that starts without a quorum serves no reads, not even of its own data.
 """
@@ -23,7 +23,7 @@ _log = structlog.get_logger(__name__)
 
 
 class LastKnown(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot of store objects; sealed fields stay sealed.
+    """A snapshot of the store objects that alerts need; encrypted fields stay encrypted.
 
     Attributes:
         stored: earlier quorum alerts, whose ids are already in use.
@@ -60,7 +60,7 @@ class LastKnown(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LocalCopy:
-    """The local copy, given its `content` and a blocking function that replaces the file."""
+    """The local alert state file; `write` is a blocking function that replaces it."""
 
     def __init__(self, content: bytes, write: Callable[[bytes], None]) -> None:
         self._write = write

@@ -37,7 +37,7 @@ Problems = Callable[[], Awaitable[Sequence[Problem]]]
 
 
 class _Notifier:
-    """Base of both controllers. They run a round every few seconds while a channel exists."""
+    """Base of the alert controllers, which run every few seconds while a channel exists."""
 
     def __init__(
         self,
@@ -74,7 +74,7 @@ class _Notifier:
                 del tracker.alerts[alert.id]
 
     async def _write(self, groups: Iterable[Group]) -> bool:
-        """Return whether everything was written; the next round retries the rest."""
+        """Commit the changes; return False if some must be retried next round."""
         if not (wanted := list(groups)):
             return True
         try:
@@ -159,7 +159,7 @@ class LeaderlessAlerts(_Notifier):
 
 
 class StartupAlerts:
-    """Reports a lost quorum from the local copy; `LeaderlessAlerts` later reports its end."""
+    """Alerts on a lost quorum during startup; `LeaderlessAlerts` later resolves it."""
 
     def __init__(
         self,

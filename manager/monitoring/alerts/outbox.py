@@ -28,7 +28,7 @@ _TURN_SECONDS = 5.0
 class Outbox:
     """One manager's outgoing alerts.
 
-    Channels are keyed by sealed spec, so an edited one counts as new.
+    Channels are keyed by their encrypted spec, so an edited channel counts as new.
 
     Attributes:
         errors: the error of each channel's last message; empty if it was delivered.

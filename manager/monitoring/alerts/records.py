@@ -15,7 +15,7 @@ KEPT_RESOLVED = 100
 
 
 def saving(view: View, alerts: Iterable[Alert]) -> Iterator[Group]:
-    """Yield a group for each new or changed alert, with its timeline entries."""
+    """Yield store changes for new or changed alerts, with activity log entries."""
     for alert in alerts:
         stored = view.keyed(Alert, alert.name)
         records = [] if stored else [_entry(alert, "fire", alert.created_at)]
@@ -32,7 +32,7 @@ def tidying(
 ) -> Iterator[Group]:
     """Yield changes that delete old alerts and silences, and store channel errors.
 
-    `errors` is keyed by the channel's sealed spec.
+    `errors` is keyed by the channel's encrypted spec.
     """
     over = [
         alert for alert in view.all_keyed(Alert) if alert.resolved_at and alert.id not in in_use
