@@ -1,4 +1,4 @@
-"""Finds when crash loops began. The store keeps few tasks, but the timeline has every crash."""
+"""Finds when crash loops began, from the timeline: the store keeps too few old tasks."""
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
@@ -23,7 +23,7 @@ class CrashLoops:
     """Reads the timeline once per crash loop.
 
     Attributes:
-        starts: the first crash of each service that keeps crashing.
+        starts: the time of the first crash, for each service in a crash loop.
     """
 
     def __init__(self, log: StoredLog) -> None:
@@ -59,7 +59,7 @@ def _last_rollout(service: Service) -> datetime:
 
 
 def _loop_start(known: datetime, crashes: Iterable[datetime]) -> datetime:
-    """Walk back from a known crash until there is a long gap between crashes."""
+    """Return a crash loop's first crash, going back from `known` until a long gap."""
     for crash in sorted(crashes, reverse=True):
         if known - crash > _LONGEST_GAP:
             break

@@ -26,7 +26,7 @@ _LONG_SILENCE_SECONDS = 15.0
 class HostUsages:
     """The latest usage report of each node. Older agents report none.
 
-    `long_silent` nodes have failed every attempt for longer than an agent restart takes.
+    `long_silent` holds nodes that have not responded for longer than an agent restart takes.
     """
 
     def __init__(self, view: View, agents: AgentConnector) -> None:
@@ -42,7 +42,7 @@ class HostUsages:
         return [node.id for node in self._view.nodes() if not is_down(node)]
 
     def _hosts_to_read(self) -> list[NodeID]:
-        """Return the nodes that are up, and reset the silence of those now down."""
+        """Return the nodes to poll, and stop tracking down nodes as unresponsive."""
         hosts = self._hosts()
         for node in self._silent_since.keys() - hosts:
             self._end_silence(node)

@@ -29,7 +29,7 @@ from shoal.model.ingress.certificates import CertificateStatus
 _MANY_SUSPECTS = 50
 _QUORUM_SECONDS = 1.5
 _USAGE_SECONDS, _INGRESS_USAGE_SECONDS = 30.0, 10.0
-"""Minimum intervals between node queries by `current`; routes fail faster than disks fill."""
+"""Minimum seconds between node polls; shorter with the ingress on, as routes fail fast."""
 _INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
 
 
@@ -95,7 +95,7 @@ class ProblemWatch:
         self.knows_quorum.set()
 
     def _last_known(self, now: datetime) -> datetime:
-        """Estimate when the quorum was lost: after the last known change."""
+        """Estimate when the quorum was lost, from the time of the last known change."""
         times = [stored.updated_at for stored in (*self._view.nodes(), *self._view.services())]
         times += [task.status.timestamp for task in self._view.tasks()]
         times += [self._confirmed_at] if self._confirmed_at else []
@@ -136,7 +136,7 @@ class ProblemWatch:
     def _with_ailing(self) -> list[Standing]:
         """Add services with failing health checks to the suspects.
 
-        The store only shows such a failure once its retries are used up.
+        The store shows a failing health check only after all its retries have failed.
         """
         found = {standing.service.id: standing for standing in self._suspects}
         for usage in self.hosts.usages.values():

@@ -20,7 +20,7 @@ from shoal.model.errors import Unavailable
 async def startup_problems(
     config: HostConfig, identity: CurrentIdentity, store: KV, clock: Clock, last_known: Memory
 ) -> Sequence[Problem]:
-    """Return the quorum problems, with the managers that do not answer; none with a quorum."""
+    """Return the lost-quorum problem, naming unresponsive managers; none with a quorum."""
     try:
         await ReadBarrier(store, lambda _: asyncio.sleep(0)).wait()
     except Unavailable:

@@ -17,7 +17,7 @@ _REASON_FIELDS = ("description", "message", "error")
 _TEAMS_FAILURE = re.compile(r"delivery failed|returned HTTP error", re.IGNORECASE)
 
 REPORT_ERRORS_IN_BODY = (ChannelKind.TEAMS, ChannelKind.SLACK, ChannelKind.TELEGRAM)
-"""These may return status 200 for a failed delivery."""
+"""Channel kinds that may return status 200 for a failed delivery."""
 
 
 def failure_of(spec: ChannelSpec, status: int, body: bytes) -> str:
@@ -45,7 +45,7 @@ def _reason(document: dict[str, Any]) -> str:
 
 
 def _masked(text: str, spec: ChannelSpec) -> str:
-    """Hide the password and each part of the URL's path and query: viewers see the error."""
+    """Mask the channel's password and URL parts in an error, which viewers can read."""
     url = URL(spec.url, encoded=True)
     parts = [*url.raw_parts, *re.findall(r"=([^&]*)", url.raw_query_string)]
     parts += [piece for part in parts for piece in re.split(r"[:@]", unquote(part))]

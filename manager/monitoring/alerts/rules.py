@@ -31,10 +31,10 @@ def settings_of(view: View) -> AlertSettings:
 
 
 class Tracker:
-    """Turns problems into alerts. A problem must appear or disappear for the whole delay.
+    """Fires an alert once a problem has lasted for the delay, and resolves it likewise.
 
     Attributes:
-        alerts: by their ids in the store.
+        alerts: the alerts, by their ids in the store.
         problems: the most recently observed problems, by cause.
     """
 
@@ -76,7 +76,7 @@ class Tracker:
                 self.alerts[old.id] = replace(new, deliveries=old.deliveries)
 
     def due(self, view: View, channel: AlertChannel, now: datetime) -> list[Alert]:
-        """Return the alerts to send to a channel: most severe first, failed ones last."""
+        """Return the alerts due for a channel: fewest failures first, then most severe."""
         if channel.kind == ChannelKind.HEARTBEAT:
             return []
         return sorted(
@@ -154,7 +154,8 @@ def _outline(alert: Alert) -> object:
 def is_silenced(view: View, alert: Alert, now: datetime) -> bool:
     """Whether a silence matches the alert.
 
-    A service's silence covers neither its node's alert nor one shared with other services.
+    Silencing a service does not silence its node's alerts, or alerts shared with other
+    services.
     """
     silent = {silence.match for silence in view.all_keyed(AlertSilence) if now < silence.until}
     services = () if alert.kind in _OF_HOSTS else alert.services

@@ -27,13 +27,13 @@ ADD_HOST = Action(
 _RECENT_SECONDS = 3600
 _MIB, _CENTI_CPU = 1 << 20, 10**7
 _LEAST_MIB = 6
-"""Specs with less memory are refused."""
+"""The smallest memory reservation that a spec accepts, in MiB."""
 
 
 def advice(
     view: View, standings: Sequence[Standing], cause: Cause, task: Task | None
 ) -> tuple[Action, ...]:
-    """Return actions for services with one cause, shown by `task` of the first service."""
+    """Suggest fixes for services with one cause; `task` is an example from the first."""
     make, first = (
         ServiceActions([standing.service.spec.name for standing in standings]),
         standings[0],
@@ -194,7 +194,7 @@ def _smaller_reservation(
 
 
 def _share(wanted: int, free: Sequence[int], tasks: int) -> int:
-    """Halve an amount until `tasks` tasks fit into the nodes' free resources."""
+    """Halve a reservation until `tasks` tasks fit into the nodes' free resources."""
     while wanted and sum(max(amount, 0) // wanted for amount in free) < tasks:
         wanted //= 2
     return wanted

@@ -34,7 +34,7 @@ _UNREADABLE = re.compile(
     r"no such file|not found|not exist|missing|can.?(no)?t ", re.IGNORECASE
 )
 _LAST_WORDS = 5
-"""Earlier log lines are more likely about the program's clients than about its exit."""
+"""Only this many final log lines are searched; earlier ones rarely explain the exit."""
 _EXIT_CODES = {
     126: "That usually means that its command is not executable",
     127: "That usually means that a command was not found",
@@ -46,7 +46,8 @@ _EXIT_CODES = {
 class Cause(Struct, frozen=True):
     """A diagnosed cause.
 
-    `summary` ends the title; `subject` is the affected image, registry, port or secret.
+    `summary` is the last part of the problem's title; `subject` is the affected image,
+    registry, port or secret.
     """
 
     kind: ProblemKind
@@ -56,7 +57,7 @@ class Cause(Struct, frozen=True):
 
 
 def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
-    """Return the cause of a task's consecutive `failures`, or None if it is only slow."""
+    """Return why a task fails (`failures` times in a row), or None if it is only slow."""
     error = task.status.err
     if error.endswith("unhealthy container") or (output.is_failing and not task.ended):
         reason = sentences(f"The health check {output.health or 'has failed too often'}")

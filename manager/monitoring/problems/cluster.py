@@ -22,7 +22,7 @@ from shoal.model.store_usage import DATA_LIMIT, store_warning
 
 
 def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
-    """Yield quorum problems; the risk from a lost manager is part of that node's problem."""
+    """Yield a problem if the quorum is lost, or at risk with exactly two managers."""
     quorum = quorum_of(view)
     if not facts.quorum:
         yield _lost_quorum(view, facts)
@@ -144,7 +144,7 @@ def certificate_problems(facts: Facts) -> Iterator[Problem]:
 
 
 def _ends_soon(status: CertificateStatus, facts: Facts) -> bool:
-    """Whether it expires soon. One that renews automatically has no message."""
+    """Whether a certificate expires soon and will not be renewed automatically."""
     if status.source is Source.CLUSTER or status.not_after is None:
         return False
     return bool(status.message) and status.not_after - facts.now < WARN_BEFORE

@@ -17,8 +17,9 @@ class TaskOutput(Struct, frozen=True, kw_only=True):
 
     Attributes:
         health: the failure of its last health check; empty if none.
-        is_failing: that failure counts, because the start period is over.
-        is_passing: its last check passed, possibly an early probe before the first regular one.
+        is_failing: the health check failed after the start period, so the failure counts.
+        is_passing: the last health check passed; it may be an early probe before the first
+            regular check.
     """
 
     logs: tuple[str, ...] = ()
@@ -29,9 +30,9 @@ class TaskOutput(Struct, frozen=True, kw_only=True):
 
 
 class Facts(Struct, frozen=True, kw_only=True):
-    """Observed cluster state. Without a `quorum`, `now` is the last time there was one.
+    """Observed cluster state. If `quorum` is false, `now` is when the quorum was lost.
 
-    `silent` nodes do not respond.
+    `silent` holds the nodes that do not respond.
 
     `eager` is for interactive users: it includes problems that are too recent for an alert.
     """

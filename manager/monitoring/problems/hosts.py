@@ -34,7 +34,7 @@ def bring_back(node: Node) -> Action:
 
 
 def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Problem:
-    """Return the problem for a lost node and the service troubles it caused."""
+    """Return the problem for a lost node, including the services that it affects."""
     name = name_of(node)
     risk = quorum.sentence if node.manager is not None else ""
     state, cause = (
@@ -87,7 +87,7 @@ def disk_fullness(usage: HostUsage) -> float:
 
 
 def filling_disk(node: Node, usage: HostUsage, troubles: Sequence[Trouble]) -> Problem:
-    """Return the problem for a filling disk and the service troubles it caused."""
+    """Return the problem for a nearly full disk, including the services it affects."""
     name, fullness = name_of(node), disk_fullness(usage)
     left = f"{size(usage.free_disk_bytes)} of {size(usage.disk_bytes)}"
     if fullness > _used(usage.free_disk_bytes, usage.disk_bytes):

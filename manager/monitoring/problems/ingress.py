@@ -34,8 +34,8 @@ _PROGRAM_ERROR = "The program returns this status itself; check its logs"
 def missing_ingress(view: View) -> Iterator[Problem]:
     """Yield a problem if services have domains, but the ingress is off.
 
-    `traefik.*` labels count only if the ingress was on before, and no service has taken its
-    ports: they may be for a Traefik of the user's own.
+    `traefik.*` labels count only if the ingress was on before and no service has taken ports 80
+    and 443; otherwise they may be for the user's own Traefik.
     """
     if proxy_service(view) is not None:
         return
@@ -100,7 +100,7 @@ def _last_change(view: View, service: Service) -> datetime:
 
 
 def _addresses(service: Service, route: FailingRoute) -> list[str]:
-    """Return the URLs of a router, or its rule; nothing if the service no longer has it."""
+    """Return the URLs (or rule) of a failing route; none if the route was removed."""
     return [
         address
         for router in routes_of(service.spec).routers

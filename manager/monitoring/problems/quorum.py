@@ -11,7 +11,7 @@ from shoal.model.states import NodeState
 
 
 class Quorum(Struct, frozen=True):
-    """The members of the store."""
+    """The number of managers, and how many of them are reachable."""
 
     managers: int
     reachable: int

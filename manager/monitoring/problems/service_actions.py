@@ -1,4 +1,4 @@
-"""The actions that change services, each as a request and as a command."""
+"""Suggested fixes for services, each as an API request and as a CLI command."""
 
 from collections.abc import Sequence
 from shlex import quote
@@ -41,7 +41,7 @@ class ServiceActions:
         )
 
     def resume(self, label: str) -> Action:
-        """Return an empty update, which clears the status of the last one."""
+        """Return an action that runs an empty update, clearing the last update's status."""
         return Action(
             label=label, command=self._update(), request=self._request(SERVICE_RESUME)
         )

@@ -1,7 +1,7 @@
 """A service's current state, and the task that shows what is wrong with it.
 
-A `Standing` is computed from every task but not from the clock, so callers cache it until the
-service, its tasks or the nodes change.
+A `Standing` depends on the tasks but not on the time, so callers cache it until the service,
+its tasks or the nodes change.
 """
 
 from collections.abc import Container, Iterator, Sequence
@@ -17,14 +17,14 @@ from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState, UpdateState
 
 SETTLING = timedelta(seconds=2)
-"""A wait this long is normal, for example for the previous task's port."""
+"""Tasks may wait this long without it being a problem, e.g. for a predecessor's port."""
 _LEAST_CALM, _MOST_CALM = timedelta(seconds=30), timedelta(minutes=30)
 
 
 class Failure(Struct, frozen=True, kw_only=True):
     """The latest of `count` consecutive task failures in one slot.
 
-    `over_at` is None while nothing runs there.
+    `over_at` is when the crash loop counts as over; None while no task runs in the slot.
     """
 
     task: Task
@@ -34,11 +34,11 @@ class Failure(Struct, frozen=True, kw_only=True):
 
 
 class Standing(Struct, frozen=True, kw_only=True):
-    """A service and its tasks.
+    """A summary of a service's health, computed from its tasks.
 
     Attributes:
         serving: the number of running tasks, of any spec version.
-        failures: most significant first.
+        failures: the failing slots; crash loops first, then the most recent.
         blocked: the oldest task that reports why it cannot proceed.
         slowest: the task that has been starting longest; tasks waiting their turn rank last.
         undone: the task that caused a rollback.
@@ -60,7 +60,7 @@ class Standing(Struct, frozen=True, kw_only=True):
 
     @property
     def is_calm(self) -> bool:
-        """Whether the service has no problem, regardless of the time."""
+        """Whether the service is ready, with no rollout, rollback or recorded failures."""
         is_updated = not self.is_rolling_out and not was_rolled_back(self.service)
         return self.tasks.is_ready and is_updated and not self.failures
 
@@ -118,7 +118,7 @@ def standing_of(view: View, service: Service) -> Standing:
 def was_rolled_back(service: Service) -> bool:
     """Whether the last update was rolled back automatically.
 
-    A manual rollback leaves a previous spec.
+    Only a manual rollback leaves `previous_spec` set.
     """
     states = (UpdateState.ROLLBACK_STARTED, UpdateState.ROLLBACK_COMPLETED)
     return update_state(service) in states and service.previous_spec is None

@@ -1,4 +1,4 @@
-"""Diagnoses each service's trouble and turns it into a problem."""
+"""Diagnoses what is wrong with each service, and reports it as a `Problem`."""
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
@@ -24,7 +24,7 @@ _NO_OUTPUT = TaskOutput()
 
 
 class Trouble(Struct, frozen=True):
-    """A service's problem and the task showing it; `is_early` if it may be a normal start."""
+    """One service's diagnosis and an example task; `is_early`: may just be a slow start."""
 
     standing: Standing
     cause: Cause
@@ -43,7 +43,7 @@ class Trouble(Struct, frozen=True):
 
     @property
     def serving(self) -> int:
-        """Serving tasks, excluding those between two crashes, to avoid flapping."""
+        """The number of serving tasks, without crash-looping ones, so it does not flap."""
         standing = self.standing
         looping = (
             failure
@@ -95,7 +95,7 @@ class Trouble(Struct, frozen=True):
 
 
 def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
-    """Return a service's trouble, or None if it is healthy or converging."""
+    """Diagnose a service; None if it is healthy or converging normally."""
     service, task, now = standing.service, standing.witness(facts.now), facts.now
     failure, status = standing.failure(now), service.update_status
     output = facts.outputs.get(task.id, _NO_OUTPUT) if task else _NO_OUTPUT
@@ -131,7 +131,7 @@ def worst(*severities: Severity) -> Severity:
 
 
 def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Problem:
-    """Return the problem of services whose troubles have one `problem_id`."""
+    """Combine the diagnoses of services with the same `problem_id` into one problem."""
     first, names = troubles[0], tuple(trouble.name for trouble in troubles)
     task, cause = first.task, first.cause
     effect = first.effect if len(troubles) == 1 else f"{listed(names)} cannot start tasks"

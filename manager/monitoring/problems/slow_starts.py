@@ -60,7 +60,7 @@ def slowness(standing: Standing, task: Task, facts: Facts) -> Cause | None:
 
 
 def _has_short_wait(standing: Standing, task: Task) -> bool:
-    """Whether the task only waits out a short stop grace period, as is normal in a rollout."""
+    """Whether the task is just waiting for its predecessor's short stop grace period."""
     if task.status.state is not TaskState.READY and not task.status.err:
         return False
     container = (

@@ -16,7 +16,7 @@ from shoal.model.states import NodeState
 
 
 def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
-    """Yield problems for the fewest nodes that explain all broken paths."""
+    """Yield problems for the fewest nodes that explain all connectivity failures."""
     if not facts.quorum:
         return
     nodes = {n.id: n for n in view.nodes() if n.state is NodeState.READY and not is_lost(n)}
@@ -41,10 +41,10 @@ def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
 
 
 def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> dict[NodeID, set[NodeID]]:
-    """Return each node's peers without a VXLAN path.
+    """Map each node to the peers that it cannot reach over VXLAN.
 
-    Both ends must report it, unless one does not respond: a single report may date from when
-    the other node was down.
+    Both nodes must report the failure, unless one does not respond: a single report may date
+    from when the other node was down.
     """
     reports = {
         node: {NodeID(peer) for peer in usage.unreachable_nodes}

@@ -1,4 +1,4 @@
-"""Volume problems and advice. Actions are commands only, because they affect data."""
+"""Volume problems and fixes. Fixes affect data, so they are CLI commands, not buttons."""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ _SHOWN_FOR = timedelta(days=7)
 
 
 def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
-    """Yield options for a task waiting for its volumes; the first keeps the data."""
+    """Yield fixes for a task that waits for its volumes, data-preserving ones first."""
     if task is not None and task.status.err.startswith("waits for host path"):
         spec = current_spec(view, task)
         for pin in pins_of(view, spec)[:1]:
@@ -40,7 +40,7 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
 
 
 def left_behind(view: View, facts: Facts) -> Iterator[Problem]:
-    """Yield a warning for each service that has lost its anonymous volumes on a host."""
+    """Warn about services that moved and left their anonymous volumes on another node."""
     groups = defaultdict[tuple[str, str], list[OutdatedCopy]](list)
     for copy in view.all_keyed(OutdatedCopy):
         is_recent = facts.now - copy.created_at < _SHOWN_FOR

@@ -19,7 +19,7 @@ def sentences(*parts: str) -> str:
 
 
 def capitalized(text: str) -> str:
-    """Unlike `str.capitalize`, leave the other letters alone."""
+    """Uppercase the first letter; unlike `str.capitalize`, keep the rest unchanged."""
     return text[:1].upper() + text[1:]
 
 
