@@ -73,7 +73,7 @@ def ingress_service_range(pool: str) -> str:
 
 
 class AddressAllocator:
-    """Assigns IP addresses within one decision, tracking those not yet in the view."""
+    """Allocates IP addresses for one decision, remembering its uncommitted allocations."""
 
     def __init__(self, view: View) -> None:
         self._view = view

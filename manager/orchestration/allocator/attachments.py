@@ -1,8 +1,8 @@
 """Assigns IP addresses to standalone containers on a cluster network. Pure.
 
-Keyed by the task that represents the container. It gets the requested addresses, or an error,
-and free ones for the other IP families. Then it is ASSIGNED: its node is known from the start,
-so the scheduler is not involved.
+Each such container is represented by a task. It gets the IP addresses it requested (or an
+error), and free ones for other IP families. Its node is already known, so it skips the
+scheduler and becomes ASSIGNED.
 """
 
 from datetime import datetime

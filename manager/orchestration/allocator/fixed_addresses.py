@@ -30,7 +30,7 @@ def reserved_addresses(view: View, network: Network) -> dict[int, str]:
 
 
 def holders_of(view: View, network: Network, address: str) -> Iterator[Task | Service]:
-    """Yield the tasks that hold an address, and the service whose virtual IP it is."""
+    """Yield the tasks and services (by virtual IP) that use an IP address."""
     number = address_to_int(address)
     if number not in view.network_use(network.id).taken:
         return

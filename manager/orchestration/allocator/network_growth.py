@@ -15,7 +15,7 @@ def ipv4_capacity(network: Network) -> int:
 
 
 def prefix_lengths(addresses: int, default: int) -> range:
-    """Return the prefix lengths to try, from one that fits to the default.
+    """Return the prefix lengths to try, from big enough for `addresses` to `default`.
 
     >>> list(prefix_lengths(2000, 24)), list(prefix_lengths(0, 24))
     ([21, 22, 23, 24], [24])

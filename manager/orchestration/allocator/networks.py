@@ -1,8 +1,8 @@
 """Cluster networks: assigns each its VXLAN identifier (VNI) and subnets. Pure.
 
-Nothing else assigns them. A network whose requested values are unavailable waits, and its tasks
-report why. A network keeps its subnets as long as it exists; a deploy may request a larger or
-an additional one (`NetworkDemand`).
+A network whose requested VNI or subnet is taken waits, and its tasks report why. A network
+keeps its subnets for life; a deploy may request a larger or an additional one
+(`NetworkDemand`).
 """
 
 from collections.abc import Iterable
@@ -61,7 +61,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 def _extend(
     view: View, network: Network, cluster: Cluster, demand: NetworkDemand, now: datetime
 ) -> Decision:
-    """Add a subnet. If none is free, tasks without an address report the error."""
+    """Add a subnet to a network that needs more IP addresses, if one is free."""
     if demand.extends and demand.addresses > ipv4_capacity(network):
         pool = _choose_subnet(view, network, cluster, 4)
         if not isinstance(pool, str):
@@ -129,7 +129,7 @@ def _vni(view: View, network: Network) -> int | str:
 
 
 def _requested_subnets(network: Network) -> Iterable[tuple[int, IPAMConfig]]:
-    """Yield each IP family of the network with the user's settings; there can be several."""
+    """Yield (IP version, IPAM config) for each subnet that the network needs."""
     for family in (4, 6) if network.spec.enable_ipv6 else (4,):
         requested = [
             config
@@ -173,7 +173,7 @@ def _pool_of(config: IPAMConfig) -> NetworkPool:
 def _choose_subnet(
     view: View, network: Network, cluster: Cluster, family: int
 ) -> NetworkPool | str:
-    """Return a free subnet. The first one is used last, since Swarm gives it to `ingress`."""
+    """Pick a free subnet, avoiding the pool's first, which Swarm uses for `ingress`."""
     spans = taken_by_others(view, network.id, cluster)
     spans += [span_of(network_of(pool.subnet)) for pool in network.pools]
     demand = view.keyed(NetworkDemand, network.id)
@@ -203,7 +203,7 @@ def _choose_subnet(
 
 
 def _gateway(config: IPAMConfig) -> str:
-    """Return the first address of the subnet that the user did not reserve."""
+    """Return the default gateway: the subnet's first unreserved IP address."""
     subnet = network_of(config.subnet)
     number = int(subnet.network_address) + 1
     while int_to_address(number, subnet.version) in config.auxiliary_addresses.values():

@@ -35,9 +35,9 @@ from shoal.model.subnet_conflicts import find_avoiding_routes
 LARGE_PREFIX, SMALL_PREFIX = 22, 24
 """Prefix lengths of a node's subnet: in a large pool, and in a small one."""
 SUBNET_COUNT_BITS = 8
-"""Subnets are larger than usual only if 2**SUBNET_COUNT_BITS of them fit in the pool."""
+"""Nodes get subnets larger than /24 only if 2**SUBNET_COUNT_BITS of them fit in the pool."""
 MANY_NODES = 5000
-"""If fewer large subnets than this fit in the pool, its second half gets small ones."""
+"""If the pool has fewer large subnets than this, its second half is split into small ones."""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

@@ -19,7 +19,7 @@ from shoal.model.subnet_conflicts import find_avoiding_routes
 Span = tuple[int, int]
 
 NODE_POOLS = ("10.64.0.0/11", "10.32.0.0/11", "10.96.0.0/11", "10.192.0.0/11")
-"""Pools for the subnets of a new cluster's nodes; the first that is free is used (ADR 14)."""
+"""Candidate pools for node subnets; a new cluster uses the first free one (ADR 14)."""
 _ATTEMPTS = 64
 
 
@@ -93,7 +93,7 @@ def subnets_of(network: Network) -> Iterable[str]:
 
 
 def held_by_networks(networks: Iterable[Network]) -> Iterator[tuple[str, str]]:
-    """Yield each subnet with its owner, for messages; for `ingress`, only the service range."""
+    """Yield (subnet, owner description) for the subnets that networks use."""
     for network in networks:
         owner = f"network {network.name}"
         if network.pending_delete:
@@ -103,7 +103,7 @@ def held_by_networks(networks: Iterable[Network]) -> Iterator[tuple[str, str]]:
 
 
 def held_by_nodes(nodes: Iterable[Node]) -> Iterator[tuple[str, str]]:
-    """Yield the nodes' subnets, each with its owner for messages."""
+    """Yield (subnet, owner description) for each node's subnet."""
     for node in nodes:
         if node.subnet:
             yield node.subnet, f"the containers of host {node.hostname or node.id}"

@@ -1,4 +1,4 @@
-"""Published ports of services in ingress mode. Pure; nothing else assigns them.
+"""Allocates the published ports of services in ingress mode. Pure.
 
 User-defined ports are used as they are. Others get the lowest free port from 30000 to 32767 and
 keep it across updates. Guard keys in the store prevent duplicates (`manager.store.keys`). Ports
@@ -59,7 +59,7 @@ def why_unallocated(view: View, service: Service) -> str | None:
 
 
 def _allocate(view: View, service: Service) -> tuple[PortConfig, ...] | str:
-    """Return all ports, or an error message for the one that is unavailable."""
+    """Return the service's allocated ports, or an error if one is unavailable."""
     taken = _taken(view, service)
     wanted = endpoint_of(service.spec).ports
     for port in wanted:

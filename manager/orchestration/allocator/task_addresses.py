@@ -110,10 +110,10 @@ def allocate_addresses(
 
 
 def _why_in_use(view: View, network: Network, address: str, task: Task) -> str | None:
-    """Return an error if another holder blocks a task's fixed address.
+    """Return an error message if a task's fixed IP address is still in use.
 
-    A task may share it with the task it replaces, so that its image can be pulled early, and
-    with a task on a node that is down. The dispatcher sends only one of them to the nodes.
+    A task may share the address with the task it replaces, so its image can be pulled early, or
+    with a task on a down node. The dispatcher sends only one such task to the nodes.
     """
     awaited = task.replaces if task.desired_state is TaskState.READY else None
     for holder in holders_of(view, network, address):

@@ -27,7 +27,7 @@ from shoal.model.objects import Network, NetworkPool, Service, VirtualIP
 
 DNSRR = "dnsrr"
 Pools = tuple[NetworkPool, ...]
-"""The subnets of one family of a network."""
+"""A network's subnets of one IP family."""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

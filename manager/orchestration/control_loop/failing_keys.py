@@ -25,7 +25,7 @@ MESSAGE_PREFIX = "internal error in "
 
 
 class ErrorField(msgspec.Struct, frozen=True):
-    """The object field that shows a decider's error, for one row of the decider table.
+    """Where a decider's error is shown to users, such as a node's status message.
 
     Attributes:
         set_error: (view, key, message, now) -> the changes that write the message. An empty
@@ -43,7 +43,7 @@ class _Failing(msgspec.Struct):
 
 
 class FailingKeys:
-    """The currently failing keys, by row of the decider table."""
+    """Tracks the keys whose decider keeps raising errors, and their retry times."""
 
     def __init__(self) -> None:
         self._failing: dict[tuple[int, str], _Failing] = {}

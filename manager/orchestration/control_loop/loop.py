@@ -1,11 +1,10 @@
 """The control loop: waits for changes, runs the deciders and commits their decisions.
 
-A pass calls the rows of the table in order, each for its dirty keys. All deciders work on one
-draft, so a later one sees the changes of an earlier one, and one commit writes everything. Work
-beyond the limit of a pass is left to the next. A pass starts once memory has reached the
-revision of the last commit. After a write conflict the draft is dropped and the conflicting
-keys stay dirty. Delays are a decision's `wake_at`, never a sleep in a decider, so a new leader
-loses nothing: it starts with every key dirty.
+Each pass runs the deciders in table order, each on its dirty keys. They share one draft, so
+later deciders see earlier changes, and one commit writes everything. Work over the limit waits
+for the next pass, which starts once memory includes the last commit. A write conflict drops the
+draft and leaves the conflicting keys dirty. Deciders never sleep; they return `wake_at`. A new
+leader starts with every key dirty, so nothing is lost.
 
 If a decider raises for a key, or its decision cannot be written, only that key fails
 (`failing_keys`): the error is logged, shown in the object if it has an error field, and the key
@@ -53,7 +52,7 @@ RETRY_SECONDS = 0.2
 _MANY_TASKS = 1000
 """A decision on this many tasks takes 20 ms, so it runs in a thread."""
 MAX_GROUPS = 250
-"""The most groups in one pass. Every manager applies them without yielding."""
+"""Maximum change groups per pass, since managers apply them without yielding."""
 BUSY_PASSES, BUSY_SECONDS, REST_SECONDS = 8, 0.25, 0.02
 """After this many passes within this time, the loop sleeps after each pass. A stream of changes
 is then batched into fewer passes and commits, which is much cheaper; a single change never
@@ -62,10 +61,10 @@ waits.
 
 
 class Row(msgspec.Struct, frozen=True):
-    """One decider and the keys it is called with.
+    """A row of the control loop's table: a decider, and the rules that trigger it.
 
     Attributes:
-        all_keys: every key, for a new leader.
+        all_keys: lists every key, so that a new leader can reconcile them all.
         error_field: where users see that the decider fails.
     """
 
@@ -144,7 +143,7 @@ class ControlLoop:
         self._woken.set()
 
     def _wake_rows(self, event: Event, view: View, *, first: int) -> None:
-        """Mark the keys that an event wakes. If a rule raises, mark all its row's keys."""
+        """Mark the keys affected by an event as dirty; on error, all keys of the row."""
         kind = type(event.object)
         if kind not in self._rules:
             self._rules[kind] = rules_for(kind, [row.keys_to_wake for row in self._table])
@@ -238,7 +237,7 @@ class ControlLoop:
             self._dirty[position][key] = None
 
     async def _decide(self) -> tuple[list[Group], list[tuple[int, str]], list[tuple[int, str]]]:
-        """Return the groups, the (row, key) of each, and every (row, key) decided on."""
+        """Run the deciders; return (changes, each change's origin, all visited keys)."""
         draft, pace = Draft(self._memory), Pace()
         now = self._clock.now()
         groups: list[Group] = []

@@ -11,7 +11,7 @@ from shoal.model.sidecars import NamespaceOwners
 
 
 def affected_services(event: Event, view: View) -> Sequence[str]:
-    """Return the services that share namespaces with one whose spec or task has changed."""
+    """Return the services that share namespaces with the changed service or task."""
     if not isinstance(event.object, Service | Task):
         return ()
     changed = event.object
@@ -32,7 +32,7 @@ def _progress(stored: object) -> object:
 
 
 def tasks_with_records(view: View) -> Iterable[str]:
-    """The ids of the tasks that have a `NamespaceOwners`."""
+    """Return the IDs of the tasks that have a `NamespaceOwners` record."""
     return [record.id.partition("/")[2] for record in view.all_keyed(NamespaceOwners)]
 
 

@@ -1,4 +1,4 @@
-"""The rows of the control loop: which events wake which decider, and with which keys.
+"""The control loop's table: which store events trigger which decider, for which keys.
 
 Functions with the arguments (event, view) return the keys that an event wakes; those with only
 (view) return all keys of a row.
@@ -104,7 +104,7 @@ def _services_of_tasks(view: View) -> Iterable[str]:
 
 
 def _services_with_remains(view: View) -> Iterable[str]:
-    """Like `_services_of_tasks`, plus deleted services that still have specs."""
+    """All services, including deleted ones that still have tasks or stored specs."""
     return (
         *_services_of_tasks(view),
         *(version.service_id for version in view.service_versions()),
@@ -163,7 +163,7 @@ def task_changed(event: Event) -> bool:
 
 @on_change_of(Service, Task)
 def _service_or_tasks(event: Event, view: View) -> Iterable[str]:
-    """Wake a service when it or a task changes, and those sharing its namespaces."""
+    """Wake the changed service or task's service, and any sharing its namespaces."""
     linked = sidecar_rules.affected_services(event, view)
     if isinstance(event.object, Task):
         return (*_service_of(event.object), *linked) if task_changed(event) else linked
@@ -177,7 +177,7 @@ def _service_of(task: Task) -> Iterable[str]:
 
 @on_change_of(Service, Task, Node)
 def _tasks_or_their_node(event: Event, view: View) -> Iterable[str]:
-    """As `_service_or_tasks`, and the services that have tasks on a changed node."""
+    """Wake a service when it, one of its tasks or one of their nodes changes."""
     if isinstance(event.object, Node):
         if not node_changed(event):
             return ()
@@ -187,7 +187,7 @@ def _tasks_or_their_node(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Service, Task, Node)
 def _tasks_or_any_node(event: Event, view: View) -> Iterable[str]:
-    """As `_service_or_tasks`; all services if a node changed."""
+    """Wake a service when it or a task changes, and all services on node changes."""
     if isinstance(event.object, Node):
         return _services(view) if node_changed(event) else ()
     return _service_or_tasks(event, view)
@@ -292,7 +292,7 @@ def _network_ids(view: View) -> Iterable[str]:
 
 @on_change_of(Network)
 def _networks(event: Event, view: View) -> Iterable[str]:
-    """Wake the network or, if it was deleted, those that are waiting for a subnet."""
+    """Wake a changed network; after a deletion, wake networks awaiting a subnet."""
     if event.after is not None:
         return (event.object.id,)
     return [network.id for network in view.networks() if not network.allocated]
@@ -454,7 +454,7 @@ def _file_owners(view: View) -> Iterable[str]:
 
 @on_change_of(Service, AppVersion, ComposeFiles)
 def _file_owner(event: Event, view: View) -> Iterable[str]:
-    """Wake all owners of Compose files if one may have been deleted."""
+    """Recheck all stored Compose files when a service or app version is deleted."""
     is_gone = event.after is None and isinstance(event.before, Service | AppVersion)
     return _file_owners(view) if is_gone or isinstance(event.after, ComposeFiles) else ()
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from datetime import datetime
 
 Key = tuple[int, str]
-"""The position of a row in the table, and the row's key."""
+"""A decider's position in the table, and the key to run it with."""
 
 _MAX_OUTDATED = 100
 

@@ -1,4 +1,4 @@
-"""Wake rules and initial keys of the rows that keep records about volumes."""
+"""Wake rules and key lists for the deciders that maintain volume records."""
 
 from collections.abc import Iterable
 
@@ -21,7 +21,7 @@ _ALL = ("",)
 
 
 def anonymous_volume_owners(view: View) -> Iterable[str]:
-    """The services of apps, and deleted services that still have a record."""
+    """Return the IDs of app services, and of deleted ones with a volume record."""
     recorded = (record.id.partition("/")[2] for record in view.all_keyed(AnonymousVolumes))
     return (
         *(service.id for service in view.services() if app_of(service.spec.labels)),
@@ -31,7 +31,7 @@ def anonymous_volume_owners(view: View) -> Iterable[str]:
 
 @on_change_of(Service, Task, NodeVolumeDetails, AppVersion)
 def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
-    """The services of apps whose spec, tasks or reported volumes have changed."""
+    """Wake an app's service when its spec, tasks or reported volumes change."""
     match event.object:
         case Task() as task:
             return (task.service_id,) if app_of(task.service_spec.labels) else ()
@@ -46,7 +46,7 @@ def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(OutdatedCopy, VolumeClaim, NodeVolumes, Service, Node)
 def outdated_copies(event: Event, view: View) -> Iterable[str]:
-    """Wake if there are records. Services and nodes count only when removed."""
+    """Wake the decider for outdated volume copies, if any are recorded."""
     is_relevant = event.after is None or not isinstance(event.object, Service | Node)
     return _ALL if is_relevant and view.all_keyed(OutdatedCopy) else ()
 
@@ -64,7 +64,7 @@ def placed_apps(view: View) -> Iterable[str]:
 
 @on_change_of(Service, Task, AppVersion)
 def app_placements(event: Event, view: View) -> Iterable[str]:
-    """The app of a service or task that has changed, or of a deleted version."""
+    """Wake an app when its service or task changes, or a version is deleted."""
     match event.object:
         case Task(service_spec=spec) | Service(spec=spec):
             app = app_of(spec.labels)

@@ -1,4 +1,4 @@
-"""Wake rules: map an event on certain kinds of objects to the keys of a row."""
+"""Wake rules: map a store event to the keys that a decider must reconcile."""
 
 from collections.abc import Callable, Iterable, Sequence
 
@@ -13,7 +13,7 @@ FindKeys = Callable[[Event, View], Iterable[str]]
 
 
 class WakeRule(msgspec.Struct, frozen=True):
-    """Finds the keys that an event wakes. Events of other kinds of objects wake none."""
+    """Maps events on objects of the given `kinds` to the keys to reconcile."""
 
     kinds: tuple[type[Object], ...]
     find_keys: FindKeys
@@ -28,7 +28,7 @@ def on_change_of(*kinds: type[Object]) -> Callable[[FindKeys], WakeRule]:
 
 
 def rules_for(kind: type[Object], rules: Sequence[WakeRule]) -> dict[FindKeys, list[int]]:
-    """Return the distinct rules for a kind, each with the positions of its rows."""
+    """Map each wake rule for an object type to the table rows that use it."""
     found: dict[FindKeys, list[int]] = {}
     for position, rule in enumerate(rules):
         if issubclass(kind, rule.kinds):

@@ -1,9 +1,9 @@
 """The constraint enforcer: stops tasks whose node no longer meets their needs. Pure.
 
-Called when a node's labels, role, description or availability changed. It checks placement
-constraints and resource reservations, and only stops tasks; the service's mode creates the new
-ones. Nodes that are paused, drained or down are left alone. A task that is up to date except
-for constraints is checked against its service's current constraints, any other against its own.
+Called when a node's labels, role, description or availability change. It checks placement
+constraints and resource reservations, and only stops tasks; other deciders replace them.
+Paused, drained and down nodes are skipped. Up-to-date tasks are checked against their service's
+current constraints, outdated tasks against their own.
 """
 
 from collections.abc import Iterable

@@ -1,10 +1,9 @@
 """Cron jobs: start the runs of a job service that has the label `shoal.job.schedule`.
 
-Pure. Keyed by service; called when the service or one of its tasks changes, after `job_modes`,
-which creates the tasks of the run that is started here. Runs never overlap: the next one starts
-at the first scheduled time after the last one ended. If runs were missed while there was no
-leader, one catch-up run starts. The time of the next run is the message of the service's update
-status, with a state that keeps clients from waiting for it.
+Pure. Runs when a service or its tasks change, after `job_modes`, which creates each run's
+tasks. Runs never overlap: the next starts at the first scheduled time after the last one ended.
+Runs missed without a leader cause one catch-up run. The next run time is shown in the service's
+update status, marked completed so that clients do not wait.
 """
 
 import re
