@@ -1,4 +1,4 @@
-"""Global services: one task on each node that fits. Pure.
+"""Orchestrates global services: one task on each eligible node. Pure.
 
 Called when the service, its tasks or a node changes. A paused node keeps its task but gets no
 new one; a drained node, or one that no longer matches the constraints, loses its task. The task
@@ -30,7 +30,7 @@ from shoal.model.states import Availability, NodeState
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Give each node that fits a task of one global service, and replace tasks that ended."""
+    """Ensure that each eligible node has a task of a global service."""
     service = view.service(ServiceID(key))
     if service is None or mode_of(service.spec) is not Mode.GLOBAL:
         return NOTHING
@@ -85,7 +85,7 @@ def _for_node(
 def _are_waived(make: TaskMaker, node: Node, tasks: Sequence[Task]) -> bool:
     """Whether the tasks may stay despite unmet constraints.
 
-    An outdated task may not, because the updater skips nodes that do not match.
+    An outdated task may not stay, because the updater skips nodes that do not match.
     """
     wanted, outdated = (
         [task for task in tasks if task.wanted],
@@ -105,7 +105,7 @@ def accepts_new_tasks(node: Node) -> bool:
 
 
 def stop_wanted(make: TaskMaker, tasks: Sequence[Task], reason: str) -> list[Group]:
-    """Stop all tasks of a node's slot that are still wanted."""
+    """Stop all of these tasks whose desired state is still to run."""
     changes: tuple[Change, ...] = tuple(
         make.stop(task, reason) for task in tasks if task.wanted
     )

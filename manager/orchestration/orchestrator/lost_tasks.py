@@ -1,4 +1,4 @@
-"""Keeps a replica on a node that is down until its successor runs. Pure.
+"""Keeps a task on a down node assigned until its replacement runs. Pure.
 
 The node may only be unreachable. If it returns first, its task keeps running and the successor
 is stopped (`start_first_pairs`). A successor with local volumes takes over earlier, as soon as
@@ -39,7 +39,7 @@ def lost_task_to_keep(make: TaskMaker, tasks: Sequence[Task]) -> Task | None:
 
 
 def has_successor(make: TaskMaker, lost: Task, others: Sequence[Task]) -> bool:
-    """Whether another task of the slot is wanted; one of a cancelled update does not count."""
+    """Whether the lost task has a replacement, ignoring those of cancelled updates."""
     return any(
         task.wanted and (make.is_outdated(lost) or not make.is_outdated(task))
         for task in others
@@ -62,10 +62,10 @@ def create_successor(
 
 
 def awaits_report_until(make: TaskMaker, tasks: Sequence[Task]) -> datetime | None:
-    """Return how long to keep both a task whose node just returned and its successor.
+    """Return until when a returned node's task and its replacement are both kept.
 
-    After a reboot the old task only appears to be running, and the successor may be almost
-    healthy.
+    After a reboot the old task only appears to be running until its agent reports, and the
+    replacement may be almost healthy.
     """
     living = [task for task in tasks if task.wanted and not task.ended]
     if (
@@ -83,7 +83,7 @@ def awaits_report_until(make: TaskMaker, tasks: Sequence[Task]) -> datetime | No
 
 
 def next_report_deadline(make: TaskMaker, slots: Iterable[Sequence[Task]]) -> datetime | None:
-    """Return the earliest time at which these slots must be reconciled again."""
+    """Return the earliest time at which a slot stops waiting for an agent's report."""
     return min(
         filter(None, (awaits_report_until(make, tasks) for tasks in slots)), default=None
     )

@@ -47,7 +47,7 @@ class TaskMaker(msgspec.Struct, frozen=True):
 
         Args:
             slot_key: the slot.
-            replaces: the task that the new one replaces and waits for, until that has stopped.
+            replaces: the old task; the new one starts only after it has stopped.
             start_first: do not wait: the old task is stopped once the new one runs.
             delay: how long to wait at least before the new task starts.
             reason: why the task is created.
@@ -96,7 +96,7 @@ class TaskMaker(msgspec.Struct, frozen=True):
         return found[-1] if found else None
 
     def task_to_wait_for(self, task: Task) -> Task:
-        """Return the task that a successor waits for: `task`, or the one it still awaits."""
+        """Return `task`, or the older task that it is itself still waiting for."""
         if task.desired_state is not TaskState.READY or task.replaces is None:
             return task
         before = self.view.task(task.replaces)

@@ -1,9 +1,9 @@
 """Node health: a node is ready with a session, and down after too long without one. Pure.
 
 Called when a node changes. The dispatcher deletes the session key of a silent node, which
-starts the grace period here. A node that never had a session stays UNKNOWN. A doubted session
-does not count, even though its key exists until a dead manager's lease expires: the agent of a
-live host opens a new one immediately. A host that responds while its daemons do not
+starts the grace period here. A node that never had a session stays UNKNOWN. A session marked as
+doubted (its manager seems dead) does not count, although its key lasts until the lease expires:
+a live agent opens a new one immediately. A host that responds while its daemons do not
 (`manager.membership.restart_grace` probes it) gets more time; a node that left gets none. If
 most nodes go silent together, the leader's own network is the likelier cause, so they get
 `MASS_SILENCE_LIMIT` instead of the grace period.
@@ -22,7 +22,7 @@ from shoal.model.objects import Node
 from shoal.model.states import NodeState
 
 RECONNECT_MARGIN = timedelta(seconds=1.5)
-"""The grace period is two heartbeats (when an agent leaves a silent manager) plus this.
+"""Added to two heartbeats (an agent's timeout for its manager) to get the grace period.
 
 That is 3.5 s with the default heartbeat of 1 s, longer than a daemon restart (one or two
 seconds on a busy machine). A lost host is noticed after two heartbeats, or after 3 s when its
@@ -40,17 +40,18 @@ is longer. Its containers keep running while its daemons restart, are upgraded, 
 noticed that their manager is gone.
 """
 MASS_SILENCE_LIMIT = timedelta(seconds=60)
-"""How long nodes may be without a session while more than half of them are, and at least two.
-Otherwise a leader that is cut off would move all tasks to its own node."""
+"""The grace period while most nodes (at least two) have lost their sessions. Without it, a
+partitioned leader would move all tasks to its own node.
+"""
 MASS_SILENCE_MESSAGE = (
     "most nodes lost their sessions at once, so the managers may be cut off; "
     f"its tasks are replaced after {MASS_SILENCE_LIMIT.seconds} s"
 )
 RECONNECT_SPREAD = timedelta(seconds=15)
-"""How long after the first agents the last ones may reconnect, since all of them back off."""
+"""How far apart agents may reconnect after an outage, because of their backoff."""
 LATE_RETURN = timedelta(seconds=0.5)
-"""A network that recovers this close to the end of the grace period has missed the last probe
-of `manager.membership.restart_grace`.
+"""A node that reconnects this close to the end of the grace period still counts as silent: it
+missed the last probe of `manager.membership.restart_grace`.
 """
 SAME_PROBE = timedelta(seconds=0.1)
 """Hosts whose sessions ended this close together are probed at the same time."""
@@ -145,7 +146,7 @@ def _are_most_nodes_silent(view: View, lost_at: datetime, now: datetime) -> bool
 
 
 def _has_answered_first_probe(node: Node, lost_at: datetime, due: datetime) -> bool:
-    """Whether its host answered the probe that a node lost at `lost_at` missed."""
+    """Whether a node that went silent around `lost_at` answered a probe by `due`."""
     if node.lost_since is None or node.lost_since > lost_at + SAME_PROBE:
         return False
     return node.lost_since < last_heard(node) <= due

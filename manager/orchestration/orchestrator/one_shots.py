@@ -18,7 +18,7 @@ from shoal.model.states import TaskState
 from shoal.model.validate.service import check_service
 
 LONGEST_DEPLOY = timedelta(hours=1)
-"""A version whose client disconnected stays unfinished, so its deploy needs a time limit."""
+"""How long an unfinished app version counts as deploying; its client may have gone."""
 
 
 def conversion(view: View, service: Service, now: datetime) -> Decision | None:

@@ -114,7 +114,7 @@ def _must_leave_node(view: View, task: Task) -> bool:
 def _finish_replacement(
     make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]
 ) -> list[Group]:
-    """Stop ended tasks next to a live one. If that one is outdated, retry its replacement."""
+    """Stop a slot's ended tasks; if its live task is outdated, retry the update."""
     dead = [task for task in tasks if task.wanted and task.ended]
     if not dead:
         return []
@@ -134,7 +134,7 @@ def _finish_replacement(
 def _move_to_other_node(
     make: TaskMaker, slot_key: SlotKey, leaving: Sequence[Task], dead: Sequence[Task]
 ) -> list[Group]:
-    """Replace tasks on another node at once, ignoring the restart policy: none has exited."""
+    """Move tasks to another node at once, regardless of the restart policy."""
     newest = max(leaving, key=creation_order)
     why = why_it_must_leave(make.view, newest) or ""
     changes: list[Change] = [
@@ -239,7 +239,7 @@ def _is_on_drained_node(view: View, task: Task) -> bool:
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Start the service's held tasks that are due, and schedule the next wake-up."""
+    """Start tasks waiting in READY once they are due; schedule the next check."""
     del ids
     service = ServiceID(key)
     groups: list[Group] = []
@@ -258,7 +258,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
-    """Return the earliest start time of a held task, given the current state."""
+    """Return when a task waiting in READY may start."""
     earliest = _end_of_delay(task, now)
     before = view.task(task.replaces) if task.replaces is not None else None
     if before is None or not stopping(before) or unreachable(view, before):

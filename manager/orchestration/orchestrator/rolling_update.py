@@ -45,8 +45,8 @@ from shoal.model.states import FailureAction, TaskState, UpdateState
 TasksBySlot = dict[SlotKey, list[Task]]
 _IN_PROGRESS = frozenset({UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED})
 CHECK_INTERVAL = timedelta(seconds=30)
-"""The polling interval for an overdue task that awaits its health check: if its start fails, no
-event triggers the decider.
+"""How often to check an overdue task that awaits its health check, since no event reports a
+failed start.
 """
 
 
@@ -87,7 +87,7 @@ def _still_watched_slots(
 ) -> tuple[UpdatedSlot, ...]:
     """Return the previous update's slots whose tasks are up to date, to keep monitoring.
 
-    A task that had missed its deadline gets a new one.
+    A task that had missed its deadline gets a new deadline.
     """
     if progress is None:
         return ()
@@ -145,7 +145,7 @@ def _outdated_slots(view: View, service: Service, tasks_by_slot: TasksBySlot) ->
 
 
 def _must_stop_old_task_first(outdated_tasks: OutdatedTasks, wanted: Sequence[Task]) -> bool:
-    """Whether the new task was created start-first, but the old one now has to stop first."""
+    """Whether a slot's outdated task is still running beside its replacement."""
     runs = [task for task in wanted if task.status.state is TaskState.RUNNING]
     return bool(runs) and all(
         outdated_tasks.includes(t) and why_it_must_leave(outdated_tasks.view, t) is None
@@ -160,7 +160,7 @@ def _has_finished_this_version(service: Service, tasks: Sequence[Task]) -> bool:
 
 
 class _Updatable:
-    """Whether a global service's task on a node is updated now: only if it accepts tasks."""
+    """Tells whether a global service's task on a node may be updated now."""
 
     def __init__(self, view: View, service: Service) -> None:
         self._view = view
@@ -192,7 +192,7 @@ class _Step:
         self._now = make.now
 
     def take(self, stored: Service | None) -> Decision:
-        """Return the service's change first, then that of each slot to update."""
+        """Return this step's changes: the service's first, then each slot's."""
         watched, failed = self._watch()
         culprit = next((task for task in failed if task not in self._progress.failed), None)
         self._progress = msgspec.structs.replace(self._progress, slots=watched, failed=failed)
@@ -262,7 +262,7 @@ class _Step:
         )
 
     def _check_slot(self, slot: UpdatedSlot, task: Task) -> tuple[datetime | None, bool]:
-        """Return when the slot settled (None if it has not), and whether its task failed."""
+        """Return when a new task started or failed (else None), and whether it failed."""
         settled = slot.settled_at
         if ended_by_itself(task):
             early = settled is None or self._now < settled + self._rule.monitor

@@ -25,7 +25,7 @@ from shoal.model.states import TaskState, UpdateOrder
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Delete the record of a task that no longer exists."""
+    """Delete a sidecar task's namespace record once the task is deleted."""
     del now, ids
     record = view.keyed(NamespaceOwners, key)
     if record is None or view.task(TaskID(key)) is not None:
@@ -34,7 +34,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def why_it_follows_owner(view: View, task: Task) -> str | None:
-    """Return why a sidecar's task has to be replaced because of its owner, if so.
+    """Return why a sidecar task must be replaced to follow its owner, or None.
 
     A start-first sidecar is replaced immediately. Other sidecars keep running until the owner's
     new task can be joined, and jobs until the owner's task stops.
@@ -68,7 +68,7 @@ def would_share_ports(view: View, service: ServiceID, slot: int, node: str) -> b
 def is_kept_for_sidecars(view: View, owner: Task) -> bool:
     """Whether a replaced owner keeps running until its sidecars' successors run.
 
-    A successor that has failed or cannot be scheduled is not waited for.
+    The owner does not wait for a replacement sidecar that failed or cannot be scheduled.
     """
     name = owner.service_spec.name
     for service in network_sidecars(view, name):

@@ -141,7 +141,7 @@ def may_restart(task: Task, history: Sequence[Task]) -> bool:
 
 
 def last_task(tasks: Sequence[Task]) -> Task | None:
-    """Return the task whose end decides whether the slot is finished.
+    """Return the task whose exit decides whether the slot needs a restart.
 
     That is the newest task not marked for removal, or the task it was meant to replace if that
     one ended later.
@@ -201,7 +201,7 @@ class OutdatedTasks(msgspec.Struct):
 
 
 def compare_specs(old: ServiceSpec, new: ServiceSpec) -> tuple[bool, bool]:
-    """Return whether two specs' tasks are equal: fully, and apart from constraints."""
+    """Return whether two specs give equal tasks: (exactly, ignoring constraints)."""
     if endpoint_of(old) != endpoint_of(new):
         return False, False
     if run_options(old.labels) != run_options(new.labels):

@@ -87,7 +87,7 @@ def _next_task(make: TaskMaker, living: Sequence[Task], running: Task | None) ->
 
 
 def _may_join(make: TaskMaker, task: Task, running: Task) -> bool:
-    """Whether the task may continue alongside the running one.
+    """Whether a replacement task may be kept alongside the slot's running task.
 
     A successor that is still pending when the old task's node returns could be placed on that
     node and use the same volumes. A stop-first update replaces the old task later instead.

@@ -60,7 +60,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def _is_deletable(view: View, task: Task) -> bool:
-    """Whether an unwanted task can be deleted: it was never assigned, or removed."""
+    """Whether a stopped task was never assigned, or is removed and has ended."""
     if task.wanted:
         return False
     if task.status.state < TaskState.ASSIGNED:
@@ -72,8 +72,9 @@ def _is_deletable(view: View, task: Task) -> bool:
 def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Task]:
     """Return the slot's oldest ended tasks beyond the limit.
 
-    The last task of a finished slot is kept, or the slot would look as if it never had a task.
-    So is a successor that failed beside an active task, or it would be retried immediately.
+    A finished slot keeps its last task, or the slot would look new and be filled again. A
+    replacement that failed beside an active task is kept too, or it would be retried
+    immediately.
     """
     if limit < 0:
         return ()

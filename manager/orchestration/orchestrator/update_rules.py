@@ -30,8 +30,8 @@ def rule_of(service: Service) -> UpdateRule:
 def starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
     """Whether the order is start-first and the new task can start while the old one runs.
 
-    In a global service both would need the same fixed host-mode port. A task that adopts
-    anonymous volumes would share files, and a sidecar of the same owner task would share ports.
+    Not if both tasks would need the same host-mode port (global services), share anonymous
+    volumes, or share ports in one owner's network namespace (sidecars).
     """
     if rule_of(service).order is not UpdateOrder.START_FIRST or adopted_volumes(view, service):
         return False

@@ -56,7 +56,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 def replacing(
     view: View, service: Service, node: Node, names: Mapping[str, str], now: datetime
 ) -> Iterator[Change]:
-    """Yield the changes that assign these volumes and mark the old ones outdated."""
+    """Yield changes that record new anonymous volumes and mark the old as outdated."""
     record, hostname = view.keyed(AnonymousVolumes, service.id), node.hostname or node.id
     if record is None:
         identity = AnonymousVolumes.id_for(service.id)
@@ -107,7 +107,7 @@ def _follow_task(
 def _release_if_replaced(
     view: View, service: Service, record: AnonymousVolumes, now: datetime
 ) -> Iterator[Change]:
-    """With several replicas, release the volumes once no task uses them."""
+    """Drop the record of a scaled-up service once no task uses its volumes."""
     started = filter(has_started, _living_tasks(view, service))
     reports = [found for task in started if (found := _reported(view, task))]
     used = {name for _, names in reports for name in names.values()}
