@@ -26,9 +26,9 @@ def stored(view: View) -> dict[str, ClusterPlugin]:
 
 
 def sources(view: View) -> dict[str, Node]:
-    """Return the source manager of each labelled plugin.
+    """Map each plugin in a `shoal.plugins` label to the manager it is copied from.
 
-    Never a worker: a compromised one could run its code on all nodes.
+    Workers are never sources: a compromised one could run its code on all nodes.
     """
     candidates, known = defaultdict[str, list[Node]](list), stored(view)
     for node in view.nodes():
@@ -41,7 +41,7 @@ def sources(view: View) -> dict[str, Node]:
 
 
 def _rank(plugin: ClusterPlugin | None, node: Node) -> tuple[bool, bool, NodeID]:
-    """Rank sources: a down one is replaced, but never by an outdated one."""
+    """Sort key for source managers: up and current first, then the existing source."""
     is_source = plugin is not None and plugin.source == node.id
     is_current = plugin is None or reported(node, REVISION).get(plugin.name) == plugin.revision
     is_fit = node.state is not NodeState.DOWN and (is_source or is_current)
@@ -49,7 +49,7 @@ def _rank(plugin: ClusterPlugin | None, node: Node) -> tuple[bool, bool, NodeID]
 
 
 def changed_at_source(view: View) -> dict[str, NodeID]:
-    """Return the plugins enabled at their source whose stored copy is outdated."""
+    """Map plugins that changed on their source manager to that manager's node."""
     known = {name: (plugin.source, plugin.revision) for name, plugin in stored(view).items()}
     return {
         name: node.id
@@ -61,7 +61,7 @@ def changed_at_source(view: View) -> dict[str, NodeID]:
 
 
 def withdrawn(view: View) -> list[ClusterPlugin]:
-    """Return the plugins whose label was removed. The loss of a manager withdraws none."""
+    """Return stored plugins whose source manager exists but dropped the label."""
     named = sources(view)
     return [
         plugin

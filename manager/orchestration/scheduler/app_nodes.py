@@ -1,8 +1,8 @@
 """Narrows a task's candidate nodes using its app's `AppPlacement`. Pure.
 
-A pinned path decides first, then the task's volumes, then its group, then the nodes that have
-its other paths. A task leaves its group's node if that is down, drained or ruled out, unless it
-shares data with another member.
+Priority: pinned host paths, the task's volumes, its group of co-located services, then its
+other host paths. A task leaves its group's node if that is down, drained or excluded, unless it
+shares data with another service in the group.
 """
 
 from collections import defaultdict
@@ -39,14 +39,14 @@ Refused = Callable[[NodeID], str]
 
 
 class Choice(NamedTuple):
-    """The candidate nodes for one task. If `wait` is set, it is the reason there are none."""
+    """The candidate nodes for one task; `wait`, if set, says why there are none."""
 
     wait: str = ""
     only: frozenset[NodeID] | None = None
     lacking: Mapping[NodeID, str] = {}
 
     def filter(self, demand: Demand, node: Node, load: Load) -> str | None:
-        """A `Filter` of the scheduler."""
+        """Scheduler filter: return why this choice excludes a node, or None."""
         del demand, load
         if (path := self.lacking.get(node.id)) is not None:
             return f"host path {path} was missing or empty at the last deploy"
@@ -71,7 +71,7 @@ class AppNodes:
         return any(rule.nodes or rule.lacking for rule in rules) or bool(self._group(task))
 
     def choose(self, task: Task, refused: Refused, volumes: frozenset[NodeID] | None) -> Choice:
-        """Choose candidate nodes.
+        """Return the nodes that the app's placement allows for a task.
 
         `volumes` are the nodes with the task's volumes, or None if it has none yet.
         """
@@ -113,7 +113,7 @@ class AppNodes:
         return Choice(only=only, lacking=lacking)
 
     def _group(self, task: Task) -> NodeGroup | None:
-        """Return the task's group. Sidecars have none: they follow their owner."""
+        """Return the task's co-location group; None for sidecars and spread services."""
         record = placement_of(self._view, task.service_spec)
         group = record.group_of(task.service_spec.name) if record is not None else None
         if group is None or owner_names(task.service_spec):

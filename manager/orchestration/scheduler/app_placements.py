@@ -1,4 +1,4 @@
-"""Keeps an `AppPlacement` up to date when services move. Pure. Keyed by app."""
+"""Updates each app's `AppPlacement` when its services move to other nodes. Pure."""
 
 from datetime import datetime
 
@@ -21,11 +21,11 @@ from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.local_volumes import local_volumes
 
 KEPT_REMOVED_APPS = 100
-"""The maximum number of removed apps that keep their pins."""
+"""Maximum number of removed apps whose host path pins are remembered."""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Move pins and groups to follow their tasks. For a removed app, keep only pins."""
+    """Update an app's path pins and service groups to where its tasks now run."""
     del ids
     record = view.keyed(AppPlacement, key)
     if record is None or record.is_removed:
@@ -61,7 +61,7 @@ def _removal(view: View, record: AppPlacement, now: datetime) -> tuple[Change, .
 
 
 def _followed_pin(view: View, name: str, rule: PathRule) -> PathRule:
-    """Move an inactive pin, or that of a rejoined host, to where a task has started."""
+    """Re-pin a path to its newest task's node if the old pin no longer applies."""
     service = view.service_named(name)
     if service is None or rule.use is not PathUse.PINNED:
         return rule
@@ -84,7 +84,7 @@ def _followed_pin(view: View, name: str, rule: PathRule) -> PathRule:
 
 
 def _followed_group(view: View, record: AppPlacement, group: NodeGroup) -> NodeGroup:
-    """Move a group to follow its data. Without data, it moves only if its node is unusable."""
+    """Update a group's node if its data has moved or its node is unusable."""
     services = filter(None, map(view.service_named, group.services))
     specs = [service.spec for service in services]
     with_data = [spec.name for spec in specs if local_volumes(spec) or pins_of(view, spec)]

@@ -146,7 +146,7 @@ def _architecture(platform: Platform) -> str:
 
 
 def plugins(demand: Demand, node: Node, load: Load) -> str | None:
-    """The node has the task's plugins, of any kind: it may learn the kind only on use."""
+    """The node has the task's volume and log plugins, matched by name only."""
     del load
     for name in demand.plugins:
         if name not in reported(node, VOLUME, LOG):

@@ -1,4 +1,4 @@
-"""Records which volumes are host mounts for as long as a service mounts them. Pure.
+"""Remembers which volumes mount host paths, while any service uses them. Pure.
 
 Such a volume makes its service privileged. The service must remain privileged when the volume's
 node goes down or is removed, or when the volume is deleted.
@@ -24,7 +24,7 @@ def known_host_mounts(view: View) -> set[str]:
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Keep a record of exactly those host mounts that a service mounts."""
+    """Add records for host mount volumes in use, and delete the unused records."""
     del key, ids
     known = known_host_mounts(view)
     services = view.services() if known else ()

@@ -1,8 +1,7 @@
 """The resources, ports and tasks of nodes during one scheduling pass. Pure.
 
-A node's values are the totals that the view keeps plus what this pass has assigned to it.
-Nothing is copied for a node that gets no task, so that a pass over thousands of nodes stays
-fast.
+A node's usage is the cluster state's totals plus this pass's assignments. Nothing is copied for
+nodes that get no task, so a pass over thousands of nodes stays fast.
 """
 
 from typing import TypeVar

@@ -36,10 +36,9 @@ def outdated_copies(view: View) -> dict[_Copy, OutdatedCopy]:
 
 
 def left_behind(claim: VolumeClaim, moved_to: str, now: datetime) -> list[OutdatedCopy]:
-    """Return the outdated copy record, if any, for a claim that leaves its node.
+    """Return records that mark a volume's old copy as outdated after a move.
 
-    A volume named after its node has no other copy. A host that rejoins under the same name has
-    the same disk.
+    There are none for a per-node volume name, or if the same host rejoined with its disk.
     """
     if is_named_by_node(claim.volume) or moved_to == claim.hostname:
         return []
@@ -57,7 +56,7 @@ def left_behind(claim: VolumeClaim, moved_to: str, now: datetime) -> list[Outdat
 
 
 def recording(view: View, copies: Iterable[OutdatedCopy]) -> Iterator[Change]:
-    """Yield one write per copy. If several slots share it, the lowest is recorded."""
+    """Yield store changes that record outdated copies, one per node and volume."""
     by_id = {copy.id: copy for copy in sorted(copies, key=lambda copy: -copy.slot)}
     for copy in by_id.values():
         before = view.keyed(OutdatedCopy, copy_name(copy.node_id, copy.volume))
@@ -68,7 +67,7 @@ def recording(view: View, copies: Iterable[OutdatedCopy]) -> Iterator[Change]:
 
 
 def records_of(view: View, node: NodeID, volumes: Iterable[str]) -> list[OutdatedCopy]:
-    """Return the records of these volumes on a node."""
+    """Return the outdated copy records for `volumes` on a node."""
     names = set(volumes)
     return [
         copy
@@ -78,7 +77,7 @@ def records_of(view: View, node: NodeID, volumes: Iterable[str]) -> list[Outdate
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Complete the records of slots that started elsewhere, and delete obsolete ones."""
+    """Record where each outdated copy's service moved; delete obsolete records."""
     del key, now, ids
     records = view.all_keyed(OutdatedCopy)
     in_use = _in_use(view) if records else set()
@@ -107,7 +106,7 @@ def _is_used(view: View, copy: OutdatedCopy, in_use: set[_Copy]) -> bool:
 
 
 def _in_use(view: View) -> set[_Copy]:
-    """Return the copies that another slot, another service or a global service still uses."""
+    """Return the (node, volume) pairs that some service still uses."""
     found = {
         (claim.node_id, claim.volume)
         for claim in view.all_keyed(VolumeClaim)

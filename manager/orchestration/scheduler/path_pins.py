@@ -1,4 +1,4 @@
-"""Looks up the stored rules for a service's host paths, and explains a pin. Pure."""
+"""Looks up the host paths that pin a service to a node, and explains the pin. Pure."""
 
 from collections.abc import Sequence
 from shlex import join
@@ -18,14 +18,14 @@ from shoal.model.volumes.local_volumes import local_volumes
 
 
 def placement_of(view: View, spec: ServiceSpec) -> AppPlacement | None:
-    """Return the record of the service's app; None unless `shoal deploy` has deployed it."""
+    """Return the app's `AppPlacement`; None unless deployed by `shoal deploy`."""
     app = app_of(spec.labels)
     record = view.keyed(AppPlacement, app) if app else None
     return record if record is not None and not record.is_removed else None
 
 
 def path_rules(view: View, spec: ServiceSpec) -> list[PathRule]:
-    """Return the rules for the paths that this spec uses."""
+    """Return the placement rules for the host paths that a spec mounts."""
     record = placement_of(view, spec)
     rules = record.paths.get(spec.name, ()) if record is not None else ()
     used = host_paths(spec) if rules else {}
@@ -60,7 +60,7 @@ def written_paths(view: View, spec: ServiceSpec) -> set[str]:
 
 
 def leave_command(spec: ServiceSpec, rule: PathRule) -> str:
-    """Return the command that moves a service to `NODE`, using that node's data."""
+    """Return the command that moves a pinned service to another node."""
     identity, hostname = next(iter(rule.nodes.items()))
     # The label is a list, so it cannot hold a name with a space or a comma.
     entry = hostname if len(hostname.replace(",", " ").split()) == 1 else identity

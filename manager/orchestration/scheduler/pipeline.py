@@ -19,7 +19,7 @@ from manager.orchestration.scheduler.nodeinfo import Load
 from shoal.model.objects import Node
 
 ENOUGH_NODES = 500
-"""Stop searching after this many feasible nodes, until they are used up."""
+"""Stop filtering after this many suitable nodes; resume if they fill up."""
 
 
 def relevant_filters(demand: Demand) -> tuple[Filter, ...]:

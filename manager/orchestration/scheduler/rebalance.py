@@ -1,10 +1,10 @@
 """Rebalancing: moves tasks of services with the label `shoal.rebalance` to emptier nodes. Pure.
 
-Keyed by service. It only marks a task (`Task.moves`). The service's mode then replaces that
-task in the update order, and the scheduler chooses the node. One task moves at a time, and only
-if that improves the spread, so rebalancing converges. Nothing moves during an update, while a
-task of the service is not running, or until its tasks and the nodes have been stable for a
-while: a flapping node attracts no tasks.
+Runs per service, and only marks a task (`Task.moves`); the orchestrator then replaces it in the
+update order, and the scheduler picks the node. One task moves at a time, and only if that
+improves the spread, so rebalancing converges. Nothing moves during an update, while a task is
+not running, or until tasks and nodes have been stable for a while, so a flapping node attracts
+no tasks.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -101,7 +101,7 @@ def _candidates(
 def _suitable_for_sidecars(
     view: View, tasks: Sequence[Task], candidates: Mapping[NodeID, datetime]
 ) -> Mapping[NodeID, datetime]:
-    """Keep the nodes to which the sidecars can follow. Sidecars never move alone."""
+    """Filter `candidates` to nodes that can also run the service's sidecars."""
     if is_sidecar(tasks[0].service_spec):
         return {}
     if not view.sidecars_of(tasks[0].service_spec.name):

@@ -1,9 +1,9 @@
 """The scheduler: assigns pending tasks to nodes. Pure.
 
-It has a single key; each pass considers all pending tasks. Tasks of the same service and spec
-version are filtered together and placed by the spread preferences. Tasks of global services
-already have a node, which is only checked; tasks with local volumes go to the node that has
-them. A task without a suitable node stays PENDING and shows the reason.
+Each pass considers all pending tasks. Tasks of the same service and spec version are filtered
+together and placed by the spread preferences. Global tasks already have a node, which is only
+checked; tasks with local volumes go to the volumes' node. A task without a suitable node stays
+PENDING and shows the reason.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
@@ -88,7 +88,7 @@ class SchedulingPass:
         return SidecarPlacement(self._view, self._load, self._volumes, self._apps)
 
     def schedule_or_report_failure(self, tasks: Sequence[Task]) -> Iterable[Group]:
-        """Call `schedule`; show an error in these tasks without affecting other services."""
+        """Call `schedule`; on an exception, keep the tasks pending with the error."""
         made: list[Group] = []
         try:
             made.extend(self.schedule(tasks))
@@ -376,7 +376,7 @@ class SchedulingPass:
         yield Group(tuple(changes), reason=ASSIGNED_MESSAGE)
 
     def _stop_lost_predecessor(self, task: Task) -> Iterable[Update]:
-        """Stop the slot's task on a down node, since its volumes are now elsewhere.
+        """Shut down the task being replaced on a down node, since its data has moved.
 
         If it kept running after the node returned, the slot's next task would get the wrong
         data.
@@ -406,7 +406,7 @@ class SchedulingPass:
 
 
 def _spreads(task: Task, demand: Demand) -> bool:
-    """Whether the spec asks for replicas on different nodes."""
+    """Whether the task's spec implies replicas on different nodes."""
     return bool(label_readers(task.spec.placement) or demand.max_replicas or demand.host_ports)
 
 
@@ -420,7 +420,7 @@ def _rotated(nodes: Sequence[Node], task: Task) -> Iterator[Node]:
 
 
 def _tasks_per_node(view: View, task: Task) -> dict[NodeID, int]:
-    """Count the service's tasks of the same template by node.
+    """Count the service's tasks per node that share this task's template.
 
     Tasks of another template are being replaced and must not block their successors. Templates
     that differ only in constraints count as the same, since their tasks stay where they fit.

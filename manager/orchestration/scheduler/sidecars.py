@@ -1,7 +1,7 @@
-"""Places services that share namespaces. Pure.
+"""Places sidecars with their owners, the services whose namespaces they join. Pure.
 
-A sidecar's task goes to the node of its owner's task. An owner's task goes to a node that suits
-its sidecars too, and moves if a sidecar cannot follow it where it is.
+A sidecar's task goes to the node of its owner's task. An owner's task goes to a node that also
+suits its sidecars, and moves if a sidecar cannot run on its current node.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -73,7 +73,7 @@ class SidecarPlacement:
         self._placed[task.service_id, task.slot] = node.id
 
     def why_owner_is_missing(self, task: Task) -> str | None:
-        """Return why a sidecar has no owner task yet; "" if it is being placed."""
+        """Say why a sidecar lacks an owner task; "" if one is coming, None if placed."""
         if why := self._why_forbidden(task):
             return why
         for name in owner_names(task.service_spec):
@@ -97,14 +97,15 @@ class SidecarPlacement:
         return lambda _demand, node, _load: refusals.get(node.id)
 
     def suitable_nodes(self, task: Task) -> set[NodeID]:
-        """Return the nodes that can run the task and all that share its namespaces."""
+        """Return the nodes that can run the task with all its owners and sidecars."""
         refusals = self._refusals(self._members(task))
         return {node.id for node in self._view.nodes() if node.id not in refusals}
 
     def why_ports_are_busy(self, task: Task, node: Node) -> str | None:
-        """Return which task of the slot still uses the network that this one would join.
+        """Return a wait reason if the slot's old task still uses the owner's network.
 
-        A start-first task was meant for another task of the owner, which may have failed since.
+        With start-first, this happens if the owner's new task failed and only its old one is
+        left.
         """
         if not (name := network_owner(task.service_spec)):
             return None
@@ -118,7 +119,7 @@ class SidecarPlacement:
         return None
 
     def pairing(self, task: Task, node: Node, now: datetime) -> list[Change]:
-        """Return the record of the tasks that a sidecar joins on this node."""
+        """Return the store change that records which owner tasks a sidecar joins."""
         owners = {
             name: owner.id
             for name in owner_names(task.service_spec)
@@ -145,7 +146,7 @@ class SidecarPlacement:
     def _why_forbidden(self, task: Task) -> str:
         """Return why a deployer's sidecar may not join a privileged service.
 
-        Managers reject such writes, but two concurrent ones do not see each other.
+        The API rejects such specs, but two concurrent writes can both pass that check.
         """
         spec = task.service_spec
         if not is_sidecar(spec) or self._view.keyed(DeployerSidecar, task.service_id) is None:
@@ -173,7 +174,7 @@ class SidecarPlacement:
         return refusals
 
     def _unsuitable(self, task: Task) -> Mapping[NodeID, str]:
-        """Return the nodes to which the sidecars of an owner's task could not follow.
+        """Map nodes that cannot run this task's sidecars to the reason.
 
         If that excludes all nodes, the owner runs alone, unless a new volume would pin it
         there.
@@ -198,7 +199,7 @@ class SidecarPlacement:
         return refusals
 
     def _refusals(self, members: Sequence[_Member]) -> dict[NodeID, str]:
-        """Return why each node cannot run all members; those already on it need no room."""
+        """Map each node that cannot run all `members` together to the reason."""
         nodes, found = list(self._view.nodes()), dict[NodeID, str]()
         for member in members:
             required = self._volumes.required(member.task, spreads=False)
@@ -243,7 +244,7 @@ class SidecarPlacement:
         return choice.filter(demand, node, self._load)
 
     def _members(self, task: Task) -> list[_Member]:
-        """Return the slots that share namespaces with the task's, by service name."""
+        """Return the task's slot and all slots that share namespaces with it."""
         slots = [(task.service_spec.name, task.slot)]
         members = []
         for name, slot in slots:  # grows during the loop
@@ -284,13 +285,13 @@ class SidecarPlacement:
         return _Member(next_task, demand_of(service.spec, per_node), living)
 
     def _is_reachable(self, task: Task) -> bool:
-        """Whether the task's node is connected; if not, it may return before anything moves."""
+        """Whether the task's node is ready and connected."""
         node = self._view.node(task.node_id) if task.node_id is not None else None
         return node is not None and node.state is NodeState.READY and node.lost_since is None
 
 
 def _movable_tasks(member: _Member) -> list[Task]:
-    """Return a root owner's task, unless it is already being replaced."""
+    """Return a member's only task, unless it is a sidecar or already moving."""
     if is_sidecar(member.task.service_spec) or not member.task.slot or len(member.living) != 1:
         return []
     return [task for task in member.living if not task.moves]

@@ -18,7 +18,7 @@ _ENGINE_LABEL = "engine.labels."
 
 
 def label_readers(placement: Placement | None) -> tuple[Callable[[Node], str], ...]:
-    """Return a node label reader for each spread preference that names a label, as in Swarm."""
+    """Return a function per spread preference that reads its label from a node."""
     found: list[Callable[[Node], str]] = []
     for preference in placement.preferences if placement is not None else ():
         text = preference.spread.spread_descriptor if preference.spread is not None else ""
@@ -69,7 +69,7 @@ class SpreadTree:
         self._root = Branch()
 
     def count(self, nodes: Iterable[tuple[Node, int]]) -> None:
-        """Add how many tasks of the service each node has; only needed with spread labels."""
+        """Add each node's existing task count to its branches of the tree."""
         for node, tasks in nodes:
             for branch in self._path(node):
                 branch.count += tasks

@@ -1,4 +1,4 @@
-"""Suggests commands, data-preserving first, for a task waiting for its volumes' node. Pure."""
+"""Suggests commands that unblock a task waiting for its volumes' node. Pure."""
 
 import re
 from collections.abc import Mapping, Sequence

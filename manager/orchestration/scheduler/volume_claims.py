@@ -32,7 +32,7 @@ from shoal.model.volumes.locations import (
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Update one service's claims, and drop those on nodes that it abandons."""
+    """Update a service's volume claims, dropping those on abandoned nodes."""
     del ids
     service = view.service(ServiceID(key))
     if service is None:
@@ -102,7 +102,7 @@ def _claims_of_tasks(view: View, service: Service, now: datetime) -> Iterator[Vo
 
 
 def shared_plugins(view: View) -> IsShared:
-    """Return a test for plugins of scope `global`; an unreported scope is `local`."""
+    """Return a predicate: whether a volume plugin reports `global` scope."""
     return cache(
         lambda name: any(short_name(name) in reported(n, SHARED) for n in view.nodes())
     )

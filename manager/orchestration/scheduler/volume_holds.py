@@ -1,4 +1,4 @@
-"""Volume holds: stops the tasks that use a volume until the hold is released. Pure."""
+"""Volume holds keep a volume's tasks stopped while the volume is being copied. Pure."""
 
 from datetime import datetime
 
@@ -26,7 +26,7 @@ def mounted_volumes(view: View, task: Task, node: NodeID) -> set[str]:
 
 
 def anonymous_volumes(view: View, task: Task, node: NodeID) -> set[str]:
-    """Return the anonymous volumes that a task has, or would adopt, on a node."""
+    """Return the anonymous volumes that a task has, or would inherit, on a node."""
     adopted = adopted_volumes(view, view.service(task.service_id))
     return set(adopted.names.values()) if adopted and adopted.node_id == node else set()
 
@@ -43,7 +43,7 @@ def users_of(view: View, volumes: tuple[str, ...], node: NodeID) -> list[Task]:
 
 
 def why_held(view: View, task: Task, node: NodeID) -> str | None:
-    """Return why a task must wait for a volume copy on a node, if it must."""
+    """Return a wait reason if the task's volume is being copied on this node."""
     for hold in view.all_keyed(VolumeHold):
         if node in hold.nodes and (held := mounted_volumes(view, task, node) & {*hold.volumes}):
             return f"waits while volume {min(held)} is copied"
@@ -51,7 +51,7 @@ def why_held(view: View, task: Task, node: NodeID) -> str | None:
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Stop the tasks using a hold's volumes, mark it stopped, and expire it."""
+    """Stop the tasks that use held volumes, and delete the hold when it expires."""
     del ids
     hold = view.keyed(VolumeHold, key)
     if hold is None:

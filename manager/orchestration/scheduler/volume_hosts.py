@@ -1,8 +1,8 @@
 """Finds the nodes that have the data of a task's local volumes. Pure.
 
-A slot that has used a volume returns to that node, or waits. A slot that is new to a volume
-goes where the other slots of its service use it, else where other services do, else to a node
-that reports it. It gets a new volume elsewhere only if its spec rules out all of those.
+A slot that has used a volume returns to that node, or waits. A slot new to a volume prefers
+nodes where its own service uses it, then where other services do, then any node that reports
+it. It gets a new volume only if its spec excludes all of these nodes.
 
 No task goes to a node whose copy of its volume is outdated.
 
@@ -69,7 +69,7 @@ class VolumeHosts:
                     self.add(task)
 
     def add(self, task: Task) -> None:
-        """Count a task on its node, or on the node that it is waiting for."""
+        """Record a task's volumes as used on its node, or the node it waits for."""
         service = task.service_spec.name
         for volume in pinned_volumes(self._view, task) if task.slot else ():
             host = task.node_id or self._claimed_host(task, volume)
@@ -123,7 +123,7 @@ class VolumeHosts:
     ) -> str:
         """Explain why a task waits and how to unblock it.
 
-        `refusals` covers the nodes that have all its volumes.
+        `refusals` says why each node that has all the task's volumes cannot run it.
         """
         if refusals:
             places = [f"{self._hostnames[n]} ({refusals[n]})" for n in sorted(refusals)]
@@ -154,7 +154,7 @@ class VolumeHosts:
     def known_hosts(
         self, volume: str, spec: ServiceSpec, occupied: Set[NodeID] = frozenset()
     ) -> frozenset[NodeID]:
-        """Return the nodes on which a service would find a volume, except `occupied`."""
+        """Return the usable nodes that already have a volume, excluding `occupied`."""
         for hosts in (
             self._used[volume][spec.name],
             self._in_use(volume),
@@ -208,10 +208,10 @@ def has_local_data(view: View, task: Task) -> bool:
 
 
 def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
-    """Return which volume copy or earlier task may still use the task's volumes.
+    """Return a wait reason if a copy or an earlier task still uses the volumes.
 
-    The orchestrator makes a task wait only for the task that it replaces: not for one on a node
-    that was down, in a slot that was scaled away, or of a removed service with the same name.
+    The orchestrator only waits for the task being replaced. This also covers tasks on a node
+    that was down, in a scaled-away slot, or of a removed service with the same name.
     """
     if held := why_held(view, task, node):
         return held
@@ -239,7 +239,7 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
 
 
 def current_spec(view: View, task: Task) -> ServiceSpec:
-    """Return the service's current spec, since label changes replace no task."""
+    """Return the service's current spec; the task's own may have stale labels."""
     service = view.service(task.service_id)
     return service.spec if service is not None else task.service_spec
 

@@ -13,5 +13,5 @@ def details_of(view: View, node: NodeID) -> VolumeDetails | None:
 
 
 def node_of_copy(view: View, node: NodeID, hostname: str) -> Node | None:
-    """Return the node, or its new node if the host was removed and has rejoined."""
+    """Find a node by id, or by hostname if its host was removed and rejoined."""
     return view.node(node) or next((n for n in view.nodes() if n.hostname == hostname), None)
