@@ -146,7 +146,7 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _print_unreported(client: Client, status: AlertsStatus, *, has_table: bool) -> None:
-    """Print problems without an alert: the delay has not passed, or there is no channel."""
+    """Print problems that have no alert, being too recent or lacking a channel."""
     active = {alert.cause for alert in status.alerts if alert.resolved_at is None}
     problems = await client.get(PROBLEMS.path(), list[Problem])
     rows = [

@@ -101,7 +101,7 @@ class BindFiles:
         return self._binds()
 
     async def upload(self) -> dict[str, LocalBind]:
-        """Upload missing content. Return the result of `read`, with the images added."""
+        """Upload missing files; return the binds with their uploaded images' names."""
         sent = [part for part in self._parts if part.needs_upload]
         for part in sent:
             with self._failure_shown(part.scan):
@@ -112,7 +112,7 @@ class BindFiles:
         return self._binds()
 
     async def _roots(self, request: DeployRequest) -> list[BindRoot]:
-        """Fetch the bind roots: an earlier deploy may have put even small files in a volume."""
+        """Ask the manager which bind-mounted project paths to scan and upload."""
         project = self._project
         binds = list(relative_binds(project.document))
         sources = [b.source for b in binds if not (b.read_only and b.source in project.files)]
@@ -260,7 +260,7 @@ def _refuse_data_in_use(scan: Scan) -> None:
 
 
 async def _stoppable(work: Callable[..., T], *arguments: object) -> T:
-    """Run a scan in a thread. Its last argument is an event that Ctrl-C sets."""
+    """Run `work` in a thread, passing it a stop event that is set on Ctrl-C."""
     stop = threading.Event()
     try:
         return await asyncio.to_thread(work, *arguments, stop)

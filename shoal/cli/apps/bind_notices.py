@@ -57,7 +57,7 @@ def _left_out(scan: Scan) -> str:
 
 
 def _is_data_repository(scan: Scan, name: str) -> bool:
-    """Return whether this is a repository other than the project's or a submodule's."""
+    """Whether a nested Git repository is neither the project's nor a submodule."""
     prefix = name.removesuffix(".git")
     return not any(tracked.startswith(prefix) for tracked in scan.git_files or ())
 

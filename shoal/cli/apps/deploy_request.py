@@ -71,7 +71,7 @@ async def credentials_for(
 
 
 async def last_exposed_ports(client: Client, project: Project) -> list[str]:
-    """Return the exposed ports of the last build, if there is no compose file."""
+    """Return the ports that the last built image exposes, without a Compose file."""
     path = f"/images/{project.name}-{implied_project.SERVICE}/json"
     try:
         image = await client.get(path, dict[str, Any])

@@ -60,7 +60,7 @@ def _web_service(project: Project, candidates: Sequence[str], domain: str) -> st
 
 
 def _web_service_choices(project: Project, candidates: Sequence[str]) -> Iterator[list[str]]:
-    """Yield guesses, best first. Other ports do not count: a database must not be exposed."""
+    """Yield candidates for the web service, best guess first, avoiding databases."""
     services = {name: project.services[name] for name in candidates}
     yield list(services)
     yield [name for name in services if WIRE_DOMAIN_KEY in services[name]]
@@ -84,7 +84,8 @@ def _public_ports(service: Mapping[str, Any]) -> set[str]:
 async def remembered_domains(client: Client, project: Project) -> dict[str, str]:
     """Return the domains that the project's services got from an earlier `--domain`.
 
-    A deploy may fail before it writes the service. Then only its version has the flag.
+    If that deploy failed before it updated the service, the domain is only in the app's
+    history.
     """
     try:
         history = await client.get(APP_HISTORY.path(app=project.name), list[HistoryEntry])

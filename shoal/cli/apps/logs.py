@@ -77,7 +77,7 @@ async def _show_removed(client: Client, arguments: argparse.Namespace) -> bool:
 
 
 def _replaced_tasks(replicas: Sequence[Replica]) -> set[str]:
-    """Return exited tasks, except the latest of a slot with no running task."""
+    """Return the IDs of exited tasks that another task has replaced in their slot."""
     started = [replica for replica in replicas if replica.container_id]
     started.sort(key=lambda each: (each.is_live, each.since))
     current = {replica.name: replica for replica in started}

@@ -58,7 +58,7 @@ def _seconds(text: str) -> int:
 
 
 class RolloutClient:
-    """One deploy or rollback of an app; `has_begun` once a manager may have applied changes."""
+    """Runs one deploy or rollback; `has_begun` is set once changes may have been made."""
 
     def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
         self.client = client
@@ -89,7 +89,7 @@ class RolloutClient:
         return await self._retrying(step, display)
 
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
-        """Prompt for new risky changes; with no prompt, the manager sends warnings instead."""
+        """Ask the user to confirm new risky changes, if prompting is enabled."""
         if self._confirmed is None:
             return
         if new := [risk for risk in risks if risk.message not in self._confirmed]:
@@ -154,7 +154,7 @@ class RolloutClient:
         raise Unavailable(f"the manager at {self.client.url} has stopped responding")
 
     def _note_progress(self, progress: Progress) -> None:
-        """Reset the retry deadline on new progress only: a failure may repeat."""
+        """Reset the retry deadline if this progress event has not been seen before."""
         if progress not in self._seen:
             self._seen.add(progress)
             self._give_up_at = math.inf

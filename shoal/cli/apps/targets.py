@@ -65,7 +65,7 @@ class Replica(Struct, frozen=True, kw_only=True):
 
     @property
     def is_live(self) -> bool:
-        """Whether its container runs. A task is `starting` until it is healthy."""
+        """Whether the task's container runs; a task is `starting` until healthy."""
         return bool(self.container_id) and self.state in ("starting", "running")
 
 

@@ -42,7 +42,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _with_zone(text: str) -> str:
-    """Add the local time zone, which the output also uses, to a time without one."""
+    """Add the local time zone to a timestamp that has none."""
     try:
         return datetime.fromisoformat(text).astimezone().isoformat() if "-" in text else text
     except (ValueError, OverflowError):
