@@ -58,7 +58,7 @@ class NetworkUse(msgspec.Struct, kw_only=True, gc=False):
         taken: number of holders by address (as an integer), for live tasks and virtual IPs.
             More than one is an error.
         last: the address that was assigned last, by IP family.
-        waiting: how many new tasks wait for something, by service.
+        waiting: the number of new tasks blocked on allocation, by service.
     """
 
     taken: dict[int, int] = field(default_factory=dict)
@@ -70,7 +70,7 @@ NO_USE = NetworkUse()
 
 
 class View(Protocol):
-    """The cluster's state, as far as deciders may read it."""
+    """Read-only access to the cluster's state, for deciders."""
 
     @property
     def revision(self) -> int:
@@ -177,7 +177,7 @@ def nodes_without_image_sharing(view: View) -> list[Node]:
 
 
 def managers_in(view: View) -> dict[NodeID, str]:
-    """Return the managers' addresses for agents, without managers that are being demoted."""
+    """Return each manager's address for agents, except managers being demoted."""
     return {
         node.id: node.manager.addr
         for node in view.nodes()
@@ -186,12 +186,12 @@ def managers_in(view: View) -> dict[NodeID, str]:
 
 
 def is_returning(node: Node) -> bool:
-    """Whether the node is a manager from before a restore, with its old store."""
+    """Whether the node was a manager before a restore, and has not yet rejoined."""
     return node.role is NodeRole.MANAGER and node.assigned_role is NodeRole.WORKER
 
 
 def adopted_volumes(view: View, service: Service | None) -> AnonymousVolumes | None:
-    """Return the volumes that the service's next task adopts, if it runs on their node."""
+    """Return the anonymous volumes that a service's next task reuses, if any."""
     if service is None or (record := view.keyed(AnonymousVolumes, service.id)) is None:
         return None
     return record if has_one_pinned_replica(service.spec) else None

@@ -105,7 +105,7 @@ class Environment(Struct, frozen=True, kw_only=True):
 
 
 class Blueprint(Struct, frozen=True, kw_only=True):
-    """The tables and classes of a manager. The simulation replaces some to plant faults."""
+    """A manager's replaceable components; the simulation swaps some to inject faults."""
 
     controllers: Sequence[Controller["ManagerParts"]]
     deciders: Sequence[Row] = TABLE
@@ -166,7 +166,7 @@ class ManagerParts:
     async def load(self, group: asyncio.TaskGroup) -> None:
         """Start following the store, and return once it has been read.
 
-        A manager that knows no tasks must not serve agents: they would stop theirs.
+        Serving agents before tasks are loaded would make them stop their containers.
         """
         group.create_task(self.keep_running("feed", self._feed.run), name="feed")
         await self._feed.ready()
@@ -200,7 +200,7 @@ class ManagerParts:
             group.create_task(control, name="control loop")
 
     def decrypted_secrets(self) -> DecryptedSecrets:
-        """Return the services' decrypted registry credentials, and how to decrypt secrets."""
+        """Return decrypted registry credentials, and a function to decrypt secrets."""
         return DecryptedSecrets(
             {
                 service.id: registry_auth_of(self.sealer, service)

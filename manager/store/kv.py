@@ -101,16 +101,16 @@ def as_span(select: Selector) -> Span:
 
 
 class ModRevisionIs(Struct, frozen=True, gc=False):
-    """The key was last written at `revision`; 0 means that it does not exist."""
+    """Condition: the key was last written at `revision` (0: it does not exist)."""
 
     key: bytes
     revision: int
 
 
 class CreateRevisionIs(Struct, frozen=True, gc=False):
-    """All selected keys were created at `revision`; 0 means that none exists.
+    """Condition: all selected keys were created at `revision` (0: none exists).
 
-    With a prefix and 0 it checks that nothing refers to an object.
+    With a prefix and 0, it checks that an object has no references.
     """
 
     select: Selector
@@ -118,7 +118,7 @@ class CreateRevisionIs(Struct, frozen=True, gc=False):
 
 
 class ValueIs(Struct, frozen=True, gc=False):
-    """The key exists and holds exactly this value."""
+    """Condition: the key exists and has this value."""
 
     key: bytes
     value: bytes
@@ -181,7 +181,7 @@ Response = Written | Deleted | RangeResult
 
 
 class TxnResult(Struct, frozen=True, gc=False):
-    """A transaction's result. `revision` is its own if it wrote, else the current one."""
+    """A transaction's result; `revision` is the store's revision after it."""
 
     succeeded: bool
     revision: int
@@ -197,12 +197,11 @@ class Event(Struct, frozen=True, gc=False):
 
 
 class WatchResponse(Struct, frozen=True, gc=False):
-    """Complete revisions, in order: all selected events up to `revision` have been sent.
+    """A batch of watch events; all events up to `revision` have now been delivered.
 
-    A response without events only reports progress. `revision` comes from the events, not from
-    etcd's header: the header of a watch that is catching up already has the store's current
-    revision, although up to 1,000 revisions per response are still to come. A watch that
-    continued from there would miss them.
+    A response without events only reports progress. `revision` comes from the events: while a
+    watch catches up, etcd's header already has the current revision, and resuming from there
+    would skip events.
     """
 
     revision: int
@@ -323,9 +322,9 @@ class KV(Protocol):
     ) -> AbstractAsyncContextManager[Watch]:
         """Watch the selected keys for changes from `start_revision` (at least 1) on.
 
-        There is only one selector, because the server does not keep a transaction together over
-        several. Entering waits until the server has confirmed the watch, since the first
-        response may take forever.
+        A watch has one selector, because etcd would split a transaction's events across
+        several. Entering waits for the server's confirmation, since the first event may never
+        come.
         """
         ...
 

@@ -1,8 +1,8 @@
 """Renews a lease, and tracks how long its holder can rely on it.
 
-The leader's key (`election`) and the sessions of a manager are attached to such leases. The
-holder must stop before the store can end the lease. So its time counts from when the last
-successful renewal was *sent*, on the event loop's monotonic clock.
+The leader key (`election`) and a manager's sessions use such leases. The holder must stop
+before the lease can expire, so the TTL counts from when the last successful renewal was *sent*,
+on the monotonic clock.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ class HeldLease:
         return monotonic() < self._until
 
     async def keep(self) -> str:
-        """Renew the lease until that fails. Return the reason, for the log."""
+        """Keep renewing the lease until it is lost; return the reason."""
         pause = self._settings.renew_every
         while True:
             # Renew at multiples of the period, so that a process wakes once for all its leases.

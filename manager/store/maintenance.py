@@ -35,7 +35,7 @@ NEARLY_FULL_REPORT_STEP = 0.01  # of the quota; report the usage again after suc
 REPORT_STEP = 0.25  # the same for a member with enough space
 
 LEADER_CHECKS = 3
-"""After this many checks with no member defragmenting, only the Raft leader is left."""
+"""The Raft leader defragments last: after this many checks with no other member doing so."""
 
 TURN_SECONDS = 300
 QUIET_BYTES = 1 << 20
@@ -46,7 +46,7 @@ COMMIT_SECONDS = 0.2
 
 MIN_FREE_BYTES = 64 << 10
 FULL_AGAIN_SECONDS = 30.0
-"""A member that raises the alarm again within this time has an oversized file itself."""
+"""A repeated NOSPACE alarm within this time means that member's own file is too large."""
 
 
 class Maintenance:
@@ -107,9 +107,8 @@ class Maintenance:
     async def _is_quiet(self) -> bool:
         """Whether little was written since the last call.
 
-        Defragmenting blocks a member. Under heavy writes, it takes longer than the manager's
-        lease TTL. When the file is too large, new objects are delayed, which creates a quiet
-        period.
+        Defragmenting blocks the member, and under heavy writes it outlasts the manager's lease.
+        A nearly full store throttles new objects, so a quiet period does come.
         """
         before, self._log_bytes = self._log_bytes, (await self._store.usage()).log
         return self._log_bytes - before < QUIET_BYTES

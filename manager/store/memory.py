@@ -80,7 +80,7 @@ class Entry(msgspec.Struct, frozen=True):
 
 
 class Part(msgspec.Struct, frozen=True):
-    """A parsed record, and the revision at which it was written."""
+    """A decoded store value, and the revision at which it was written."""
 
     record: Any
     revision: int
@@ -92,7 +92,7 @@ ChangeFilter = Callable[[Event, View], bool]
 
 
 class Memory(Tables):
-    """Implements `manager.view.View`. `manager.store.feed` fills it; all others only read."""
+    """The in-memory `View` of the store. Only `manager.store.feed` writes to it."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -123,7 +123,7 @@ class Memory(Tables):
     def woken_by(
         self, *kinds: type[Object], only_if: ChangeFilter | None = None
     ) -> Iterator[asyncio.Event]:
-        """Return an `asyncio.Event` that is set when an object of these kinds changes.
+        """Yield an `asyncio.Event` that is set when an object of these kinds changes.
 
         The caller clears it before reading the objects. `only_if` selects among the changes.
         """
@@ -153,7 +153,7 @@ class Memory(Tables):
 
     @property
     def format(self) -> Format:
-        """The cluster's store format; the initial one if it was never raised."""
+        """The cluster's store format version; the initial one if never upgraded."""
         risen = self.keyed(ClusterFormat, CLUSTER_FORMAT)
         return risen.format if risen is not None else Format()
 
@@ -225,7 +225,7 @@ class Memory(Tables):
             self._usages[manager] = usage
 
     def advance(self, revision: int) -> None:
-        """Raise the revision, after a change or a progress notification."""
+        """Advance the in-memory revision, and wake callers waiting for it."""
         self._revision = max(self._revision, revision)
         due = [waiter for wanted, waiter in self._waiting if wanted <= self._revision]
         if due:

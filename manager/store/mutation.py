@@ -5,10 +5,9 @@ each transaction times out after `ATTEMPT_SECONDS`. It may then have happened, o
 happen, so a blind retry could apply it twice. Writes that are idempotent, because they compare
 what they replace, use only `attempt`.
 
-All others use `Mutations`. Each of its transactions also creates a key of its own, if that is
-absent. To find out what happened, the same key is created separately: if it exists already, the
-transaction happened; if not, the transaction can no longer happen. The keys are attached to a
-lease.
+Other writes use `Mutations`, whose transactions each create a unique, leased marker key if it
+is absent. After a timeout, the writer tries to create that key itself: if it exists, the
+transaction happened; otherwise it no longer can.
 """
 
 import asyncio
@@ -51,7 +50,7 @@ async def attempt(
 
 
 class Mutations:
-    """Sends one writer's transactions, and always resolves their outcome."""
+    """Sends transactions, and after a timeout finds out whether they were applied."""
 
     def __init__(self, store: kv.KV, ids: IdSource) -> None:
         self._store = store
@@ -110,7 +109,7 @@ class Mutations:
                 return kv.TxnResult(succeeded=True, revision=entry.mod_revision)
 
     async def _read_or_abandon(self, key: bytes) -> kv.KeyValue | None:
-        """Return the transaction's key. If there is none, create it as abandoned."""
+        """Return a transaction's marker key; if absent, create it to block the write."""
         try:
             async with asyncio.timeout(ATTEMPT_SECONDS):
                 there = await self._store.range(key)

@@ -29,7 +29,7 @@ class NetworkClaims(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def networks(self) -> tuple[NetworkID, ...]:
-        """The networks of both kinds of claim, without duplicates."""
+        """The networks where the object holds or awaits an IP address."""
         found = dict.fromkeys(network for network, _ in self.addresses)
         return tuple(found | dict.fromkeys(self.waits_for))
 
@@ -47,7 +47,7 @@ NO_CLAIMS = NetworkClaims()
 
 
 def claims_of(obj: StoredObject | None) -> NetworkClaims:
-    """Return an object's claims."""
+    """Return the IP addresses that a task or service holds or is waiting for."""
     match obj:
         case Task():
             return _claims_of_task(obj)

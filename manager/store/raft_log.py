@@ -1,9 +1,9 @@
 """Limits the memory that etcd uses for its Raft log.
 
-etcd keeps all entries since its last snapshot in memory, and a few thousand before it,
-regardless of their size. So 300 configs that were created and removed can stay in memory for
-weeks if little else is written, even across a restart. When etcd's memory has grown, this
-module writes no-op entries until the large ones are behind a snapshot on every member.
+etcd keeps all entries since its last snapshot in memory, plus a few thousand earlier ones,
+whatever their size. On a quiet cluster, deleted configs can so use memory for weeks, even
+across restarts. When etcd's memory grows, this module writes no-op entries until every member
+drops the large ones.
 """
 
 import asyncio
@@ -15,16 +15,16 @@ from manager.store.kv import KV, DeleteRange
 _log = structlog.get_logger(__name__)
 
 SNAPSHOT_ENTRIES = 10_000
-"""The number of entries between two snapshots, unless the cluster's spec has another."""
+"""Raft entries between snapshots, unless the cluster spec overrides it."""
 
 KEPT_ENTRIES = 5_000
 """The number of entries before a snapshot that etcd keeps for slow members."""
 
 MIN_HEAP_BYTES = 64 << 20
-"""Do nothing while etcd's own memory is smaller."""
+"""etcd's heap size below which the Raft log is not trimmed."""
 
 MIN_LOG_BYTES = 32 << 20
-"""Do nothing again until this much more was written to the log."""
+"""Log growth required before the Raft log is trimmed again."""
 
 CHECK_SECONDS = 20.0
 
@@ -45,7 +45,7 @@ class RaftLog:
         return CHECK_SECONDS
 
     async def check(self) -> None:
-        """Move large entries behind a snapshot, if etcd's memory suggests there are any."""
+        """Flush large entries from etcd's in-memory Raft log, if its heap is large."""
         status = await self._store.status()
         if status.leader != status.member or status.full:
             return

@@ -1,9 +1,9 @@
 """Ensures that a read from the in-memory copy sees the current state.
 
-One linearizable, count-only read returns the store's revision, which memory must then reach.
-Concurrent callers share a read, but never one that started before their call. If no other
-manager can write (`sole_writer`), no read is needed, because a write is acknowledged only once
-it is in memory. REST handlers call this; `feed` fills memory.
+A linearizable, count-only read gets the store's revision, and the caller waits until memory
+reaches it. Concurrent callers share a read, but never one that began before their call. A sole
+manager (`sole_writer`) skips the read, since it acknowledges writes only once they are in
+memory.
 """
 
 import asyncio

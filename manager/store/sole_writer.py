@@ -1,8 +1,8 @@
 """Detects whether this manager is the store's only possible writer.
 
-Then its memory has every acknowledged write, and `read_barrier` need not query the store.
-Another node is recorded as a manager from before it can write until it no longer can. Both
-records are written by an existing manager, the second after the other node's last write.
+A sole writer's memory has every acknowledged write, so `read_barrier` need not query the store.
+This is safe because an existing manager records another node's promotion before that node's
+first write, and its demotion after its last.
 """
 
 from collections.abc import Iterable
@@ -14,7 +14,7 @@ from shoal.model.states import NodeRole
 
 
 class SoleWriter:
-    """Whether this manager is the only one. Checks the nodes again only if one has changed."""
+    """Checks whether this is the only manager; cached until a node changes."""
 
     def __init__(self, memory: Memory, me: NodeID) -> None:
         self._memory = memory

@@ -1,4 +1,4 @@
-"""Objects with their indexes, in layers; implements the methods of `View`.
+"""Indexed in-memory tables of cluster objects, in copy-on-write layers; implements `View`.
 
 `Memory` is the bottom layer. A `Draft` is a layer on top with only the changes of one pass.
 Parts of an index (the tasks of one service, the totals of one node) are copied on write. Totals
@@ -95,7 +95,7 @@ def _task_index_keys(task: Task) -> list[tuple[str, str]]:
 
 
 class Tables:
-    """One layer. `revision` is that of the bottom layer."""
+    """One layer of objects and indexes; lookups fall through to the layer below."""
 
     def __init__(self, below: "Tables | None" = None) -> None:
         self._below = below
@@ -309,7 +309,7 @@ class Tables:
             del self._totals[task.node_id]
 
     def _update_network_use(self, before: NetworkClaims, after: NetworkClaims) -> None:
-        """Subtract an object's earlier claims on networks and add its new ones."""
+        """Update per-network IP address usage after an object changed."""
         if before == after:
             return
         for claims, sign in ((before.minus(after), -1), (after.minus(before), 1)):
@@ -365,7 +365,7 @@ def add_task(totals: NodeTotals, task: Task, sign: int) -> None:
 
 
 def _add_exclusive(totals: NodeTotals, task: Task, sign: int) -> None:
-    """Add what no other task can use until this one has ended: host ports and resources."""
+    """Count a task's host ports and generic resources, held until it ends."""
     for generic in task.generic_resources:
         if generic.discrete_resource_spec is not None:
             discrete = generic.discrete_resource_spec

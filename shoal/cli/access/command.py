@@ -76,7 +76,7 @@ def _add_user_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Prompt for a secret before the event loop handles Ctrl-C, then run."""
+    """Run the subcommand, prompting for a secret first so that Ctrl-C works."""
     kind = arguments.secret_kind
     arguments.secret = read_secret(kind, confirm=kind == "password") if kind else ""
     return run_with_client(arguments, arguments.action)
@@ -98,7 +98,7 @@ def _wants_certificate(arguments: argparse.Namespace) -> bool:
 
 
 async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int:
-    """Save the user. Only the `docker` command goes to stdout, so that a shell can run it."""
+    """Create or update a user; print only the `docker context` command to stdout."""
     key = new_key_pem() if _wants_certificate(arguments) else b""
     directory = (arguments.dir or Path.home() / ".shoal/access").absolute()
     if key:
