@@ -1,8 +1,7 @@
 """Builds the images of a project's services.
 
-They are built sequentially and as one group, so `--no-cache` rebuilds a shared step only once.
-Otherwise the next deploy would use one of the two results for both images, and restart a
-service.
+The images are built sequentially and as one group, so `--no-cache` rebuilds a shared step only
+once. Otherwise the next deploy would pick one of two cached results, and restart a service.
 """
 
 from collections.abc import Callable, Iterable

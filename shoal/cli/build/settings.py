@@ -68,7 +68,7 @@ class BuildSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def build_settings(project: Project, name: str) -> BuildSettings:
-    """Return the `build` settings, even of an inactive service; InvalidArgument names a key."""
+    """Validate and return a service's `build` settings, even if it is inactive."""
     service = project.services.get(name) or project.inactive_services[name]
     place = ("services", name, "build")
     with errors_at(*place):

@@ -13,7 +13,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.validate.container_settings import HOST_GATEWAY
 
 CONTEXT, DOCKERFILE = "context", "dockerfile"
-"""The builder's names for two of the client's directories."""
+"""BuildKit's names for the client's context directory and Dockerfile directory."""
 
 _GATEWAY_LABEL = "org.mobyproject.buildkit.worker.moby.host-gateway-ip"
 
@@ -46,7 +46,7 @@ def choose_platform(wanted: Sequence[str], worker: Any) -> str:
 def solve_request(
     settings: BuildSettings, images: Mapping[str, str], worker: Any, machine: str
 ) -> Any:
-    """Return the request, without IDs and caches. `images` maps service names to image IDs."""
+    """Return a BuildKit `SolveRequest`; `images` maps service names to image IDs."""
     options = {
         "filename": dockerfile_name(settings),
         "target": settings.target,

@@ -19,7 +19,7 @@ from shoal.model.errors import FailedPrecondition
 
 
 class SshService(ssh_pb2_grpc.SSHServicer):
-    """Serves the agents at `sockets` by their ids."""
+    """Forwards a build's SSH agent requests to local `sockets`, by agent ID."""
 
     def __init__(self, sockets: Mapping[str, Path]) -> None:
         self._sockets = sockets

@@ -24,7 +24,7 @@ class UnixEndpoint(Struct, frozen=True, kw_only=True):
 
 
 class SshEndpoint(Struct, frozen=True, kw_only=True):
-    """A host's socket over SSH; empty fields default to `~/.ssh/config` and the host's own."""
+    """A host's socket over SSH; empty fields use `~/.ssh/config` and the default socket."""
 
     url: str
     host: str

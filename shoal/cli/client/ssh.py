@@ -59,7 +59,7 @@ def _remote_command(endpoint: SshEndpoint) -> list[str]:
 
 
 async def _log_in(endpoint: SshEndpoint, command: Sequence[str]) -> None:
-    """Open an empty connection in the terminal's session, so ssh can prompt."""
+    """Log in once from the terminal's session, so that ssh can prompt the user."""
     with TemporaryFile() as errors:  # no pipe: a jump host's process would keep it open
         process = await asyncio.create_subprocess_exec(
             *command, stdin=DEVNULL, stdout=PIPE, stderr=errors

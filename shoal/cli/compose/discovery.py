@@ -21,7 +21,7 @@ _OVERRIDES = (
     *("docker-compose.override.yml", "docker-compose.override.yaml"),
 )
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
-"""More permissive than Compose, because the name may come from `docker stack deploy`."""
+"""Valid app names; more permissive than Compose, to allow `docker stack deploy` names."""
 
 
 class Discovered(msgspec.Struct, frozen=True, kw_only=True):

@@ -35,9 +35,9 @@ def repository_name(remote: str) -> str:
 
 
 def _git(directory: Path, *words: str) -> str:
-    """Return git's output; empty without git or a remote.
+    """Return the output of a git command; empty if it fails or git is missing.
 
-    The directory then identifies the project.
+    Without Git, the directory alone identifies the project.
     """
     if not any(os.path.lexists(folder / ".git") for folder in (directory, *directory.parents)):
         return ""  # on a Mac without git, the command would open an installer

@@ -28,9 +28,10 @@ def files_for_manager(document: Mapping[str, Any], directory: Path) -> dict[str,
 def stand_ins(
     document: Mapping[str, Any], files: Mapping[str, bytes], directory: Path
 ) -> dict[str, bytes]:
-    """Return the file content that affects specs.
+    """Return what the dashboard's editor needs of the files that services reference.
 
-    That is a seccomp profile, or a stand-in that shows whether the file is a program.
+    Seccomp profiles are kept whole; other files become a placeholder that only shows whether
+    the file is executable.
     """
     return {
         path: files[path] if "security_opt" in place else stand_in(files[path])

@@ -54,7 +54,7 @@ def binds_folder_by_path(document: Mapping[str, Any], directory: Path) -> bool:
 
 
 def hidden_paths(document: Mapping[str, Any], root: str) -> list[str]:
-    """Return the paths below a source, relative to it, that no container sees.
+    """Return the subpaths of a bind source that other mounts hide from all containers.
 
     With `.:/app`, a volume at `/app/node_modules` hides the folder's `node_modules`.
     """
@@ -88,6 +88,6 @@ def real_source(directory: Path, source: str) -> Path:
 
 
 def leaves_project(directory: Path, source: str) -> bool:
-    """Whether a symlink points outside the project, or the parent `../` names."""
+    """Whether a bind source escapes the project (or its `../` parent) by symlink."""
     boundary = os.path.commonpath((directory, os.path.normpath(directory / source)))
     return not real_source(directory, source).is_relative_to(os.path.realpath(boundary))

@@ -1,7 +1,7 @@
 """Selects the project files that managers store for the dashboard's editor.
 
-Anyone who may edit can read all of it. So Compose files are stored without secret contents, and
-only variables that end up in specs and configs are included.
+Any user who may edit the app can read these files. So Compose files are stored without secret
+contents, and only variables that end up in specs and configs are included.
 """
 
 import re
@@ -57,7 +57,7 @@ class _Recorder(SpecReader):
 
 
 def written_project(project: Project, merged: Sequence[Path], files: Files) -> WrittenProject:
-    """Return what managers store of a project from `merged`; raise if nothing can be stored."""
+    """Return the Compose files and variables to store; raise if that is impossible."""
     active, inactive = (
         {profile for service in services.values() for profile in service.get("profiles", ())}
         for services in (project.services, project.inactive_services)

@@ -9,7 +9,7 @@ from pathlib import Path
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 
 OLDEST = (5, 10)
-"""Debian 11's kernel. It has pidfd_open, clone into cgroups, and NAT maps in nftables."""
+"""The oldest supported kernel, Debian 11's: it has pidfd_open, clone into cgroups, NAT maps."""
 
 _NAT = """table inet shoal_doctor {
   map ports { type inet_service : ipv4_addr . inet_service; }
@@ -54,7 +54,7 @@ def judge_version(release: str) -> Finding:
 
 
 def root(host: CheckedHost) -> Iterable[Finding]:
-    """Warn if this is not root, because many checks need it."""
+    """Report a problem if not running as root, which many checks need."""
     del host
     if os.geteuid() == 0:
         return []
