@@ -98,7 +98,7 @@ async def _create(client: Client, arguments: argparse.Namespace) -> int:
     body = Credentials(passphrase=arguments.passphrase)
 
     async def content() -> AsyncIterator[bytes]:
-        """Request the backup only once the file is open: it then counts as taken."""
+        """Request the backup lazily, so it is not recorded unless the file opens."""
         yield await client.send("POST", BACKUP_CREATE.path(), body=body)
 
     await files.write_file(arguments, content())

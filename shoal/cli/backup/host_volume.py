@@ -1,4 +1,4 @@
-"""A volume on one node: lookup, hooks, and keeping its services stopped."""
+"""Finds a volume on a node, runs backup hooks, and stops its services during a copy."""
 
 import asyncio
 import sys
@@ -153,7 +153,7 @@ Choice = Callable[[list[VolumePlace]], list[VolumePlace]]
 
 
 def in_use(places: list[VolumePlace]) -> list[VolumePlace]:
-    """Return the copies in use, or else those that are not outdated."""
+    """Return the volume copies that services use, or else the non-outdated ones."""
     current = [place for place in places if not place.is_outdated]
     return [place for place in places if place.is_claimed] or current or places
 
@@ -163,9 +163,9 @@ def outdated(places: list[VolumePlace]) -> list[VolumePlace]:
 
 
 async def find_restore_target(client: Client, name: str, node: str) -> tuple[HostVolume, str]:
-    """Return the restore target, and why services cannot start there, if so.
+    """Return the volume to restore into, and any reason services can't use it.
 
-    That can happen when the volume's own node is lost.
+    There may be such a reason when the volume's original node is lost.
     """
     if not node and (await client.get("/info", _Info)).swarm.control_available:
         with suppress(NotFound):  # a manager before 0.3 has no such route
@@ -182,7 +182,7 @@ async def find_restore_target(client: Client, name: str, node: str) -> tuple[Hos
 async def find_volume(
     client: Client, name: str, node: str, choose: Choice = in_use
 ) -> HostVolume:
-    """Find a volume on `node` or the one `choose` selects; if none has it, use the client's."""
+    """Locate a volume on `node` or via `choose`; default to the connected node."""
     info = await client.get("/info", _Info)
     if not info.swarm.control_available:
         if node not in ("", info.name, info.swarm.node_id):
@@ -206,9 +206,9 @@ async def find_volume(
 
 @asynccontextmanager
 async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterator[str]:
-    """Stop the volumes' services during the block, and yield the hold's id.
+    """Keep the volumes' services stopped during the block; yield the hold's id.
 
-    They move with the data only if the block succeeds.
+    The services move to the target node only if the block succeeds.
     """
     if not request.source and not request.target:  # not a manager, so there are no services
         yield ""

@@ -113,7 +113,7 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
 async def _after_backup(
     volume: HostVolume, arguments: argparse.Namespace
 ) -> AsyncIterator[None]:
-    """Run the --after hook even on failure: it may release a lock of --before."""
+    """Run the --after hook even on failure, since it may undo --before."""
 
     async def finish() -> None:
         if arguments.stop:

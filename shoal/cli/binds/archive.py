@@ -20,9 +20,9 @@ class Ownership(Struct, frozen=True, kw_only=True):
     """How local file owners and modes map to those on the node.
 
     Attributes:
-        clone: uid and gid of the project directory. These and the group write bit vary between
-            clones, so the digest omits them for such files.
-        is_ignored: containers on this machine can use any file, as under Docker Desktop.
+        clone: uid and gid of the project directory. For files with this owner, the digest omits
+            the owner and group write bit, which vary between Git clones.
+        is_ignored: local containers ignore file ownership, as under Docker Desktop.
     """
 
     clone: tuple[int, int] | None = None
@@ -50,7 +50,7 @@ class Ownership(Struct, frozen=True, kw_only=True):
 
 
 class Archive:
-    """One pass over the entries in constant memory; `bytes_read` counts file content so far."""
+    """Streams a bind's files as a tar archive and hashes them, in constant memory."""
 
     def __init__(self, source: Source, entries: Sequence[Entry], ownership: Ownership) -> None:
         self.bytes_read = 0
@@ -62,7 +62,7 @@ class Archive:
 
     @property
     def digest(self) -> str:
-        """The content digest, valid once the pass is complete."""
+        """The content digest, valid once `chunks` has been fully read."""
         return self._digest.hexdigest()
 
     def chunks(self, *, with_headers: bool) -> Generator[bytes]:
@@ -145,5 +145,5 @@ class Archive:
 
 
 def _open_in_place(path: str, flags: int) -> int:
-    """Open without following or blocking: it may now be a symlink or a FIFO."""
+    """Open a scanned file safely, in case it has become a symlink or a FIFO."""
     return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)

@@ -20,7 +20,7 @@ _LSOF_SECONDS = 20
 
 
 def folder_user(path: Path, excluded: Sequence[str] = ()) -> str:
-    """Describe a container that mounts the path, or one above or below it; else return "".
+    """Describe a container that mounts `path`, a parent or a child; "" if none.
 
     Without /proc, as on macOS, look for a process that has a file there open for writing:
     Docker Desktop's VM does so for its containers.
@@ -52,9 +52,9 @@ def _mount_of(
     own: Sequence[Mount],
     theirs: Sequence[Mount],
 ) -> Mount | None:
-    """Find a process's mount of the path.
+    """Return the mount in `theirs` that exposes one of `places`, if any.
 
-    Note that systemd services, snaps and Flatpaks also have mounts of their own, such as /home.
+    Non-containers such as systemd services, snaps and Flatpaks also have private mounts.
     """
     inherited = {(mount.device, mount.root, mount.mount_point) for mount in own}
     added = [m for m in theirs if (m.device, m.root, m.mount_point) not in inherited]

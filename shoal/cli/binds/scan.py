@@ -24,7 +24,7 @@ _PLACEHOLDER_DIRECTORY, _PLACEHOLDER_FILE = stat.S_IFDIR | 0o755, stat.S_IFREG |
 
 
 class LeftOut(Struct, kw_only=True):
-    """The untracked files of a volume that the app has written to.
+    """Untracked files that are not uploaded, because the app has written to the volume.
 
     Attributes:
         names: the top-level paths.
@@ -41,12 +41,12 @@ class Scan(Struct, kw_only=True):
     """The contents of a bind mount's source. Directories precede their contents.
 
     Attributes:
-        git_files: see `tracked_files`.
+        git_files: the files that Git tracks; None without a repository.
         is_data_only: the app has written to the volume, and Git has never tracked a file here.
-            Nothing is sent then: an empty list would restart the service, and in a copy of the
-            project without `.git`, it would delete the tracked files of the last deploy.
-        tracked: for a read-only bind, all entries.
-        untracked: empty if there is nothing, or if it is `left_out`.
+            Nothing is uploaded, since an empty file list would restart the service, or delete
+            the last deploy's files if this copy of the project lacks `.git`.
+        tracked: entries that Git tracks; for a read-only bind, all entries.
+        untracked: the other entries to upload; empty if they are in `left_out`.
         special: sockets, FIFOs and devices, which are skipped.
         repositories: entries named `.git`, which are skipped.
     """
@@ -86,7 +86,7 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
 
 
 def check_subpath(project: Path, root: BindRoot, source: str) -> None:
-    """Reject a bind inside a volume if its symlink would not resolve there."""
+    """Reject a bind nested in a volume if it uses an escaping or absolute symlink."""
     top, path = (Path(os.path.normpath(project / name)) for name in (root.path, source))
     if not root.volume or top not in path.parents:
         return
@@ -109,7 +109,7 @@ def _as_source(project: Path, real: Path) -> str:
 
 
 def check_unchanged(scan: Scan, stop: threading.Event) -> None:
-    """List the root again, and raise if an entry has changed, appeared or vanished."""
+    """Rescan a bind's source, and raise if any file changed since `scan`."""
     again = replace(
         scan, tracked=[], untracked=[], left_out=LeftOut(), special=[], repositories=[]
     )
@@ -122,7 +122,7 @@ def check_unchanged(scan: Scan, stop: threading.Event) -> None:
 
 
 def _without_directory_times(entries: Iterable[Entry]) -> set[Entry]:
-    """Clear directory timestamps, which skipped files also change."""
+    """Return the entries without directory timestamps, which skipped files alter."""
     return {
         replace(entry, mtime_ns=0, ctime_ns=0) if entry.is_directory else entry
         for entry in entries

@@ -39,7 +39,7 @@ class Caches(content_pb2_grpc.ContentServicer):
     """The caches of one build; serves the blobs of local ones. Creating it reads files.
 
     Attributes:
-        options: for the request.
+        options: the cache options for BuildKit's solve request.
         warnings: about skipped caches. The Compose specification lets a build continue without
             them.
     """

@@ -16,7 +16,7 @@ _MAX_DIRECTORIES = 50
 
 
 def code_binds(project: Project, services: Iterable[str]) -> list[RelativeBind]:
-    """Return the binds of a service's build context, or of a part of it with source files."""
+    """Return the binds that mount a service's build context or its source code."""
     contexts = {
         name: Path(project.services[name]["build"]["context"])
         for name in services
@@ -31,7 +31,7 @@ def code_binds(project: Project, services: Iterable[str]) -> list[RelativeBind]:
 
 
 def _is_code(source: Path, context: Path) -> bool:
-    """Detect source code by file suffix: `./src` and `./uploads` look alike."""
+    """Whether a bind source is the build context or holds its source files."""
     if not (source.is_relative_to(context) or context.is_relative_to(source)):
         return False
     folders = islice(os.walk(source), _MAX_DIRECTORIES)

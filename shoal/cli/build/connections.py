@@ -45,7 +45,7 @@ def session_server() -> grpc.aio.Server:
 async def serve_session(
     client: Client, server: grpc.aio.Server, socket: Path, session_id: str, shared_key: str
 ) -> AsyncIterator[None]:
-    """Expose a gRPC server to the builder. `shared_key` identifies its cached files."""
+    """Serve a BuildKit session to the builder; `shared_key` keys its file cache."""
     headers = [
         (f"{_HEADER}Uuid", session_id),
         (f"{_HEADER}Sharedkey", shared_key),
@@ -65,7 +65,7 @@ async def serve_session(
 
 @contextlib.asynccontextmanager
 async def control_channel(client: Client, socket: Path) -> AsyncIterator[grpc.aio.Channel]:
-    """Yield a channel to the builder. It connects once: a build ends with its connection."""
+    """Yield a gRPC channel to the builder; the build ends if it disconnects."""
     async with (
         client.hijack("/grpc", protocol="h2c") as remote,
         grpc.aio.insecure_channel(f"unix:{quote(str(socket))}", options=_OPTIONS) as channel,
@@ -80,7 +80,7 @@ async def control_channel(client: Client, socket: Path) -> AsyncIterator[grpc.ai
 
 @contextlib.asynccontextmanager
 async def _piped(local: _Streams, remote: _Streams) -> AsyncIterator[None]:
-    """Copy in both directions during the block. Errors are not wrapped in a group."""
+    """Pipe two streams both ways during the block, unwrapping exception groups."""
     with contextlib.closing(local[1]):
         try:
             async with asyncio.TaskGroup() as group:

@@ -103,7 +103,7 @@ def _status(path: str) -> os.stat_result | None:
 
 
 def _select(root: Path, patterns: Iterable[str]) -> set[str]:
-    """Return matching paths and the symlinks to them, treating `root` as `/`."""
+    """Return the paths matching `patterns`, following symlinks within `root`."""
     selected, seen = set(), set()
     waiting = [("", pattern, 0) for pattern in patterns]
     while waiting:

@@ -93,7 +93,7 @@ def _describe(root: Path, filters: Sequence[FileFilter], only: Sequence[str]) ->
 
 
 def _attributes(path: str, status: os.stat_result) -> dict[str, bytes]:
-    """Return a file's capabilities, and its ctime, which programs cannot reset."""
+    """Return a file's xattrs: its capabilities, and a ctime-based change ID."""
     found = {}
     if status.st_ctime_ns % 10**9:  # whole seconds are too coarse to show every change
         found[CHANGE_ID] = f"{status.st_ino}:{status.st_ctime_ns}".encode()

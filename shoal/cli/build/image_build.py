@@ -60,7 +60,7 @@ class ImageBuild:
 
         `images` has the image IDs of services used as contexts.
 
-        `group` is the value of `BUILD_GROUP`.
+        `group` identifies builds that run their shared steps only once.
 
         Raises:
             BuildFailed: for any reason.

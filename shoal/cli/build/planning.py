@@ -28,8 +28,8 @@ _KEYS_WITHOUT_EFFECT_ON_IMAGE = ("tags", "cache_from", "cache_to")
 def plan_builds(project: Project, names: Iterable[str]) -> dict[str, BuildSettings]:
     """Return the builds of the services and their dependencies, in build order.
 
-    The order follows `additional_contexts`, then FROM and `--from`, then `depends_on`. Of the
-    last two, a relation that would form a cycle is ignored.
+    Dependencies come from `additional_contexts`, then FROM and `--from`, then `depends_on`. A
+    FROM, `--from` or `depends_on` dependency that would form a cycle is ignored.
 
     Raises:
         InvalidArgument: a `build` section is invalid.
@@ -41,7 +41,7 @@ def plan_builds(project: Project, names: Iterable[str]) -> dict[str, BuildSettin
 
 
 def exposes_port(project: Project, name: str) -> bool:
-    """Whether the target stage or a base has EXPOSE; InvalidArgument if `build` is invalid."""
+    """Whether a service's Dockerfile has EXPOSE in its target or base stages."""
     settings = build_settings(project, name)
     if (dockerfile := _parsed_dockerfile(settings)) is None:
         return False
@@ -84,9 +84,9 @@ class _Planner:
                     )
 
     def add_base_images(self) -> None:
-        """Make builds that reference another service's image use its new build.
+        """Make builds based on another service's image use that service's new build.
 
-        That image becomes a context, so that `--pull` does not look for it in a registry.
+        The image is passed as a named context, so `--pull` does not look for it in a registry.
         """
         done: set[str] = set()
         while waiting := [name for name in self._builds if name not in done]:
@@ -144,9 +144,9 @@ class _Planner:
 
 
 def _named_images(settings: BuildSettings) -> Iterator[tuple[str, str]]:
-    """Yield each image a build uses, and the context name that can replace it.
+    """Yield (image, named context that can override it) for each image used.
 
-    That name is empty if the context would also replace a stage.
+    The context name is empty if it would also override a stage.
     """
     for context, value in settings.additional_contexts.items():
         if value.startswith(_IMAGE_PREFIX):
@@ -176,7 +176,7 @@ def _parsed_dockerfile(settings: BuildSettings) -> Dockerfile | None:
 
 
 def _has_context(service: Mapping[str, Any]) -> bool:
-    """Whether a service can be built here; a checkout may lack a pulled image's context."""
+    """Whether a service's build context is remote or exists on this machine."""
     context = service["build"].get("context", "")
     return is_remote(context) or Path(context).is_dir()
 
