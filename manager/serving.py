@@ -14,7 +14,7 @@ _PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 def gets_requests(view: View, task: Task) -> bool:
     """Whether the task is running, is not stopping, and its node is not down.
 
-    A down node's last status remains, and its tasks are not stopped until they are replaced;
+    Tasks on a down node keep their last status and are not stopped until they are replaced, but
     they must get no requests meanwhile.
     """
     node = view.node(task.node_id) if task.node_id is not None else None
@@ -23,7 +23,7 @@ def gets_requests(view: View, task: Task) -> bool:
 
 
 def _awaits_sidecars(view: View, task: Task) -> bool:
-    """Whether the replaced task still serves, because its sidecars have not moved."""
+    """Whether the task's predecessor still serves, because the sidecars have not moved."""
     old = view.task(task.replaces) if task.replaces is not None else None
     if old is None or not is_wanted_and_running(old) or is_on_down_node(view, old):
         return False
@@ -45,7 +45,7 @@ def is_last_to_stop(view: View, task: Task) -> bool:
 
 
 def holds_requests(service: Service) -> bool:
-    """Whether requests are held while the service has no task, as one is coming.
+    """Whether requests should wait for a new task while the service has none.
 
     True during an update or rollback, which is recorded before its first task stops.
     """
@@ -54,7 +54,7 @@ def holds_requests(service: Service) -> bool:
 
 
 def holds_routed_requests(view: View, service: Service) -> bool:
-    """As `holds_requests`; a sidecar's tasks are also replaced by updates of its owners."""
+    """Whether the service, or for a sidecar any linked service, holds requests."""
     linked = linked_services(view, service.spec) if is_sidecar(service.spec) else ()
     return any(map(holds_requests, (service, *linked)))
 
@@ -65,7 +65,7 @@ def is_wanted_and_starting(task: Task) -> bool:
 
 
 def is_deployed_app(view: View, app: str) -> bool:
-    """Whether `shoal deploy` has deployed the app, and not only `docker stack deploy`."""
+    """Whether the app was deployed with `shoal deploy`, not just `docker stack deploy`."""
     return bool(app) and (
         view.keyed(AppOrigin, app) is not None
         or any(version.source == SHOAL_DEPLOY for version in view.all_keyed(AppVersion, app))
@@ -90,6 +90,7 @@ def awaits_successor(view: View, task: Task) -> bool:
 def shown_desired_state(view: View, task: Task) -> TaskState:
     """Return the desired state for clients, which expect one active task per slot.
 
-    Proxies and scripts assume that a task with both states running is reachable.
+    A task that awaits its replacement is shown as shut down: proxies and scripts assume that a
+    task whose desired and current states are both running is reachable.
     """
     return TaskState.SHUTDOWN if awaits_successor(view, task) else task.desired_state

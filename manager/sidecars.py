@@ -1,4 +1,4 @@
-"""Pairs the tasks of sidecars with the tasks of their owners. Pure.
+"""Pairs sidecar tasks with their owners: the tasks whose namespaces they join. Pure.
 
 A sidecar's slot k pairs with its owner's slot k, wrapping around if there are fewer owners.
 With a global owner, tasks pair by node. The scheduler records the pair (`NamespaceOwners`), and
@@ -67,7 +67,7 @@ def network_sidecars(view: View, owner: str) -> list[Service]:
 
 
 def joined_tasks(view: View, task: Task) -> dict[str, Task | None]:
-    """Return the tasks that a placed task joins, by service; None for one that is unknown."""
+    """Return a scheduled sidecar task's owner tasks by service name; None if missing."""
     names = owner_names(task.service_spec)
     if not names or task.status.state < TaskState.ASSIGNED:
         return {}
@@ -77,7 +77,7 @@ def joined_tasks(view: View, task: Task) -> dict[str, Task | None]:
 
 
 def task_with_network(view: View, task: Task) -> Task:
-    """Return the task that created this task's network namespace."""
+    """Return the task that owns the network namespace that this task uses."""
     while owner := joined_tasks(view, task).get(network_owner(task.service_spec)):
         task = owner
     return task
@@ -92,7 +92,7 @@ def why_owner_is_gone(view: View, task: Task) -> str | None:
 
 
 def newer_owners(view: View, task: Task) -> Iterator[Task]:
-    """Yield the tasks that replace this task's owners."""
+    """Yield the replacements of this sidecar task's owner tasks."""
     for name, joined in joined_tasks(view, task).items():
         for owner in tasks_to_join(view, name, task.slot):
             is_for_task = bool(owner.slot) or owner.node_id == task.node_id
@@ -123,7 +123,7 @@ def owner_slot(view: View, owner: Service, slot: int) -> int:
 
 
 def slots_of(view: View, service: Service) -> list[int]:
-    """Return the slots in use. Scaling down before it had sidecars may have left gaps."""
+    """Return the service's occupied slots, which may have gaps from a scale-down."""
     tasks = view.tasks_of_service(service.id)
     return sorted({task.slot for task in tasks if task.desired_state < TaskState.REMOVE})
 
@@ -134,7 +134,7 @@ def is_living(task: Task) -> bool:
 
 
 def is_healthy(task: Task) -> bool:
-    """Whether the task runs, or only waits for a routed port, which a sidecar may open."""
+    """Whether the task is running, or only waits for a port that a sidecar may open."""
     state = task.status.state
     awaits_port = state is TaskState.STARTING and closed_port_of(task.status.err) is not None
     return state is TaskState.RUNNING or awaits_port
@@ -146,7 +146,7 @@ def is_blocked(task: Task) -> bool:
 
 
 def _lasting_task(view: View, living: Sequence[Task]) -> Task:
-    """Return the task that will remain in a slot."""
+    """Return which of a slot's overlapping tasks will keep running."""
     oldest, *newer = sorted(living, key=lambda task: (task.created_at, task.id))
     successors = [task for task in newer if not is_blocked(task)]
     if not successors:

@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 
 class TaskRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """A task as the leader writes it: with its spec's version and the last known status."""
+    """A task as the leader stores it, with its spec version and last known status."""
 
     id: TaskID
     service_id: ServiceID
@@ -57,8 +57,8 @@ class TaskRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
 class RoutesRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """The subnets that a node's host has routes to, and its agent's capabilities.
 
-    They have a key of their own, because an older manager that does not know the fields would
-    drop them from the node's description.
+    They are stored under a separate key, because an older manager would drop these unknown
+    fields from the node's description.
     """
 
     routes: tuple[str, ...] = ()
@@ -121,7 +121,7 @@ def join_task(
     version: int,
     guard: int,
 ) -> Task:
-    """Combine a task's records; the status with the later state wins, on a tie the agent's."""
+    """Build a task from its records. The later status wins; on a tie, the agent's."""
     status = record.status
     if report is not None and report.state >= status.state:
         status = report

@@ -1,12 +1,12 @@
-"""Writes groups of changes as transactions; all objects are written here.
+"""Writes groups of changes to etcd as transactions. All object writes go through here.
 
-Groups of one commit that change the same object are combined, so a task that was created and
-then assigned is written once. A transaction compares
+Groups in one commit that change the same object are merged, so a task that is created and then
+assigned is written once. Each transaction checks
 
-* the revision on which each change was decided,
+* that each changed object still has the revision that the decision was based on,
 * that each new guard key is free,
-* that each object that is referred to exists, and that no deleted object is referred to,
-* for the leader's writes, the epoch.
+* that referenced objects exist, and that deleted objects are not referenced,
+* for the leader's writes, that its epoch is unchanged.
 
 Groups are packed into transactions up to a limit of operations and bytes, but never split: the
 state is consistent after any number of groups. After a conflict, a transaction's groups are
@@ -65,7 +65,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 class Prepared(msgspec.Struct):
-    """Combined groups as compares and operations. `origins` are the groups' positions."""
+    """Merged groups as etcd compares and operations; `origins`: the groups' positions."""
 
     origins: tuple[int, ...]
     compares: list[Compare]
@@ -73,7 +73,7 @@ class Prepared(msgspec.Struct):
 
     @property
     def size(self) -> int:
-        """The approximate bytes of keys and values in a request."""
+        """The approximate size of the written keys and values, in bytes."""
         return sum(len(op.key) + len(op.value) + 16 for op in self.ops if isinstance(op, Put))
 
     @property
@@ -82,12 +82,12 @@ class Prepared(msgspec.Struct):
 
 
 class Commit:
-    """Writes decisions. Each writer has its own instance; the leader's compares its epoch.
+    """Commits changes to the store. The leader's instance also checks its epoch.
 
     Args:
         kv: the store.
         memory: the copy of the store on which the changes were decided.
-        ids: for the ids of transactions (`mutation`).
+        ids: generates transaction ids (see `mutation`).
         epoch: the leader key and its create revision, which must be unchanged; None for users'
             writes.
     """
@@ -124,7 +124,7 @@ class Commit:
             raise OutcomeUnknown(f"no answer within {OUTCOME_SECONDS:g} s") from error
 
     def _unchanged(self, groups: Sequence[Group]) -> Iterable[Compare]:
-        """Return compares for what must not have changed, except by the groups themselves."""
+        """Yield compares for the objects and statuses that the groups require unchanged."""
         for task in dict.fromkeys(
             task for group in groups for task in group.unchanged_statuses
         ):
@@ -183,10 +183,10 @@ class Commit:
 
 
 def _transfer_guard_keys(prepared: Prepared) -> None:
-    """Write a guard key only once if one object of a group hands it to another.
+    """Turn the delete and put of a guard key that changes owner into a single put.
 
-    etcd accepts each key only once per transaction. The compare of the object that releases the
-    key also protects it.
+    etcd accepts each key only once per transaction. The compare on the previous owner also
+    protects the key.
     """
     given = {op.select for op in prepared.ops if isinstance(op, DeleteRange)}
     passed = given and given & {op.key for op in prepared.ops if isinstance(op, Put)}
@@ -242,10 +242,10 @@ async def write(send: Send, fence: Sequence[Compare], prepared: Sequence[Prepare
 
 
 def _compares(prepared: Prepared, renewed: Mapping[Compare, Compare]) -> Sequence[Compare]:
-    """Update compares to the revisions that the leader has just written itself.
+    """Update a group's compares to revisions written by this commit's earlier batches.
 
-    In a single transaction these groups would not conflict. Split up, an update's slots would
-    conflict with its own progress in the service, and be decided again forever.
+    These groups would not conflict in a single transaction. Without this, a rolling update's
+    slot changes would conflict with its own write to the service, and be retried forever.
     """
     if not renewed:
         return prepared.compares
@@ -254,13 +254,13 @@ def _compares(prepared: Prepared, renewed: Mapping[Compare, Compare]) -> Sequenc
 
 
 def _own_guards(prepared: Prepared) -> set[ModRevisionIs]:
-    """Return the compares of the keys that the groups write themselves."""
+    """Return the revision compares on keys that the group itself writes."""
     put = {op.key for op in prepared.ops if isinstance(op, Put)}
     return {c for c in prepared.compares if isinstance(c, ModRevisionIs) and c.key in put}
 
 
 def merge(groups: Sequence[Group]) -> list[tuple[tuple[int, ...], tuple[Change, ...]]]:
-    """Combine groups that change the same object, and the changes of each object.
+    """Merge groups that change the same object, leaving one change per object.
 
     Returns (positions of the groups, changes) in order. An object that is created and then
     deleted is omitted.
@@ -289,7 +289,7 @@ def merge(groups: Sequence[Group]) -> list[tuple[tuple[int, ...], tuple[Change, 
 
 
 def fold(changes: Iterable[Change]) -> tuple[Change, ...]:
-    """Return one change for each object: its last state, with the guard of the first change."""
+    """Reduce the changes to one per object, holding the object's final state."""
     first: dict[str, Change] = {}
     last: dict[str, Change] = {}
     for change in changes:
@@ -319,7 +319,7 @@ def _keys_of(obj: StoredObject, key: bytes) -> Iterable[bytes]:
 
 
 def _new_spec(obj: StoredObject, before: StoredObject | None) -> Iterable[Op]:
-    """Also write a service's new spec version under its own key, for tasks."""
+    """Yield a write of a service's new spec version, which its tasks refer to."""
     if isinstance(obj, Service) and not (
         isinstance(before, Service) and before.spec_version == obj.spec_version
     ):
@@ -327,7 +327,7 @@ def _new_spec(obj: StoredObject, before: StoredObject | None) -> Iterable[Op]:
 
 
 def _not_referenced(obj: StoredObject) -> Iterable[Compare]:
-    """Return the compare that nothing refers to the object."""
+    """Yield a compare that fails if anything still refers to the object."""
     if isinstance(obj, Network | Secret | Config):
         prefix = keys.reference_prefix(keys.TABLES[type(obj)], obj.id)
         yield CreateRevisionIs(Prefix(prefix.encode()), 0)

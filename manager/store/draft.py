@@ -1,7 +1,7 @@
-"""Memory with the changes of one control-loop pass on top: the deciders' `View`.
+"""The deciders' `View`: memory overlaid with a control-loop pass's uncommitted changes.
 
-So the scheduler sees tasks that the orchestrator has just created. After the commit the draft
-is dropped: the written changes come back through the feed.
+This lets the scheduler see tasks that the orchestrator has just created. After the commit the
+draft is dropped: the written changes come back through the feed.
 """
 
 from collections.abc import Iterable
@@ -11,7 +11,7 @@ from shoal.model.changes import Change, Create, Delete, Event, Update
 
 
 class Draft(Tables):
-    """Implements `manager.view.View`."""
+    """Uncommitted changes layered over the stored state; implements `manager.view.View`."""
 
     def __init__(self, below: Tables) -> None:
         super().__init__(below)

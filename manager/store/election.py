@@ -47,15 +47,15 @@ def leader_of(key: kv.KeyValue) -> Leader:
 
 
 class ElectionSettings(Struct, frozen=True):
-    """The lease, and times in seconds.
+    """The election's lease settings and timings, in seconds.
 
     Attributes:
-        retry: the pause after an error of the store or the end of this manager's leadership.
+        retry: the pause after a store error or after losing the leadership.
         attempt: the timeout for one read or takeover. If etcd loses its Raft leader, some
             requests take 6 to 7 s.
         takeover_pause: the pause after an early takeover; it doubles each time.
-        takeover_cap: the longest such pause.
-        stable_after: once a leader has lasted this long, the pause is reset.
+        takeover_cap: the maximum of `takeover_pause`.
+        stable_after: `takeover_pause` is reset once a leader has lasted this long.
     """
 
     lease: LeaseSettings = LeaseSettings()
@@ -175,8 +175,8 @@ class Election:
     async def _wait_until_vacant(self) -> None:
         """Wait until the leader key is free, deleting it if it names this manager.
 
-        Such a key is left over from an earlier process, or an earlier epoch whose lease could
-        not be revoked, and no one acts as that leader.
+        A key with this manager's name is stale: it is left from an earlier process, or from an
+        earlier epoch whose lease could not be revoked.
         """
         async with self._leader_changed:
             await self._leader_changed.wait_for(
@@ -262,9 +262,9 @@ class Election:
         """Delete the leader key of a leader that seems dead, if its epoch is still `observed`.
 
         Returns whether the key was deleted; then this or another manager campaigns as usual.
-        Returns False if the leader has changed, or if it is too soon after earlier takeovers:
-        then this manager's own connection is more likely to be the problem than another dead
-        leader. Raises `Unavailable` (also `OutcomeUnknown`); it is safe to call again.
+        Returns False if the leader has changed, or if it is too soon after earlier takeovers,
+        which suggests that this manager's own connection is at fault. Raises `Unavailable`
+        (also `OutcomeUnknown`); it is safe to call again.
         """
         now = monotonic()
         if not observed or self.epoch or now < self._no_takeover_before:

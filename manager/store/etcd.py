@@ -30,8 +30,8 @@ WRITE_DEADLINE = 8.0
 MAINTENANCE_DEADLINE = 300.0  # enough for 1 GB of data on a slow disk
 
 _NEEDS_LEADER = (("hasleader", "true"),)
-"""With this, a member without a Raft leader rejects calls immediately, without applying them,
-and ends its watches.
+"""gRPC metadata that makes an etcd member without a Raft leader reject calls immediately,
+without applying them, and end its watches.
 """
 
 _PACKAGE = "/etcdserverpb."
@@ -261,7 +261,7 @@ class EtcdKV:
         seconds: float = READ_DEADLINE,
         **about: int,
     ) -> Any:
-        """Make a call that changes no key, lease or member."""
+        """Make a call that is safe to repeat: it changes no key, lease or member."""
         try:
             return await self._call(method, request, metadata, seconds)
         except CallFailed as error:

@@ -16,7 +16,7 @@ _MOD, _CREATE, _VALUE = rpc.Compare.MOD, rpc.Compare.CREATE, rpc.Compare.VALUE
 
 
 def bounds(select: kv.Selector) -> tuple[bytes, bytes]:
-    """Return key and range end for etcd: no end selects one key, NUL means no limit."""
+    """Return etcd's key and range end; an empty end means one key, NUL no limit."""
     if isinstance(select, bytes):
         return select, b""
     span = kv.as_span(select)
@@ -104,5 +104,5 @@ def member_of(member: Any) -> kv.Member:
 
 
 def full_members(messages: Iterable[str]) -> tuple[int, ...]:
-    """Return the members with an alarm for a full store, from the errors in etcd's status."""
+    """Return the ids of the members with a NOSPACE alarm in etcd's status errors."""
     return tuple(int(member) for text in messages for member in _ALARM.findall(text))

@@ -68,7 +68,7 @@ class Feed:
         self._listed.set()
 
     async def _follow(self) -> None:
-        """Apply the watch until it is time to read all keys again."""
+        """Apply watch events until the next periodic reload of all keys."""
         until = monotonic() + RELIST_SECONDS
         delays = BACKOFF.delays(self._rng)
         while True:
@@ -108,7 +108,7 @@ class Feed:
 
 
 def parts_of(response: WatchResponse) -> Iterator[WatchResponse]:
-    """Split a long response between revisions, to avoid blocking the event loop."""
+    """Split a large response at revision boundaries, to avoid blocking the event loop."""
     events, start = response.events, 0
     for end in range(_EVENTS_AT_ONCE, len(events)):
         revision = events[end - 1].kv.mod_revision

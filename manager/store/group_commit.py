@@ -1,9 +1,9 @@
 """Group commit: objects that several users create at the same time share one transaction.
 
 Requests that arrive during a write are collected for the next one. Each caller gets the outcome
-of its own group. Only creations are combined: they can be in conflict only through guard keys,
-and `commit` then finds the group in conflict. A change or a removal has a transaction of its
-own, because it compares the state before the transaction.
+of its own group. Only creations are combined: they can conflict only through guard keys, and
+`commit` identifies the conflicting group. An update or removal gets its own transaction,
+because its compares see the state before the transaction.
 """
 
 import asyncio

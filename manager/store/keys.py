@@ -19,9 +19,9 @@
     ref/<kind>/<id>/<service>      guard: a service (or attached task) refers to this object
     mutation/<id>                  whether a write happened; kept for 10 to 20 minutes
 
-All of them begin with `shoal/`. Three keys do not: `leader` for the election, `defragmenting`
-for the member that is being defragmented, and `restarting` for the manager that restarts.
-Nor do the logs, which managers do not read into memory:
+All of these keys begin with `shoal/`. Three other keys have no prefix: `leader` for the
+election, `defragmenting` for the member being defragmented, and `restarting` for the manager
+that is restarting. The logs have none either, and managers do not load them into memory:
 
     audit/<time>-<manager>         who changed what
     timeline/events/<time>-<id>    a node or a rollout has another state
@@ -68,7 +68,7 @@ TABLES: dict[type, str] = {
 
 
 def object_key(obj: StoredObject) -> str:
-    """Return the main key of an object, whose revision guards it."""
+    """Return an object's main key, whose revision is used to detect write conflicts."""
     if isinstance(obj, Cluster):
         return CLUSTER
     if isinstance(obj, ClusterFormat):
@@ -140,7 +140,7 @@ def port_key(protocol: str, port: int) -> str:
 
 
 def guard_keys(obj: StoredObject) -> frozenset[str]:
-    """Return the guard keys that an object holds. Each belongs to at most one object."""
+    """Return an object's guard keys, which reserve its name, ports and references."""
     match obj:
         case Service():
             held = {name_key("service", obj.spec.name)}

@@ -21,7 +21,7 @@ _CODES = {str(code.value[0]): code for code in StatusCode}
 
 
 class CallFailed(Exception):
-    """A call ended without a response. Unless `was_sent`, the server has done nothing."""
+    """A gRPC call failed. If `was_sent` is false, the server did not execute it."""
 
     def __init__(
         self, details: str, code: StatusCode = StatusCode.UNAVAILABLE, *, was_sent: bool = True
@@ -109,8 +109,8 @@ class Connection(asyncio.Protocol):
     """The client side of an HTTP/2 connection.
 
     Attributes:
-        settled: the server has sent its settings, or the connection has ended.
-        takes_calls: `open` may be called.
+        settled: set once the server has sent its settings, or the connection has ended.
+        takes_calls: whether `open` may be called.
     """
 
     def __init__(self) -> None:
@@ -270,8 +270,8 @@ class Connection(asyncio.Protocol):
     def _check(self) -> None:
         """Ping a silent server, and abort the connection if it stays silent.
 
-        The server's pings are usually acknowledged only here: it measures bandwidth with them,
-        and would otherwise send a new one with each call.
+        The server's pings are normally acknowledged only here. It uses them to measure
+        bandwidth, so prompt acknowledgements would trigger a new ping with each call.
         """
         self._timer = self.loop.call_later(CHECK_SECONDS, self._check)
         self._answer_pings()
