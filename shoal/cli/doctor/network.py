@@ -16,7 +16,7 @@ _DROPPING = ("drop", "reject")
 
 
 class BaseChain(msgspec.Struct, frozen=True):
-    """A chain of nftables that drops packets which none of its rules accepts."""
+    """An nftables base chain that drops packets by default."""
 
     family: str
     table: str
@@ -30,10 +30,10 @@ class BaseChain(msgspec.Struct, frozen=True):
 
 
 def firewalls(host: CheckedHost, *, opened_by_agent: bool = False) -> Iterable[Finding]:
-    """Find tables that drop forwarded packets.
+    """Check whether other firewalls drop container traffic.
 
-    Accepting them in our own table does not help. `opened_by_agent` skips the tables that the
-    agent opens when it starts.
+    An accept in Shoal's table cannot override them. `opened_by_agent` skips firewalls that the
+    agent configures at startup.
     """
     answer = host.run(("nft", "-j", "list", "ruleset"))
     if answer.status != 0:
@@ -68,7 +68,7 @@ def _without_opened_tables(objects: Sequence[Mapping[str, Any]]) -> list[Mapping
 def judge_rules(
     objects: Sequence[Mapping[str, Any]], instance: str, vxlan_port: int
 ) -> Iterator[Finding]:
-    """Return findings about all tables but ours. `objects` is the output of `nft -j`."""
+    """Report other nftables tables that block Shoal, given `nft -j` output."""
     ours = f"shoal_{instance}"
     rules = [entry["rule"] for entry in objects if "rule" in entry]
     for chain in _dropping_chains(objects, ours):
@@ -95,7 +95,7 @@ def judge_rules(
 def _ufw_rules(
     chain: BaseChain, own: Sequence[Mapping[str, Any]], rules: Sequence[Mapping[str, Any]]
 ) -> list[Mapping[str, Any]] | None:
-    """Return the user's rules of both IP versions if ufw manages the chain, or else None."""
+    """Return the user's ufw rules for a chain; None if ufw does not manage it."""
     if not _accepts(own, "ufw"):
         return None
     names = (f"ufw-user-{chain.hook}", f"ufw6-user-{chain.hook}")
@@ -103,7 +103,7 @@ def _ufw_rules(
 
 
 def dashboard_firewalls(host: CheckedHost, port: int) -> Iterator[Finding]:
-    """Find tables that close the dashboard's port; `firewalls` reports a failure of nft."""
+    """Check whether a firewall blocks the dashboard's port."""
     answer = host.run(("nft", "-j", "list", "ruleset"))
     if answer.status == 0 and answer.output:
         objects = json.loads(answer.output).get("nftables", [])
@@ -113,7 +113,7 @@ def dashboard_firewalls(host: CheckedHost, port: int) -> Iterator[Finding]:
 def judge_dashboard_port(
     objects: Sequence[Mapping[str, Any]], instance: str, port: int
 ) -> Iterator[Finding]:
-    """Check whole tables: ufw and firewalld keep ports in separate chains."""
+    """Warn about nftables tables that drop input with no rule for the port."""
     rules = [entry["rule"] for entry in objects if "rule" in entry]
     for chain in _dropping_chains(objects, f"shoal_{instance}"):
         of_table = (rule for rule in rules if rule["table"] == chain.table)
@@ -214,7 +214,7 @@ def forwarding(host: CheckedHost) -> Iterable[Finding]:
 
 
 def forwarding_filter(host: CheckedHost) -> Iterable[Finding]:
-    """Check whether the host routes packets of other machines on its link."""
+    """Check whether other machines on the LAN can route through this host."""
     chain = ("inet", f"shoal_{host.config.link_prefix}", "forward")
     listed = host.run(("nft", "list", "chain", *chain))
     if listed.status == 0:
@@ -222,7 +222,7 @@ def forwarding_filter(host: CheckedHost) -> Iterable[Finding]:
 
 
 def judge_forwarding_filter(config: HostConfig, *, active: bool) -> Finding:
-    """Warn on an upgraded host whose operator has not decided yet."""
+    """Warn if an upgraded host has no `filter_forwarding` setting yet."""
     if active:
         return ok("packets that other machines route through this host are dropped")
     if config.filter_forwarding is not None or is_new_host(config):
@@ -235,12 +235,12 @@ def judge_forwarding_filter(config: HostConfig, *, active: bool) -> Finding:
 
 
 def routes_ipv6(addresses: str, instance: str) -> bool:
-    """Whether `ip -brief address` lists a link of Shoal with an IPv6 address."""
+    """Whether `ip -brief address` shows a Shoal interface with an IPv6 address."""
     return any(row.startswith(f"{instance}-") and ":" in row for row in addresses.splitlines())
 
 
 def judge_forwarding(family: str, value: str, *, needed: bool) -> Finding:
-    """Return a finding. `value` is the sysctl's value, empty if the kernel has none."""
+    """Warn if IP forwarding is needed but off; `value` is the sysctl's value."""
     if not value:
         return warning(f"the kernel has no {family}", "boot a kernel that has it, if needed")
     if value == "0" and needed:
@@ -262,7 +262,7 @@ def encryption(host: CheckedHost) -> Iterable[Finding]:
 
 
 def judge_encryption(*, kernel: bool, program: bool) -> Finding:
-    """Return a finding; one of the two is enough."""
+    """Warn unless the kernel has WireGuard or wireguard-go is installed."""
     if kernel:
         return ok("the kernel has WireGuard: networks can be encrypted")
     if program:

@@ -36,7 +36,7 @@ def _avoids_swarm(config: HostConfig) -> bool:
 
 
 def ports(host: CheckedHost) -> Iterable[Finding]:
-    """Try to open each port."""
+    """Check that each of Shoal's ports is free or already used by Shoal."""
     if _avoids_swarm(host.config):
         yield ok(describe_ports(host.config))
     ours = own_pids(host.config)

@@ -37,7 +37,7 @@ ETCD = Program("etcd", ("--version",), (3, 4, 23), "etcd-server")
 
 
 def programs(host: CheckedHost) -> Iterable[Finding]:
-    """Check all programs but etcd."""
+    """Check that the required programs, except etcd, are installed and recent."""
     v2 = all(mount.filesystem != "cgroup" for mount in mounts())
     configured = host.config.default_runtime
     runc, crun = (_find(host, program, program.name) for program in (RUNC, CRUN))
@@ -95,7 +95,7 @@ def judge(program: Program, path: str, output: str) -> Finding:
 def judge_runtimes(
     runc: tuple[str, str], crun: tuple[str, str], *, v2: bool, configured: str
 ) -> Iterable[Finding]:
-    """Return findings about runc and crun, given as path and output of `--version`."""
+    """Check runc and crun, each given as (path, `--version` output)."""
     default = configured or (oci_runtimes.CRUN if v2 else oci_runtimes.RUNC)
     crun_finding = judge(CRUN, *crun)
     if default == oci_runtimes.CRUN:
@@ -110,7 +110,7 @@ def judge_runtimes(
 
 
 def judge_etcd(number: Version) -> Iterable[Finding]:
-    """Return the known bugs of a version of etcd."""
+    """Yield a finding for each known bug of an etcd version."""
     for bug in known_bugs_of(number):
         make = problem if bug.is_severe else warning
         yield make(

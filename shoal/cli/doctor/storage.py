@@ -65,7 +65,7 @@ def container_logs(host: CheckedHost) -> Iterable[Finding]:
 
 
 def ownership(host: CheckedHost) -> Iterable[Finding]:
-    """Check who owns the state directory, who can read its secrets, and if it is in use."""
+    """Check the state directory's owner and permissions, and whether Shoal runs."""
     state = Path(host.config.state)
     if not state.exists():
         return [ok(f"{state} does not exist yet: Shoal creates it on startup")]
@@ -120,7 +120,7 @@ def sync(host: CheckedHost) -> Iterable[Finding]:
 
 
 def judge_sync(directory: str, seconds: float) -> Finding:
-    """Return a finding; nine of ten writes took no more than `seconds`."""
+    """Warn if the disk's 90th percentile sync latency is too high for etcd."""
     says = (
         f"a small write to {directory} takes {seconds * 1000:.1f} ms to reach the disk (90th"
         " percentile)"
@@ -145,7 +145,7 @@ def store(host: CheckedHost) -> Iterable[Finding]:
 
 
 def judge_store(usage: StoreUsage) -> Finding:
-    """Judge whether there is room for more services, secrets and configs."""
+    """Warn if etcd is running out of space."""
     if not (said := store_warning(usage, "this host")):
         return ok(f"the managers' store is {usage}")
     return (problem if not usage.has_room(0) else warning)(said, STORE_FULL_ADVICE)

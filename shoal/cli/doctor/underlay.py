@@ -13,7 +13,7 @@ _SMALLEST_PING = 28
 
 
 def underlay(host: CheckedHost) -> Iterable[Finding]:
-    """Check whether packets of full size reach each host of the gateway network."""
+    """Check that packets of the full MTU reach every other node."""
     for peer in sorted(_peers(host)):
         mtu = _mtu_towards(host, peer)
         full = ping.answers(peer, mtu)
@@ -23,7 +23,7 @@ def underlay(host: CheckedHost) -> Iterable[Finding]:
 
 
 def judge_path(peer: str, mtu: int, *, answers: bool, full: bool) -> Finding:
-    """Return a finding from the results of pings to a host."""
+    """Diagnose MTU problems from the results of small and full-size pings."""
     if full:
         return ok(f"packets of {mtu} bytes reach {peer}")
     if not answers:
@@ -50,7 +50,7 @@ def tunnels(host: CheckedHost) -> Iterable[Finding]:
 
 
 def judge_tunnel(peer: str, port: int, *, through: bool, plainly: bool) -> Finding:
-    """Return a finding from the results of pings through VXLAN and directly."""
+    """Diagnose blocked VXLAN from the results of tunneled and direct pings."""
     if through:
         return ok(f"{peer} is reachable through VXLAN (UDP port {port})")
     if not plainly:
@@ -68,7 +68,7 @@ def judge_tunnel(peer: str, port: int, *, through: bool, plainly: bool) -> Findi
 
 
 def handshakes(host: CheckedHost) -> Iterable[Finding]:
-    """Check whether each host of encrypted networks has answered WireGuard's handshake."""
+    """Check that every WireGuard peer has completed a handshake."""
     listed = host.run(("wg", "show", "interfaces"))
     for device in listed.output.split() if listed.status == 0 else ():
         if device.startswith(f"{host.config.link_prefix}-w"):

@@ -74,7 +74,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def firewall_warnings(config: HostConfig) -> Iterator[str]:
-    """Yield a warning for each firewall, such as ufw, that cuts containers off.
+    """Yield a warning for each firewall, such as ufw, that blocks container traffic.
 
     Docker's and firewalld's chains are left out: the agent opens those itself.
     """

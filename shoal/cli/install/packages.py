@@ -20,7 +20,7 @@ HOST_PACKAGES = (
     *("runc", "crun", "conmon", "tini", "nftables", "iproute2", "procps", "mount"),
     *("ca-certificates", "wireguard-tools", "wireguard-go", "zstd"),
 )
-"""Also the dependencies of the Debian package, which bundles its own etcd."""
+"""Packages that every host needs; also the Debian package's dependencies."""
 
 _SERVICES = {
     "etcd-server": "etcd",

@@ -26,7 +26,7 @@ def unit_text(program: Path) -> str:
 
 
 def local_changes(text: str, program: Path) -> str:
-    """Return a drop-in with the settings of a unit that are not Shoal's own; "" if none."""
+    """Return a systemd drop-in with the operator's changes to a unit; "" if none."""
     usual = set(_settings(TEMPLATE.read_text()))
     changes: dict[str, list[str]] = {}
     for section, line in _settings(text):
@@ -51,7 +51,7 @@ def is_masked() -> bool:
 
 
 def unit_steps() -> Iterator[Step]:
-    """Plan the files that make the unit start this installation."""
+    """Plan the systemd unit file changes needed to start this installation."""
     program, present = own_program("shoal"), _read(LOCAL_UNIT)
     if is_packaged() and unit_program() == program:
         present = ""  # `systemctl edit --full` of the package's unit

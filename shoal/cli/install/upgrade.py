@@ -53,7 +53,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def check_host(config: HostConfig, version: str, newest: Format | None = None) -> None:
-    """Raise FailedPrecondition if a version does not suit the host's data or cluster."""
+    """Raise FailedPrecondition if a version is incompatible with data or peers."""
     check_release(config, version, newest)
     last = load_last_start(config)
     if last is not None and releases.series(last.version) != releases.series(version):

@@ -75,7 +75,7 @@ async def _connect(stack: AsyncExitStack, url: str) -> Client:
 
 @contextmanager
 def _only_import(swarm: str) -> Iterator[None]:
-    """Lock the import: a second run would mistake the first for an interrupted one."""
+    """Hold a lock so that only one import of this Swarm runs at a time."""
     path = Path(gettempdir(), f"shoal-import-{os.getuid()}-{quote(swarm, safe='')}.lock")
     with os.fdopen(os.open(path, os.O_CREAT | os.O_NOFOLLOW, 0o600)) as file:
         try:

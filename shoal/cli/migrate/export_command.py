@@ -71,7 +71,7 @@ async def _export(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _refuse_masked(client: Client, inventory: Inventory, result: Export) -> None:
-    """Refuse a masked export: it would deploy wrong passwords and empty configs."""
+    """Refuse to export if the user's role sees only masked passwords and configs."""
     has_mask = any(MASKED.encode() in content for content in result.files.values())
     if not has_mask and all(config.spec.data for config in inventory.configs.values()):
         return

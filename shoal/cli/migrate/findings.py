@@ -61,7 +61,7 @@ def unfinished_jobs(cluster: Inventory, where: str, members: Iterable[Member]) -
 
 
 def access_obstacles(survey: Survey, group: Group, copy: VolumeCopy) -> Iterator[str]:
-    """Yield reasons why a Swarm volume is inaccessible once the group stops."""
+    """Yield reasons why a Swarm volume cannot be copied safely."""
     title, engine = title_of(survey, copy), survey.engines.get(copy.node)
     if copy.node not in survey.swarm.nodes:
         yield f"{title}: that node has left the Swarm"
@@ -181,14 +181,14 @@ def _unnamed_volumes(survey: Survey, member: Member) -> Iterator[str]:
 
 
 def replaceable_secrets(survey: Survey, needs: Needs) -> set[str]:
-    """Return Shoal's unused secrets: an earlier attempt may have set a wrong value."""
+    """Return needed secrets that no Shoal service uses yet, so can be replaced."""
     containers = (container_of(service.spec) for service in survey.shoal.services.values())
     used = {secret.secret_name for container in containers for secret in container.secrets}
     return (survey.shoal.secrets.keys() & needs.secrets) - used
 
 
 def spare_objects(survey: Survey, needs: Needs, unfilled: Set[str]) -> tuple[Needs, list[str]]:
-    """Return unused Swarm objects to copy, and why the others cannot be copied."""
+    """Return the unreferenced Swarm objects to copy, and reasons for skipped ones."""
     swarm, shoal = survey.swarm, survey.shoal
     networks = {
         name: list(object_obstacles(survey, Needs(networks=[name])))

@@ -16,7 +16,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class Member(Struct, frozen=True, kw_only=True):
-    """A Swarm service with its spec for Shoal. It has no phase until it is stopped."""
+    """A Swarm service being migrated, with its Shoal spec. `phase` is None until it stops."""
 
     old: Service
     spec: ServiceSpec
@@ -33,7 +33,7 @@ class Member(Struct, frozen=True, kw_only=True):
 
 
 class Needs(Struct, frozen=True, kw_only=True):
-    """The names of the objects that must exist in Shoal."""
+    """The networks, configs and secrets that a group's services need in Shoal."""
 
     networks: Sequence[str] = []
     configs: Sequence[str] = []
@@ -59,7 +59,7 @@ class Group(Struct, frozen=True):
 
     @property
     def copied(self) -> list[VolumeCopy]:
-        """The volumes that Shoal may have written to. They are never overwritten."""
+        """Volumes already copied; Shoal may have changed them, so never recopy them."""
         return sorted(
             {v for member in self.members if member.is_copied for v in member.progress.volumes}
         )

@@ -45,7 +45,7 @@ class ImageSource(Struct, frozen=True, kw_only=True):
 
 
 async def find_image(clusters: Clusters, survey: Survey, service: Service) -> ImageSource:
-    """Choose an image's source; with no digest, the running image wins over the registry's."""
+    """Choose where to get a service's image; prefer the Swarm's copy if unpinned."""
     name, copy = _name_of(service), await _in_swarm(clusters, survey, service)
     if copy and not name.digest:
         return copy
