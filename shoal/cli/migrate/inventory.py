@@ -122,7 +122,7 @@ class Payload(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Inventory(Struct, frozen=True, kw_only=True):
-    """A cluster's objects: nodes by ID, the rest by name, as are networks in service specs."""
+    """A cluster's objects: nodes by ID, the rest by name. Specs use network names, not IDs."""
 
     services: Mapping[str, Service] = {}
     tasks: Mapping[str, list[Task]] = {}

@@ -1,4 +1,4 @@
-"""Migrates one group to Shoal, doing as much as possible before stopping it."""
+"""Migrates a group of related services to Shoal, keeping their downtime short."""
 
 import sys
 from collections.abc import Mapping
@@ -36,7 +36,7 @@ class Move(Struct, frozen=True):
 
 
 class Mover(Struct, frozen=True, kw_only=True):
-    """Migrates groups, `seconds` limiting each wait; `stay` leaves a failed group in Shoal."""
+    """Migrates service groups; `seconds` is the timeout, `stay` disables rollback."""
 
     clusters: Clusters
     secrets: Mapping[str, bytes]
@@ -164,7 +164,7 @@ async def _writer(docker: Client, volume: str) -> str:
 
 
 async def _unreported(volume: HostVolume) -> str:
-    """Return "" once the node has reported the volume, so that tasks can be scheduled there."""
+    """Describe the wait for managers to learn of a volume; "" once they have."""
     hosts = {place.node_id for place in await places_of(volume.client, volume.name)}
     return "" if volume.node in hosts else f"the managers to learn of {volume.title}"
 
@@ -178,7 +178,7 @@ async def _create(shoal: Client, kind: str, name: str, spec: object) -> None:
 
 
 async def _create_network(shoal: Client, network: Network) -> None:
-    """Create a network, keeping its subnet if free: Docker hides whether the user chose it."""
+    """Create a network with its Swarm subnet, or with a new one if that fails."""
     try:
         await _create(shoal, "network", network.name, network)
     except Unavailable:

@@ -1,4 +1,4 @@
-"""Migration progress, stored in a Swarm service label by the update that stops it.
+"""Tracks each service's migration progress in a label on the Swarm service.
 
 There is no state file to lose, and the command can be repeated from any machine. Pure. Specs
 are edited as plain JSON, since a newer Docker has fields that Shoal's types would drop.
@@ -27,7 +27,7 @@ RawSpec = dict[str, Any]
 
 
 class Phase(StrEnum):
-    """A migration phase. After the first, Shoal's volumes hold the authoritative data."""
+    """A migration phase. From `COPIED` on, Shoal's volumes hold the authoritative data."""
 
     STOPPED = "stopped"
     COPIED = "copied"
@@ -99,14 +99,14 @@ def with_job_labels(swarm: Inventory) -> Inventory:
 
 
 def stopped(spec: RawSpec, progress: Progress) -> RawSpec:
-    """Return the spec without tasks, and without ports, which Swarm would keep open."""
+    """Return the spec scaled to zero and without ports, so that Swarm frees them."""
     changed = _with_size(spec, 0, (), [] if "Replicated" in spec["Mode"] else [NOWHERE])
     changed["Labels"] |= labels_of(progress)
     return changed
 
 
 def started(spec: RawSpec, progress: Progress, constraints: Sequence[str]) -> RawSpec:
-    """Undo `stopped`, and add constraints."""
+    """Return the spec with its replicas and ports restored, and constraints added."""
     changed = _with_size(spec, progress.replicas, progress.ports, constraints)
     changed["Labels"].pop(LABEL, None)
     return changed

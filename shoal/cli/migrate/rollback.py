@@ -91,7 +91,7 @@ async def _source(
 
 
 def extra_copies(group: Group) -> list[tuple[VolumeCopy, str]]:
-    """Return each per-slot volume with another node to copy it to: Swarm cannot pin slots."""
+    """Return per-slot volumes and the other Swarm nodes where their slot may start."""
     found = set()
     names = Counter(copy.name for copy in (*group.copied, *group.uncopied))
     for member in group.begun:

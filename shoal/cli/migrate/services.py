@@ -19,7 +19,7 @@ _LIVE = ("assigned", "accepted", "preparing", "ready", "starting", "running")
 _POLL_SECONDS = 0.3
 _QUIET_SECONDS = 10
 _STEADY_SECONDS = 2
-"""A program with a wrong secret or bad files also runs briefly before it exits."""
+"""How long a task must run to count as started; a misconfigured one also runs briefly."""
 
 
 async def _update(swarm: Client, path: str, change: Callable[[RawSpec], RawSpec]) -> None:
@@ -58,7 +58,7 @@ async def _label_config(swarm: Client, name: str, labels: dict[str, str]) -> Non
 
 
 async def start(swarm: Client, member: Member, constraints: Sequence[str]) -> None:
-    """Undo `set_phase`."""
+    """Restart a service in the Swarm, and remove its migration label."""
     if is_job(member.spec):
         await swarm.send("DELETE", f"/configs/{config_of(member.old)}")
         return
@@ -69,7 +69,7 @@ async def start(swarm: Client, member: Member, constraints: Sequence[str]) -> No
 
 
 async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
-    """Poll `missing` until it returns an empty string."""
+    """Poll `missing`, which describes what is awaited, until it returns ""."""
     begun, said = monotonic(), {""}
     while True:
         try:

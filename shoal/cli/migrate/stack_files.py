@@ -47,7 +47,8 @@ _MOUNT_TYPES = ("volume", "bind", "tmpfs")
 class Export(Struct, frozen=True):
     """The result of an export.
 
-    `stacks` maps to file names, in deploy order; the user must write the `secrets` files.
+    `stacks` maps stack names to file names, in deploy order. The user must create the `secrets`
+    files.
     """
 
     files: dict[str, bytes] = {}

@@ -85,7 +85,7 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 
 class Clusters(Struct, frozen=True, kw_only=True):
-    """Clients for each cluster's manager and the Swarm's nodes (by ID), and `--node`."""
+    """Clients for both clusters' managers and each Swarm node; `renamed` holds `--node`."""
 
     swarm: Client
     shoal: Client

@@ -69,7 +69,7 @@ def named_volumes(spec: ServiceSpec) -> list[Mount]:
 
 
 def last_hosts(survey: Survey, service: Service) -> list[tuple[str, str]]:
-    """Return each slot with the node of its last container; older copies are stale."""
+    """Return each slot with the node where it last ran, which has its newest data."""
     tasks = survey.swarm.tasks.get(service.id, [])
     wanted = {t.slot or t.node_id for t in tasks if t.desired_state in ("running", "ready")}
     found = {
@@ -84,7 +84,7 @@ def last_hosts(survey: Survey, service: Service) -> list[tuple[str, str]]:
 
 
 def _copies(survey: Survey, service: Service) -> Iterator[VolumeCopy]:
-    """Yield the volumes to copy. Without tasks, any ready node may have them."""
+    """Yield a service's volumes to copy; without tasks, search all ready nodes."""
     places = last_hosts(survey, service) or [
         (slot, node.id)
         for node in survey.swarm.nodes.values()

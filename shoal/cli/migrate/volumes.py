@@ -140,7 +140,7 @@ def kept_by(survey: Survey, copy: VolumeCopy) -> list[str]:
 
 
 def _directory_entry(head: bytes) -> bytes:
-    """Return a tar with the volume root's owner and mode: Docker skips the entry `.`."""
+    """Return a tar that sets the volume root's owner and mode, as Docker skips `.`."""
     plain, written = zlib.decompressobj(_GZIP).decompress(head, _HEAD_BYTES), io.BytesIO()
     with tarfile.open(fileobj=io.BytesIO(plain), mode="r:") as archive:
         entry = next(iter(archive))
