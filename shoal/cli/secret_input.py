@@ -1,4 +1,4 @@
-"""Reads passwords from the terminal or stdin: other users can see command arguments."""
+"""Reads passwords from a prompt or stdin, since other users can see command arguments."""
 
 import getpass
 import sys

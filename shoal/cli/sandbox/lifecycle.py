@@ -1,9 +1,9 @@
-"""Implements `shoal sandbox` up, down, start, stop, kill and link. Each locks the sandbox.
+"""Implements `shoal sandbox up|down|start|stop|kill|link`, each under the sandbox's lock.
 
-`kill` without a daemon is a power cut: all processes of the host are killed, its namespaces and
-mounts removed and its run directory emptied, like a tmpfs. Its state directory stays, and
-`start` boots the host as after a reboot. `down` cuts the power of all hosts and removes
-everything else. Called by `command`.
+`kill` without a daemon name simulates a power cut: it kills the host's processes, removes its
+namespaces and mounts, and empties its run directory. The state directory stays, so `start` acts
+like a reboot. `down` cuts the power of all hosts and removes everything else. Called by
+`command`.
 """
 
 import shutil
@@ -41,7 +41,7 @@ class Lifecycle:
     def up(
         self, name: str, *, managers: int, workers: int, bare: bool, uplink: bool
     ) -> SandboxPlan:
-        """Create the sandbox, or report that it exists; on failure, remove what was created."""
+        """Create the sandbox unless it exists; roll back on failure."""
         check_name(name)
         check_size(managers, workers)
         check_path_length(self._registry.base, name)
@@ -102,7 +102,7 @@ class Lifecycle:
                 )
 
     def kill(self, name: str, host_name: str, what: str) -> None:
-        """Kill one daemon or all of them, or cut the host's power (if `what` is empty)."""
+        """Kill the daemon `what`, all for "daemons", or cut the host's power for ""."""
         with sandbox_lock(name):
             plan = self._registry.get(name)
             host = plan.host(host_name)
@@ -123,7 +123,7 @@ class Lifecycle:
                 raise Unavailable(f"daemons of {host.name} outlived SIGKILL by 10 s")
 
     def link(self, name: str, host_name: str, action: str, peer_name: str | None) -> None:
-        """Set the host's link down, set it up and clear all faults, or cut off a peer."""
+        """Set a host's link `down`, `up` (clearing faults), or `drop` a peer's packets."""
         if (action == "drop") != (peer_name is not None):
             raise InvalidArgument("`link HOST drop PEER` names a peer; `up` and `down` do not")
         with sandbox_lock(name):
@@ -198,7 +198,7 @@ class Lifecycle:
     def _reserve_subnet(
         self, name: str, *, managers: int, workers: int, uplink: bool
     ) -> SandboxPlan:
-        """Choose a free subnet, and create the link so that no other sandbox takes it."""
+        """Choose a free subnet, and reserve it by creating the sandbox's bridge."""
         with machine_lock():
             plan = SandboxPlan(
                 name=name,
@@ -242,7 +242,7 @@ class Lifecycle:
             cluster.form(plan.hosts, self._say)
 
     def _kill_orphans(self, host: HostPlan) -> None:
-        """Kill daemons that outlived their host process, before new ones start."""
+        """Kill daemons that outlived their `shoal host` supervisor."""
         left = processes.daemons(host).values()
         for pid in left:
             processes.send_signal(pid, signal.SIGKILL)

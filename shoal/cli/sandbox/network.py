@@ -37,7 +37,7 @@ def netns_exists(name: str) -> bool:
 
 
 def tunnel_sockets(host: HostPlan) -> list[Path]:
-    """Return the sockets of the host's wireguard-go; all hosts share their directory."""
+    """Return this host's wireguard-go sockets from the directory all hosts share."""
     found = list(_WIREGUARD_SOCKETS.glob("*.sock"))
     if not found or not netns_exists(host.netns):
         return []
@@ -47,7 +47,7 @@ def tunnel_sockets(host: HostPlan) -> list[Path]:
 
 
 def make_link(plan: SandboxPlan) -> None:
-    """Create the bridge, and the machine's interface on it."""
+    """Create the sandbox's bridge, and connect the local machine to it."""
     link = plan.link_netns
     _batch(
         [
@@ -154,14 +154,14 @@ def drop_between(plan: SandboxPlan, one: HostPlan, other: HostPlan) -> None:
 
 
 def restore_between(plan: SandboxPlan, one: HostPlan, other: HostPlan | None = None) -> None:
-    """Undo the drops between two hosts, or all drops of `one`."""
+    """Restore traffic between two hosts, or between `one` and all hosts."""
     for handle, ends in _dropped_pairs(plan):
         if one.name in ends and (other is None or other.name in ends):
             _nft_in_link(plan, f"delete rule bridge cuts forward handle {handle}\n")
 
 
 def cut_off_peers(plan: SandboxPlan, host: HostPlan) -> list[str]:
-    """Return the names of the hosts whose packets to and from this one are dropped."""
+    """Return the names of the hosts that are partitioned from `host`."""
     return sorted(
         {
             end
@@ -207,7 +207,7 @@ def set_packet_loss(plan: SandboxPlan, host: HostPlan, percent: float) -> None:
 
 
 def _loss_table(percents: Mapping[str, float]) -> str:
-    """Return the nftables script. Between two hosts with loss, only the higher rate applies."""
+    """Return an nftables script for packet loss; the higher of two rates applies."""
     rules = [
         f'{side} "{name}" {action}'
         for name, percent in sorted(percents.items(), key=lambda item: -item[1])

@@ -101,7 +101,7 @@ class SandboxPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def machine_link(self) -> str:
-        """The machine's interface in the sandbox's network."""
+        """The name of the local machine's interface on the sandbox's network."""
         return f"shoal-{self.subnet}"
 
     @property

@@ -23,13 +23,13 @@ DAEMONS = ("host", "agent", "manager", "etcd")
 
 
 def is_alive(pid: int) -> bool:
-    """Whether the process runs and is no zombie; if killed, its main thread may exit first."""
+    """Whether any thread of the process still runs."""
     state = _state(pid)
     return state not in ("", "Z", "X") or (state == "Z" and _threads(pid) > 1)
 
 
 def daemons(host: HostPlan) -> dict[str, int]:
-    """Return the running daemons by name, from the file that the host process writes.
+    """Return the PIDs of the host's running daemons by name, from `pids.json`.
 
     A PID is valid only while it is in the host's cgroups, because PIDs are reused.
     """
@@ -70,7 +70,7 @@ def processes_of(host: HostPlan) -> set[int]:
 
 
 def network_namespaces(host: HostPlan) -> list[Path]:
-    """Return the host's own namespace, and those that its agent created for containers."""
+    """Return the network namespaces of the host and of its containers."""
     paths = [network.NETNS_DIRECTORY / host.netns, *container_namespaces(host)]
     # Filter by file system type, without accessing them: a plugin's mount may hang.
     bound = (mount.mount_point for mount in mounts() if mount.filesystem == "nsfs")
@@ -78,7 +78,7 @@ def network_namespaces(host: HostPlan) -> list[Path]:
 
 
 def container_namespaces(host: HostPlan) -> list[Path]:
-    """Return the namespaces whose names start with the host's prefix."""
+    """Return the network namespaces of the host's containers, matched by name."""
     directory = network.NETNS_DIRECTORY
     if not directory.is_dir():
         return []

@@ -26,7 +26,7 @@ _RECORD = "sandbox.json"
 
 @contextmanager
 def _locked(path: Path) -> Iterator[None]:
-    """Hold an exclusive lock, then remove its file; retry if it was removed during the wait."""
+    """Hold an exclusive file lock during the block, then remove the lock file."""
     path.parent.mkdir(parents=True, exist_ok=True)
     while True:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -45,12 +45,12 @@ def _locked(path: Path) -> Iterator[None]:
 
 
 def machine_lock() -> AbstractContextManager[None]:
-    """Held while a subnet is chosen, and while shared objects are created or removed."""
+    """Return the machine-wide lock for subnets and objects that sandboxes share."""
     return _locked(_LOCKS / "shoal-sandbox.lock")
 
 
 def sandbox_lock(name: str) -> AbstractContextManager[None]:
-    """Held by each command that changes the sandbox."""
+    """Return the lock that commands hold while they change a sandbox."""
     return _locked(_LOCKS / f"shoal-sandbox-{name}.lock")
 
 
@@ -90,7 +90,7 @@ class Registry:
         return [plan for name in names if (plan := self.find(name)) is not None]
 
     def save(self, plan: SandboxPlan) -> None:
-        """Write the file atomically."""
+        """Write the sandbox's `sandbox.json` atomically."""
         plan.directory.mkdir(parents=True, exist_ok=True)
         fresh = plan.directory / f".{_RECORD}"
         fresh.write_bytes(msgspec.json.encode(plan, enc_hook=str))

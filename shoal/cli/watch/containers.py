@@ -58,7 +58,7 @@ class Container:
         await self._client.send("POST", f"{self._path}/restart")
 
     async def run(self, command: Command) -> None:
-        """Run a command to completion; only print a failure, since a retry would fail too."""
+        """Run a command in the container; print a failure instead of raising it."""
         config = {
             "Cmd": command.command,
             "Env": [f"{name}={value}" for name, value in command.environment.items()],
@@ -80,7 +80,7 @@ class Container:
             self._say(f"{command.command[0]} exited with code {code}")
 
     async def _nearest_directory(self, path: str) -> str:
-        """Return the nearest existing directory to unpack in: `/` may be read-only."""
+        """Return the deepest existing ancestor of `path`, as `/` may be read-only."""
         while path != "/":
             try:
                 await self._client.send("HEAD", f"{self._path}/archive", query={"path": path})
@@ -92,7 +92,7 @@ class Container:
 
 
 def _pack(rule: Rule, waiting: deque[str], directory: str) -> bytes:
-    """Take paths from `waiting` until the archive is large enough."""
+    """Pop paths from `waiting` into a tar archive, up to a size limit."""
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as archive:
         while waiting and content.tell() < _ARCHIVE_SIZE:

@@ -56,7 +56,7 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True, eq=False):
 
 
 def watch_rules(project: Project, names: Iterable[str]) -> list[Rule]:
-    """Return the services' watch rules. Call it before the build, so that no change is missed.
+    """Return the watch rules. Call before the build, so that no change is missed.
 
     Raises:
         InvalidArgument: a rule is invalid, or there are no rules.

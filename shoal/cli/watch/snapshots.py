@@ -14,7 +14,7 @@ from shoal.cli.build.file_listing import FileFilter, list_files
 
 
 class FileState(NamedTuple):
-    """Changes when a file is written or replaced. For a directory, only the mode is kept."""
+    """File metadata used to detect changes. For a directory, only the mode is kept."""
 
     mode: int
     size: int = 0
@@ -24,7 +24,7 @@ class FileState(NamedTuple):
 
 
 Snapshot = Mapping[str, FileState]
-"""Keyed by relative path ("" for a single watched file), each directory before its content."""
+"""File states by relative path ("" for a single watched file), parents first."""
 
 
 class Changes(NamedTuple):

@@ -1,7 +1,7 @@
 """Keeps the replicas of watched services in sync with local files.
 
-The watcher tracks each container's snapshot, so a replica that starts later from the image
-receives every change since the build.
+The watcher tracks which files each container has, so a replica that starts later still gets
+every change since the build.
 """
 
 import asyncio
@@ -159,7 +159,7 @@ class ServiceWatcher:
         }
 
     def _at_start(self) -> dict[Rule, Snapshot]:
-        """Return a new container's snapshots. It needs no restart for earlier changes."""
+        """Return the file snapshots that a new container is assumed to start with."""
         found = {rule: self._handled[rule] for rule in self._rules if rule.action == RESTART}
         for rule in self._rules:
             if rule.action.startswith(SYNC):

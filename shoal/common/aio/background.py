@@ -32,7 +32,7 @@ class TaskOwner:
     def _start_task(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Start a task that is cancelled when the object closes.
 
-        Work that must finish first belongs directly in `_group`.
+        Tasks that must finish before closing should be created in `_group` instead.
         """
         _ = self._new_task(work, name)
 

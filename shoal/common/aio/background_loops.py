@@ -102,10 +102,10 @@ class LoopSupervisor:
 
 
 async def in_own_task(run: Callable[[], Awaitable[T]]) -> T:
-    """Await `run` so that cancellation wins over a simultaneous error.
+    """Await `run` in its own task, so an error cannot mask a cancellation.
 
-    Before Python 3.13 a TaskGroup raises only the error in that case, so a retry loop that
-    catches it would never stop.
+    Before Python 3.13, a TaskGroup that fails while being cancelled raises only the error, so a
+    retry loop that catches it would never stop.
     """
     async with asyncio.TaskGroup() as group:
         task = group.create_task(outcome_of(run))

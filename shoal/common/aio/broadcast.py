@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class Relist(Struct, frozen=True):
-    """Replaces `lost` items that a slow reader missed. The reader must list again."""
+    """Tells a slow reader that it missed `lost` items and must reload the full state."""
 
     lost: int
 
@@ -26,8 +26,7 @@ class Relist(Struct, frozen=True):
 class Reader(Generic[T]):
     """One reader's queue: an async iterator, and a context manager that unsubscribes.
 
-    Items published after a `Relist` follow it, so a reader that lists again at that point
-    misses nothing; it may see an item twice.
+    A reader that reloads its state on `Relist` misses nothing, but may see an item twice.
     """
 
     def __init__(self, broadcast: "Broadcast[T]", limit: int) -> None:
@@ -79,7 +78,7 @@ class Reader(Generic[T]):
 
 
 class Broadcast(Generic[T]):
-    """The writer's side. Use it from one event loop only."""
+    """Publishes items to all subscribed readers. Use it from one event loop only."""
 
     def __init__(self) -> None:
         self._readers: set[Reader[T]] = set()

@@ -21,7 +21,7 @@ _RUN_FROM_BYTECODE = (
 
 
 def isolated_python(script: Path) -> tuple[str, ...]:
-    """Return a fast-starting command for a script that imports no dependencies."""
+    """Return a command that runs a script in isolated Python, without site-packages."""
     python = sys.executable, "-I", "-S", "-X", "utf8"
     return *python, "-c", _RUN_FROM_BYTECODE, str(Path(shoal.__file__).parents[1]), str(script)
 

@@ -19,7 +19,7 @@ _MAX_LOOKUPS = 32  # concurrent lookups
 
 
 async def run_in_dedicated_thread(work: Callable[[], T]) -> T:
-    """Return the result of blocking work, run in a non-pool thread that does not delay exit."""
+    """Run blocking `work` in its own daemon thread, and return its result."""
     result: Future[T] = Future()
     result.set_running_or_notify_cancel()  # a caller can be cancelled, a running thread cannot
 

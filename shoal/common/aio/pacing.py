@@ -9,7 +9,7 @@ from shoal.common.clock import monotonic
 T = TypeVar("T")
 _TURN_SECONDS = 0.005
 LARGE_BYTES = 32 << 10
-"""Validating JSON of this size can take several time slices."""
+"""JSON larger than this is validated in a thread, or it would block the event loop."""
 
 
 class Pace:

@@ -97,7 +97,7 @@ def _endpoint(text: str) -> str:
 def signed_headers(
     method: str, url: URL, body: bytes, credentials: Credentials, region: str, now: datetime
 ) -> dict[str, str]:
-    """Return the headers of a request whose URL is encoded and has a sorted query."""
+    """Return Signature V4 headers; `url` must be encoded, with a sorted query."""
     time, digest = f"{now:%Y%m%dT%H%M%SZ}", hashlib.sha256(body).hexdigest()
     headers: dict[str, str] = {}  # in alphabetical order, as the signature requires
     if body or method == "PUT":  # buckets with Object Lock require the checksum
@@ -196,7 +196,7 @@ class Bucket:
                 raise
 
     async def _ends_with(self, key: str, size: int, tail: bytes) -> bool:
-        """Whether an object has this size and tail. Encrypted tails are unique."""
+        """Whether an object has this size and last bytes, which identify our upload."""
         found = b""
         try:
             async with aclosing(self._download(key, size - len(tail))) as chunks:
