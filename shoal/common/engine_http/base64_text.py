@@ -31,7 +31,7 @@ def decode_base64(text: str) -> bytes:
 
 
 def _fault_position(data: bytes) -> int:
-    """Return the offset that Go reports: of the first bad byte or the truncation."""
+    """Return the byte offset that Go would report for invalid base64."""
     positions = [at for at, byte in enumerate(data) if byte not in _LINE_BREAKS]
     digits = next(
         (n for n, at in enumerate(positions) if not _DIGIT.match(data, at)), len(positions)

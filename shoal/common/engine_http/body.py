@@ -75,7 +75,7 @@ def parse(data: bytes) -> object:
 
 
 def _decode_in_pieces(data: bytes | msgspec.Raw, depth: int) -> object:
-    """Decode in pieces: one call holds the GIL, 100 ms for 65535 published ports."""
+    """Decode large JSON piece by piece, so that no call holds the GIL for long."""
     if depth and len(data) > _PIECE_BYTES and memoryview(data)[0] == ord("{"):
         pieces = _ONE_LEVEL.decode(data).items()
         return {key: _decode_in_pieces(piece, depth - 1) for key, piece in pieces}
@@ -98,7 +98,7 @@ def convert(raw: object, model: type[T]) -> T:
 
 
 def _convert_without_line_breaks(folded: Any, path: str, model: type[T]) -> T:
-    """Convert again after decoding the base64 at `path` as Go does: msgspec is stricter."""
+    """Retry `convert` after normalizing the base64 at `path`, which Go would accept."""
     *way, last = path.split(".")
     holder = folded
     for name in way:

@@ -25,7 +25,7 @@ BODY_SECONDS = 60.0
 _CHUNK_BYTES = 64 << 10
 _STREAM_FROM_BYTES = 256 << 10
 _MAX_BUFFERED_BYTES = 1 << 20
-"""A longer list is streamed while it is being generated."""
+"""JSON lists larger than this are streamed while being generated."""
 
 
 class Call:
@@ -110,7 +110,7 @@ class Call:
         return b"".join(chunks)
 
     async def keep_json(self) -> None:
-        """Read and keep the body for the handler; InvalidArgument unless JSON or empty."""
+        """Read and cache the body; raise InvalidArgument unless it is JSON or empty."""
         if (data := await self.json_body()).strip():
             await in_thread_if_large(len(data), lambda: body.parse(data))
 
@@ -194,7 +194,7 @@ class Call:
 
     @property
     def wants_upgrade(self) -> bool:
-        """Whether the client asks to hijack by an upgrade (101); older ones expect 200."""
+        """Whether the client requested a connection upgrade, as used for hijacking."""
         headers = self.request.headers  # some clients send only one of these headers
         return "upgrade" in headers.get("Connection", "").lower() or "Upgrade" in headers
 
@@ -273,7 +273,7 @@ def _too_large(limit: int) -> InvalidArgument:
 
 
 class RawConnection(Connection):
-    """A hijacked connection on which the response must still be written, headers included."""
+    """A hijacked connection whose HTTP status line and headers are not yet sent."""
 
     def send_head(self, head: bytes) -> None:
         """Write the status line and headers at once."""

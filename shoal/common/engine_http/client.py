@@ -27,7 +27,7 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 _READ_BYTES = 64 << 10
 _MAX_LINE_BYTES = 8 << 20
 _MAX_ATOMIC_WRITE = 32 << 10
-"""A unix socket delivers a request up to this size in one piece: it is read whole or not."""
+"""Requests up to this size are written to a unix socket atomically."""
 
 
 class NoResponse(Unavailable):
@@ -41,7 +41,7 @@ class RequestUnread(NoResponse):
 class Exchange:
     """The connection of one request. A large body is uploaded while the response is read.
 
-    So the client sees an early error, and a server that reports progress is never blocked.
+    This way the client sees early errors, and a server that streams progress never blocks.
     """
 
     def __init__(self, server: str, streams: Streams) -> None:
@@ -102,7 +102,7 @@ class Exchange:
             self.writer.transport.abort()  # the server must not accept a truncated body
 
     async def _write(self, data: bytes) -> bool:
-        """Return False if the server has closed; it may still have sent a response."""
+        """Write data; return False if the server has closed the connection."""
         try:
             self.writer.write(data)
             await self.writer.drain()
@@ -112,7 +112,7 @@ class Exchange:
         return True
 
     def failure(self, cause: Exception) -> Exception:
-        """Return the error for a broken connection; that of the request body comes first."""
+        """Return the error to raise for a broken connection, preferring an upload error."""
         if isinstance(self._upload_error, OSError):
             return Unavailable(f"cannot read the data for {self.server}: {self._upload_error}")
         reason = "" if isinstance(cause, EOFError) else f": {cause}"
@@ -160,12 +160,12 @@ class Response:
 
     @property
     def is_error(self) -> bool:
-        """Redirects are not followed, so they count as errors. 304 means "already done"."""
+        """Whether the status is an error or a redirect; 304 ("already done") is neither."""
         return self.status >= 300 and self.status != 304
 
     @property
     def keeps_connection(self) -> bool:
-        """Whether the response was read to its end, and another one may follow it."""
+        """Whether the response is fully read and the connection can be reused."""
         return self._decoder.ended and self.head.keeps_connection
 
     async def read(self, limit: int | None = None) -> bytes:
@@ -218,7 +218,7 @@ class Response:
                 yield content
 
     async def _receive(self) -> tuple[bytes, bytes]:
-        """Return the next bytes with and without framing; empty if an unframed body ended."""
+        """Read more of the body; return (raw bytes, content), both empty at EOF."""
         try:
             data = await self.exchange.reader.read(_READ_BYTES)
             content = self._decoder.feed(data)
@@ -284,6 +284,6 @@ class Client:
             raise
 
     def _keep(self, response: Response) -> bool:
-        """Take the response's connection for another request; return False to close it."""
+        """Keep the connection for reuse if possible; return whether it was kept."""
         del response
         return False

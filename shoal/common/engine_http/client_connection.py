@@ -35,8 +35,8 @@ class ClientConnections(web.Server):
     def pre_shutdown(self) -> None:
         """Stop reading requests.
 
-        aiohttp would read and discard them. If they stay unread, the kernel notifies the
-        client, which can then safely resend them (`unix_client`).
+        aiohttp would read and discard new requests. Leaving them unread makes the kernel reset
+        the connection, so the client can safely resend them (`unix_client`).
         """
         super().pre_shutdown()
         for connection in self.connections:

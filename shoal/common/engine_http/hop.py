@@ -1,4 +1,4 @@
-"""The input of hijacked connections between two Shoal servers. Pure.
+"""Frames the input of hijacked connections between two Shoal servers. Pure.
 
 asyncio cannot half-close a TLS connection, but `docker exec -i` closes its input and keeps
 reading. So a manager that forwards a client's input to an agent prefixes each chunk with its

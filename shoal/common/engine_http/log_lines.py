@@ -9,7 +9,7 @@ from shoal.common.engine_http.frames import STDIN, STDOUT, frame
 MAX_LINE_BYTES = 1 << 20
 """How much of an unfinished terminal line is buffered; some progress bars never end."""
 CONTINUATION = STDIN
-"""Used as stream number for the rest of a line that was too long to buffer."""
+"""Pseudo stream number for the rest of a line that was too long to buffer."""
 _HEADER = struct.Struct(">BxxxL")
 
 
@@ -48,7 +48,7 @@ class LineSplitter:
         self._buffer = buffer[at:]
 
     def complete_lines(self, data: bytes) -> bytes:
-        """Add data and return all complete lines or frames as they came, unsplit."""
+        """Buffer data, and return all complete lines or frames as one block."""
         self._buffer += data
         buffer, end = self._buffer, 0
         if self._terminal:

@@ -16,7 +16,7 @@ from shoal.model.lifecycle_hooks import POST_START, PRE_STOP
 from shoal.model.run_options import PREFIX
 
 MASKED = "xxxxx"
-"""The text that Docker itself shows instead of a proxy's password."""
+"""The placeholder for secrets; Docker uses the same for proxy passwords."""
 
 MAX_CHARACTERS = 64 << 20
 """Maximum size of one object; the largest service allowed is a tenth of it."""
@@ -194,7 +194,7 @@ class MaskedStream:
         return self._take_complete()
 
     def end(self) -> bytes:
-        """Return the rest, masked; `ValueError` if it is incomplete."""
+        """Flush the remaining data, masked; ValueError if an object is incomplete."""
         rest = self._take_complete()
         if self._size:
             raise ValueError("it ends in the middle of an object")

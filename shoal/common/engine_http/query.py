@@ -66,17 +66,17 @@ class Filters:
         return Filters(self._values | lowered)
 
     def exact(self, key: str, *candidates: str) -> bool:
-        """Whether the key was not given, or one of its values equals a candidate."""
+        """Whether the filter `key` is unset or equals one of the candidates."""
         return key not in self._values or any(c in self._values[key] for c in candidates)
 
     def prefix(self, key: str, candidate: str) -> bool:
-        """Whether the key was not given, or the candidate begins with one of its values."""
+        """Whether the filter `key` is unset or is a prefix of the candidate."""
         return key not in self._values or any(
             candidate.startswith(v) for v in self._values[key]
         )
 
     def pattern(self, key: str, *candidates: str) -> bool:
-        """Whether the key was not given, or a value matches as a regular expression."""
+        """Whether the filter `key` is unset or matches a candidate as a regex."""
         if key not in self._values:
             return True
         values = self._values[key]
@@ -88,7 +88,7 @@ class Filters:
             raise invalid_filter(f"{key}={', '.join(values)}", str(error)) from error
 
     def labels(self, labels: Mapping[str, str], key: str = "label") -> bool:
-        """Whether the labels include every `name` or `name=value` of the key."""
+        """Whether `labels` match every `name` or `name=value` in the filter `key`."""
         for wanted in self.get(key):
             name, equals, value = wanted.partition("=")
             if name not in labels or (equals and labels[name] != value):

@@ -80,7 +80,7 @@ class BodyDecoder:
         self._after_chunk = self._in_trailers = False
 
     def feed(self, data: bytes) -> bytes:
-        """Return the next bytes' content; ValueError for bad framing or trailing bytes."""
+        """Decode the next body bytes; ValueError on bad framing or trailing data."""
         if self.ends_with_connection:
             return data
         content, at = [], 0

@@ -109,7 +109,7 @@ class Upstream(Protocol):
     async def send(self, data: bytes) -> None: ...
 
     def end(self) -> None:
-        """Half-close the input; the client can still read."""
+        """Signal end of input to the server, while its output continues."""
         ...
 
 
