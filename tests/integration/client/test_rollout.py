@@ -8,7 +8,7 @@ from aiohttp import web
 
 from shoal.cli.apps.display import PlainDisplay
 from shoal.cli.apps.remote_cluster import RemoteCluster
-from shoal.cli.apps.rollout import Rollout
+from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.client.api import Client
 from shoal.common.deploy_checks.https import ensure_ingress
 from shoal.common.engine_http.call import Call
@@ -61,14 +61,15 @@ async def test_deploy_survives_lost_manager_connection(client: Client, router: R
     )
     answer(router, "GET", "/shoal/v1/apps/shop", Unavailable("no leader"), status)
     assert (
-        await Rollout(client, "shop").run(DeployRequest(document={}), PlainDisplay()) == verdict
+        await RolloutClient(client, "shop").run(DeployRequest(document={}), PlainDisplay())
+        == verdict
     )
 
 
 async def test_each_validation_error_is_on_its_own_line(client: Client, router: Router) -> None:
     refusals = [f"key {number}: {'x' * 200}" for number in range(30)]
     answer(router, "POST", "/shoal/v1/apps/shop/deploy", InvalidArgument.listing(refusals))
-    rollout = Rollout(client, "shop")
+    rollout = RolloutClient(client, "shop")
     with pytest.raises(InvalidArgument) as error:
         await rollout.run(DeployRequest(document={}), PlainDisplay())
     assert str(error.value).splitlines() == refusals
