@@ -28,9 +28,9 @@ class RetryPolicy(Struct, frozen=True, kw_only=True):
     """The delays between retries of one request.
 
     Attributes:
-        seconds: the delays add up to at least this.
-        first_contact_seconds: the same before the store's first response, when the endpoint is
-            probably wrong.
+        seconds: keep retrying until the delays add up to this.
+        first_contact_seconds: a shorter limit if the server has never responded, since the
+            endpoint is then probably wrong.
     """
 
     backoff: Backoff = Backoff(first=0.25, cap=10.0)

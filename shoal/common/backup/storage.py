@@ -13,7 +13,7 @@ from shoal.model.backup import Credentials, Destination
 
 
 class Storage(Protocol):
-    """Files by name. Raises only `shoal.model.errors`."""
+    """Stores files by name. Methods raise only errors from `shoal.model.errors`."""
 
     async def write(self, name: str, content: AsyncIterable[bytes]) -> None:
         """Create or replace a file atomically."""

@@ -29,7 +29,7 @@ from shoal.model.errors import InvalidArgument, Unavailable
 
 _FILE = "advertise.json"
 DEFAULT_LISTEN = "0.0.0.0:2377"
-"""What Docker clients send without `--listen-addr`: all addresses, the host's own port."""
+"""Docker clients' default `--listen-addr`, taken as all addresses and the configured port."""
 _LAST_PORT = 65535
 _ZERO_ADDRESS_ERRORS = {
     "AdvertiseAddr": "advertise address must be a non-zero IP address",
@@ -45,9 +45,10 @@ class Advertised(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         local_address: the host's own address, if `address` is a public one behind 1:1 NAT.
         interface: the network interface that has the host's own address.
-        other_addresses: that interface's other addresses, which never replace the host's own.
-        configured: the setting `address` when the address was chosen; None before version 0.3.
-        beside_swarm: the ports of `swarm_ports` replace the default ones.
+        other_addresses: the interface's other addresses, which are never used as a replacement.
+        configured: the `address` setting at the time of the choice; None before version 0.3.
+        beside_swarm: use the alternative ports in `swarm_ports`, to coexist with a Docker
+            Swarm.
     """
 
     address: str = ""
@@ -82,13 +83,13 @@ def with_advertised_addresses(config: HostConfig) -> HostConfig:
 
 
 def is_beside_swarm(config: HostConfig) -> bool:
-    """Whether init or join has chosen other ports because of a Docker Swarm."""
+    """Whether init or join chose alternative ports to coexist with a Docker Swarm."""
     chosen = load_choice(config)
     return chosen is not None and chosen.beside_swarm
 
 
 def follow_agent_port(config: HostConfig, port: int) -> HostConfig:
-    """Adopt the cluster's ports given its agent port (0: unknown), or refuse."""
+    """Switch to the ports that the cluster's agent port implies; refuse on a conflict."""
     if config.agent_port == USUAL.agent_port:
         if port == BESIDE_SWARM.agent_port:
             chosen = load_choice(config) or Advertised()
@@ -156,7 +157,7 @@ def choose_addresses(config: HostConfig, wanted: RequestedAddresses) -> HostConf
 def with_interface(
     chosen: Advertised, config: HostConfig, interfaces: Mapping[str, tuple[str, ...]]
 ) -> Advertised:
-    """Record the address's interface, so that a replacement can be recognized."""
+    """Record the address's interface, so that a later address change can be followed."""
     own = chosen.own_address
     if chosen.configured is None:
         configured = "" if config.address_guessed else config.address
@@ -209,7 +210,7 @@ def _check_request(config: HostConfig, wanted: RequestedAddresses) -> Advertised
 
 
 def _check_public_address(address: str, manager: str) -> None:
-    """Reject an advertised address that cannot be a public one behind 1:1 NAT."""
+    """Reject a non-local advertise address that cannot be a public IP behind 1:1 NAT."""
     parsed = ipaddress.ip_address(address)
     is_manager = manager and split_address(manager, DEFAULT_MANAGER_PORT)[0] == address
     if is_manager or parsed.version == 6 or parsed.is_multicast or parsed.is_link_local:
@@ -237,9 +238,9 @@ def _address_behind_nat(config: HostConfig, manager: str) -> str:
 
 
 def _parse_listen_address(config: HostConfig, text: str) -> tuple[str, int]:
-    """Return the address ("" for all) and the port (0 for the host's own) of `ListenAddr`.
+    """Parse `ListenAddr` into an IP address ("" for all) and a port (0: as configured).
 
-    Every client sends Docker's default port, so that one means the host's own port too.
+    Clients always send Docker's default port, so it also means the configured port.
     """
     host, port = split_address(text or DEFAULT_LISTEN, DEFAULT_MANAGER_PORT, "ListenAddr")
     if port in (DEFAULT_MANAGER_PORT, config.port):

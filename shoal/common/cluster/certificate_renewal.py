@@ -49,8 +49,8 @@ RequestCertificate = Callable[[bytes], Awaitable[IssuedCertificate]]
 def choose_renewal_time(identity: Identity, rng: random.Random) -> datetime:
     """Return a random time within the renewal window.
 
-    The lifetime counts from the signing. `not_before` is earlier: with a certificate for one
-    hour, half of the time from `not_before` to `not_after` is already over when it is signed.
+    The lifetime counts from the signing time, not from the backdated `not_before`; otherwise a
+    one-hour certificate would be due for renewal as soon as it is signed.
     """
     signed = identity.not_before + BACKDATE
     return signed + (identity.not_after - signed) * rng.uniform(
@@ -59,7 +59,7 @@ def choose_renewal_time(identity: Identity, rng: random.Random) -> datetime:
 
 
 class RenewalLoop:
-    """The renewal loop; each node has one, in the agent."""
+    """Renews the node's certificate when it is due. Each node runs one, in its agent."""
 
     def __init__(
         self,

@@ -35,7 +35,7 @@ def is_own_address(address: str) -> bool:
 
 
 def only_address(found: Sequence[Interface]) -> str:
-    """Return the host's only address; if none or several, raise Swarm's InvalidArgument."""
+    """Return the host's only IP address; InvalidArgument if it has none or several."""
     for interface in found:
         if len(interface.addresses) > 1:
             raise InvalidArgument(

@@ -139,7 +139,7 @@ async def renew_expired(manager: str, identity: Identity) -> Identity:
 
     Raises:
         NotFound: the node was removed from the cluster.
-        PermissionDenied: the cluster has this node with a newer certificate.
+        PermissionDenied: the node has been issued a newer certificate since.
         Unavailable, Unauthenticated: this manager cannot renew it yet.
     """
     body = RenewalRequest(

@@ -1,7 +1,7 @@
 """The managers' addresses on disk, used to reconnect to the cluster after a restart.
 
-The agent writes them when it creates or joins a cluster and while its host runs a manager. That
-manager reads them, as does an agent that has not received a newer list from a manager.
+The agent writes them when it creates or joins a cluster, and while its host runs a manager. The
+local manager reads them, as does the agent until it receives a newer list.
 """
 
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ _FILE = "managers.json"
 
 
 def save_managers(state: str, managers: Sequence[str]) -> None:
-    """Save the managers' gRPC `host:port` list only if it changed, as the disk may be full."""
+    """Save the managers' gRPC addresses; skip the write if unchanged (disk may be full)."""
     if tuple(managers) == load_managers(state):
         return
     path = Path(state) / _FILE

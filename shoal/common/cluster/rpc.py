@@ -50,7 +50,7 @@ Response_co = TypeVar("Response_co", covariant=True)
 Request_contra = TypeVar("Request_contra", contravariant=True)
 
 MAX_MESSAGE_BYTES = 16 * 1024 * 1024
-"""The largest message is the complete set of assignments for a full node."""
+"""Sized for the largest message: the complete assignments of a full node."""
 
 EVERY_ROLE = frozenset(Role)
 MANAGERS = frozenset({Role.MANAGER})
@@ -84,7 +84,7 @@ ERROR_OF_CODE: Mapping[grpc.StatusCode, type[ClusterError]] = {
     grpc.StatusCode.DEADLINE_EXCEEDED: Unavailable,
     grpc.StatusCode.OUT_OF_RANGE: InvalidArgument,
 }
-"""The error for a status code that gRPC itself sent, without the name of a class."""
+"""The error class for each status code, used when the response names no Shoal error class."""
 
 _ERROR_CLASS = "shoal-kind"
 _ERROR_CLASSES: Mapping[str, type[ClusterError]] = {
@@ -191,7 +191,7 @@ def channel(
 
 
 CheckPeer = Callable[[Peer], None]
-"""Raises PermissionDenied for a peer with a valid certificate that the store no longer accepts.
+"""Raises PermissionDenied for a peer whose valid certificate the cluster no longer accepts.
 
 It is not called for methods that every role may use: a demoted manager must still be able to
 open its session and to get its worker certificate, since that is how it learns of its demotion.
@@ -301,9 +301,9 @@ def _factory_and_behaviour(handler: grpc.RpcMethodHandler[Any, Any]) -> tuple[An
 
 
 def _writing_handler(behaviour: Any) -> Any:
-    """Make a handler that yields responses write them instead.
+    """Wrap a generator handler in a coroutine that writes its responses.
 
-    If a call is cancelled, gRPC does not close the handler's generator; this does.
+    Unlike gRPC, the wrapper closes the generator when the call is cancelled.
     """
 
     async def write_all(request: Any, context: Any) -> None:
@@ -315,7 +315,7 @@ def _writing_handler(behaviour: Any) -> Any:
 
 
 def _single_error(error: Exception) -> Exception:
-    """Return the first error of a TaskGroup's ExceptionGroup if none is a bug."""
+    """Unwrap an ExceptionGroup to its first error, if all its errors are expected ones."""
     if not isinstance(error, ExceptionGroup):
         return error
     ours, others = error.split((ClusterError, grpc.aio.InternalError))

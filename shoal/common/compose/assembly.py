@@ -32,7 +32,7 @@ _INCLUDED_KINDS = ("services", "models", *RESOURCE_KINDS)
 
 
 class _Scope(msgspec.Struct, frozen=True, kw_only=True):
-    """The main project or an included one.
+    """The directory and variables of the main project or of an included project.
 
     Attributes:
         including: the chain of files that include this project.
@@ -139,7 +139,7 @@ class Assembler:
     def _service(
         self, document: YamlDocument, name: str, scope: _Scope, chain: tuple[str, ...]
     ) -> Any:
-        """Return a service merged into a copy of the one that it extends."""
+        """Return a service with its `extends` resolved."""
         service = dict(document.content["services"][name])
         extends = service.pop("extends", None)
         if extends is None:

@@ -1,8 +1,8 @@
 """Resolves paths, so that documents from different directories can be merged.
 
-Paths that only the client reads become absolute. Sources of binds, secrets and configs stay
-relative, now to the main project: the manager uses that to distinguish user files from host
-files.
+Paths that only the client reads become absolute. Sources of binds, secrets and configs are made
+relative to the main project: the manager treats relative paths as the user's files and absolute
+ones as the host's.
 """
 
 import os

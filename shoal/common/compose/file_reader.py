@@ -66,7 +66,7 @@ class FileReader:
     def add_variables(
         self, variables: Mapping[str, str], files: Iterable[Path]
     ) -> dict[str, str]:
-        """Merge env files under `variables`. A later file overrides an earlier one."""
+        """Add variables from env files; `variables` win, then later files over earlier."""
         found: dict[str, str] = {}
         for path in files:
             found = self.dotenv(path, variables, found)
@@ -74,7 +74,7 @@ class FileReader:
 
     @contextmanager
     def with_positions(self, *documents: YamlDocument) -> Iterator[None]:
-        """Add file and line to a WrongValue. Without `documents`, all are searched."""
+        """Add file and line to a WrongValue, searching `documents` or else all files."""
         try:
             yield
         except WrongValue as error:

@@ -1,7 +1,8 @@
 """Merges long-syntax documents, for multiple files, `include` and `extends`. Pure.
 
-Mappings are merged by key, lists are appended, and other values are replaced. The two tables
-hold the exceptions. The arguments are never changed, but the result may share parts with them.
+Mappings are merged by key, lists are appended, and other values are replaced. `_IDENTITIES` and
+`_SPECIAL` hold the exceptions. The arguments are never changed, but the result may share parts
+with them.
 """
 
 import posixpath

@@ -10,11 +10,11 @@ from shoal.model.errors import InvalidArgument, NotFound
 def active_services(
     services: Mapping[str, Any], profiles: Collection[str], named: Collection[str]
 ) -> dict[str, Any]:
-    """Return the services enabled by default, by `profiles` or through `named`.
+    """Return the services without profiles, in active profiles, or explicitly `named`.
 
     Raises:
         NotFound: a named service does not exist.
-        InvalidArgument: no service is active, or one requires an inactive one.
+        InvalidArgument: no service is active, or an active service requires an inactive one.
     """
     enabled = set(profiles)
     for name in named:

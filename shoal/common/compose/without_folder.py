@@ -1,4 +1,4 @@
-"""Loads the part of a project that defines its specs, without its folder or secrets.
+"""Loads only what determines a project's service specs, without its folder or secrets.
 
 Builds, inactive services and secret contents are removed before interpolation, so variables
 that only they use need not be stored.
@@ -114,7 +114,7 @@ def spelled_out_secrets(text: str, file: str) -> list[str]:
 
 
 def definitions(content: Mapping[str, Any], section: str) -> dict[str, dict[str, Any]]:
-    """Return the mappings in a section of a document that is not yet validated."""
+    """Return the entries of a top-level section, skipping any that are not mappings."""
     entries = content[section].items() if isinstance(content.get(section), dict) else ()
     return {name: entry for name, entry in entries if isinstance(entry, dict)}
 

@@ -54,8 +54,8 @@ async def await_answer(
 def failed_probes(probes: Sequence[Probe]) -> list[Probe]:
     """Return the probes that show that a service does not respond.
 
-    Every URL must respond. Two cases are only warnings: a node that the manager cannot reach
-    may be behind a firewall, and a silent port next to a responding address may be a
+    Every URL must respond. Two failures are only warnings: a node that the manager cannot reach
+    may be behind a firewall, and if another address responds, a closed port may just be a
     debugger's.
     """
     reached = {

@@ -25,7 +25,7 @@ async def ensure_ingress(
 ) -> IngressStatus | None:
     """Turn the ingress on if it was never configured.
 
-    Returns None if it serves none of `specs`.
+    Returns the ingress status, or None if the ingress serves none of `specs`.
 
     `traefik.*` labels alone do not turn it on: they may be for the user's own Traefik.
     """
@@ -64,7 +64,7 @@ async def ensure_ingress(
 async def await_certificates(
     cluster: Cluster, specs: Collection[ServiceSpec], display: Display
 ) -> None:
-    """Wait a minute for certificates, then warn about those browsers distrust.
+    """Wait up to a minute for certificates; warn about any that browsers will reject.
 
     This never fails a deploy: a certificate from the cluster's CA is served until the ACME CA
     issues one.

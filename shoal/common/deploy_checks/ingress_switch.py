@@ -13,7 +13,7 @@ _POLL_SECONDS, _WAIT_SECONDS = 0.2, 600.0
 
 
 async def switch_on(cluster: Cluster, spec: IngressSpec) -> IngressStatus:
-    """Return the status once Traefik runs where it should; FailedPrecondition leaves it on."""
+    """Turn the ingress on and wait for Traefik. On FailedPrecondition it stays on."""
     status = await cluster.turn_on_ingress(spec)
     deadline = monotonic() + _WAIT_SECONDS
     while any(host.state == "starting" for host in status.hosts) and monotonic() < deadline:

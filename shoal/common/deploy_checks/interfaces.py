@@ -1,4 +1,4 @@
-"""What the checks need from the cluster, and where they report."""
+"""Interfaces that the deploy checks use to query the cluster and to show progress."""
 
 from typing import Protocol
 
@@ -10,7 +10,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class Cluster(Protocol):
-    """Each method corresponds to one API route, and raises that route's errors."""
+    """The API calls of the checks. Each method maps to one route and raises its errors."""
 
     async def app_status(self, app: str) -> AppStatus: ...
 
