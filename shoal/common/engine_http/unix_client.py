@@ -50,11 +50,11 @@ class UnixClient(Client):
         self._idle: list[_IdleConnection] = []
 
     def stop_waiting(self) -> None:
-        """Fail requests that wait for the server to start, now and later."""
+        """Stop waiting for the server to start, in current and future requests."""
         self._wait_seconds = 0
 
     async def aclose(self) -> None:
-        """Close the idle connections, and keep no more."""
+        """Close the idle connections, and stop keeping connections alive."""
         self._max_idle = 0
         while self._idle:
             self._idle.pop().close()
@@ -145,7 +145,7 @@ async def connect_with_retries(
     server: str = LOCAL_API,
     wait_seconds: Callable[[], float] = lambda: _START_SECONDS,
 ) -> T:
-    """Connect to a server that may be starting. The time to wait may change meanwhile."""
+    """Connect to a server that may be starting; retry for `wait_seconds()`."""
     began = monotonic()
     while True:
         try:

@@ -81,8 +81,8 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             is installed and the host has cgroup v2 only, else runc.
         hosts: `tcp://ADDRESS[:PORT]` each, where the Engine API is served besides its unix
             socket.
-        tlscacert: PEM file of the authorities whose client certificates are accepted there.
-        tlscert: PEM file of the certificate that this host presents there.
+        tlscacert: PEM file of the CAs whose client certificates are accepted on `hosts`.
+        tlscert: PEM file of the server certificate for `hosts`.
         tlskey: PEM file of that certificate's key.
         tlsverify: accepted because dockerd has it; client certificates are always required.
         metrics_address: `ADDRESS:PORT` where `GET /metrics` is served without authentication or
@@ -130,7 +130,7 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     @property
     def own_address(self) -> str:
-        """`address`, or behind 1:1 NAT the address that it is translated to."""
+        """The host's own IP address: `address`, or its private one behind 1:1 NAT."""
         return self.local_address or self.address
 
     def direct(self, address: str) -> str:

@@ -45,7 +45,7 @@ def _sealed_key_name(state: str) -> str:
 def is_locked(config: HostConfig) -> bool:
     """Whether this host's manager waits for `docker swarm unlock`.
 
-    This runs for every forwarded request, where `pathlib` would take a tenth of the time.
+    Avoids `pathlib` in the common case, because this runs for every forwarded request.
     """
     return (
         os.access(_sealed_key_name(config.state), os.F_OK)
@@ -56,7 +56,7 @@ def is_locked(config: HostConfig) -> bool:
 
 @contextmanager
 def staying_unlocked(config: HostConfig) -> Iterator[None]:
-    """Pass the decrypted key to a supervisor that starts during the block."""
+    """Keep the manager unlocked across a supervisor restart during the block."""
     handed_over = _handed_over_path(config)
     if unlocked_key_path(config).exists():
         handed_over.unlink(missing_ok=True)

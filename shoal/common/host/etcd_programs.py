@@ -26,7 +26,7 @@ class EtcdProgram(NamedTuple):
 def choose_etcd(
     config: HostConfig, previous: str = "", minimum: Version = (), bundle: Path = _BUNDLED
 ) -> EtcdProgram:
-    """Return the program for a member that ran `previous`; for a new member the newest.
+    """Choose an etcd binary compatible with `previous`; the newest for a new member.
 
     `bundle` contains the Debian package's binaries, such as `3.5/etcd`.
     """

@@ -31,7 +31,7 @@ def choose_default(found: Mapping[str, str], *, v2: bool, configured: str = "") 
 
     Args:
         found: the result of `installed_versions`.
-        v2: the host has cgroup v2 only. crun does not work on some of the others.
+        v2: the host has cgroup v2 only. crun does not work on some hosts with cgroup v1.
         configured: the runtime in the host's configuration; it is used if it is installed.
     """
     if configured in found:

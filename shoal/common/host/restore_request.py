@@ -13,7 +13,7 @@ def _request_path(config: HostConfig) -> Path:
 
 
 def unfinished_restore_path(config: HostConfig) -> Path:
-    """This file exists while the store is incomplete: serving it would stop containers."""
+    """Return the marker file of an unfinished restore, whose store must not be served."""
     return config.manager_secrets / "restore-unfinished"
 
 

@@ -18,7 +18,7 @@ STOP_CONTAINERS_FILE = "stop-containers"
 STOP_CONTAINERS_SECONDS = 90.0
 """Timeout for stopping the containers, unless the agent requests more (`NeedTime`)."""
 MAX_STOP_CONTAINERS_SECONDS = 1500.0
-"""systemd forces a reboot or power-off that has not happened after half an hour."""
+"""Upper limit for that timeout: systemd forces a shutdown after half an hour."""
 
 # Must fit into the kernel's default socket buffer (212,992 bytes).
 MAX_MESSAGE = 65536

@@ -1,4 +1,4 @@
-"""inotify for asyncio: signals that a path changed, without polling; callers check what did."""
+"""inotify for asyncio: signals that a path changed, but not what changed."""
 
 import asyncio
 import contextlib

@@ -79,6 +79,6 @@ def filesystem_at(path: Path, among: Iterable[Mount]) -> str:
 
 
 def mount_containing(path: Path, among: Iterable[Mount]) -> Mount | None:
-    """Return a symlink-free path's mount: the longest mount point, on a tie the latest."""
+    """Return the mount that contains a path, which must have no symlinks."""
     holding = [mount for mount in among if mount.mount_point in (path, *path.parents)]
     return max(reversed(holding), key=lambda each: len(each.mount_point.parts), default=None)

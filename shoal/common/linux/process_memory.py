@@ -27,11 +27,11 @@ _has_started = False
 
 
 def limit_heap() -> None:
-    """Use one heap here and in children, and return large blocks when freed.
+    """Make malloc use a single arena, and return large freed blocks to the kernel.
 
-    Call it before starting threads: each would get its own heap, though they mostly wait for
-    the GIL. By default the C library also keeps freed memory once a large block was freed, so
-    the startup peak would stay forever.
+    Call it before starting threads, or each gets its own heap. By default the C library also
+    keeps freed memory after a large block is freed, so the startup peak would never be
+    returned.
     """
     libc.LIBC.mallopt(_M_ARENA_MAX, 1)
     _return_blocks_from(_LARGE)
@@ -39,9 +39,9 @@ def limit_heap() -> None:
 
 @contextmanager
 def bulk_transfer() -> Iterator[None]:
-    """Reuse large buffers until the last transfer ends. Event loop thread only.
+    """Let malloc reuse large buffers during transfers. Event loop thread only.
 
-    Under `limit_heap` the kernel maps and clears new pages for each copy of each chunk.
+    Otherwise, under `limit_heap`, the kernel maps and clears new pages for each chunk.
     """
     global _transfers
     _transfers += 1
@@ -97,7 +97,7 @@ class StartupMemory:
         self._libraries = tuple(unchanged_libraries(smaps))
 
     def release(self) -> None:
-        """Return holes in the heap, and pages of libraries that are unchanged from their files.
+        """Release free heap pages and unmodified library pages to the kernel.
 
         The kernel reads pages again when they are used. Python's garbage is collected first;
         the garbage collector ignores all remaining objects from then on.
