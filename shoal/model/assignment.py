@@ -58,8 +58,8 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         run_options: see `shoal.model.run_options`.
         restart_condition: only for counting restarts; earlier managers send none.
         routed_ports: only until the task runs; earlier managers send none.
-        is_last: the task is stopping, and no other task of its service receives requests.
-        namespace_owners: for a sidecar, the task to join, by the name of its service.
+        is_last: the task is stopping, and is its service's last one to receive requests.
+        namespace_owners: for a sidecar, the tasks whose namespaces it joins, by service name.
     """
 
     id: TaskID
@@ -115,7 +115,7 @@ class Subnet(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class AssignedNetwork(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A cluster network that this node has a task on, or `ingress`. No others are sent.
+    """A cluster network assigned to this node: `ingress`, or one that its tasks use.
 
     `mtu` 0 means the underlay's maximum. `encrypted`: its packets must not leave a host
     unencrypted.
@@ -181,7 +181,7 @@ class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def key(self) -> str:
-        """Unique among all endpoints of all networks."""
+        """The endpoint's cluster-wide unique key."""
         return f"{self.network_id}/{self.task_id}"
 
 
@@ -211,7 +211,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def key(self) -> str:
-        """Unique among all services of all networks."""
+        """The cluster-wide unique key of this service on this network."""
         return f"{self.network_id}/{self.service_id}"
 
 
@@ -259,7 +259,7 @@ class ClaimedVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         slot: the slot that has used it here; 0 if the service only refers to it.
-        adopted_at: for an anonymous volume, the path at which the next task adopts it.
+        adopted_at: for an anonymous volume, the mount path at which the next task reuses it.
     """
 
     name: str
@@ -284,7 +284,7 @@ class AssignedVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Assignments(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The complete set for one node. Endpoints and services are stored by their `key`.
+    """All assignments of one node. Endpoints and services are stored by their `key`.
 
     `trust` identifies the certificate and root CAs that the node should have; empty means that
     nothing has to change.
@@ -305,7 +305,7 @@ class Assignments(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Difference(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The changes from one set to the next. A complete set is the difference from an empty one.
+    """A diff between two sets of a node's assignments; a full set is a diff from nothing.
 
     None in `mesh`, `ingress`, `managers`, `role`, `trust` and `volumes` means unchanged.
     """

@@ -111,7 +111,7 @@ class Verification(FullJSON, frozen=True, kw_only=True):
 
 
 class HostState(msgspec.Struct, frozen=True, kw_only=True):
-    """A node's workloads, without secrets. `manager` is the address of its session, if any."""
+    """A node's workloads, as reported for a restore. `manager`: its current manager, if any."""
 
     stamp: Stamp
     assignments: Assignments

@@ -1,4 +1,4 @@
-"""Names in BuildKit's protocol that `shoal deploy` and the builder both use."""
+"""Constants of BuildKit's protocol, shared by `shoal deploy` and the builder."""
 
 CAPABILITY = "security.capability"
 """The extended attribute that has a program's file capabilities."""

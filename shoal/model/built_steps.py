@@ -3,7 +3,7 @@
 import msgspec
 
 MAX_STEPS = 2000
-"""How many of its newest steps a node reports, so that seven managers' fit one gRPC message."""
+"""Maximum cache entries reported per node, so that seven managers' lists fit a gRPC message."""
 
 
 class BuiltStep(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):

@@ -1,8 +1,8 @@
 """Changes to stored objects, the decisions that contain them, and the events that follow.
 
-A decider returns a `Decision`; only the commit (`manager.store.commit`) writes. The groups of a
-decision are in order, and each prefix of them leaves a correct state. So a commit may stop
-between groups, but never within one.
+A decider returns a `Decision`, and only `manager.store.commit` writes. A decision's groups are
+ordered, and the state is valid after each, so a commit may stop between groups but never within
+one.
 """
 
 from datetime import datetime
@@ -28,7 +28,7 @@ class Update(msgspec.Struct, frozen=True, tag=True):
 
 
 class Delete(msgspec.Struct, frozen=True, tag=True):
-    """Delete an object, guarded like an update."""
+    """Delete an object, unless it has changed since `object.guard`."""
 
     object: StoredObject
 
@@ -37,7 +37,7 @@ Change = Create | Update | Delete
 
 
 class Record(NamedTuple):
-    """A key and its value that belong to no object, such as an entry of the audit log."""
+    """A raw key and value to store, such as an audit log entry."""
 
     key: bytes
     value: bytes

@@ -18,7 +18,7 @@ _VARIABLE = re.compile(r"\{(\w+)(\*?)\}")
 
 
 class Check(Enum):
-    """The object of a request that must have no host privileges, unless an admin sends it."""
+    """Which object to check for host privileges when a non-admin sends the request."""
 
     BUILD = auto()
     CONTAINER = auto()
@@ -34,7 +34,7 @@ class Check(Enum):
 
 
 class Route(Struct, frozen=True):
-    """Everything that routers, access control and the audit log know about one route.
+    """An API route, with its access control and audit log settings.
 
     Attributes:
         pattern: the path without an API version. `{name}` matches one segment and `{name*}`

@@ -12,5 +12,5 @@ ROUTES = RouteIndex(
 
 
 def find_route(method: str, path: str) -> tuple[Route, dict[str, str]]:
-    """As `RouteIndex.find`. An unknown route, perhaps of a newer version, is for admins."""
+    """Find a request's route; unknown routes require the admin role."""
     return ROUTES.find(method, path) or (Route(method, path, ADMIN), {})

@@ -19,9 +19,9 @@ POST /shoal/v1/apps/APP/edit           Source -> lines of DeployEvent
 POST /shoal/v1/apps/APP/verify         lines of DeployEvent: waits until the app answers
 GET  /shoal/v1/apps/APP/versions/N/preview    the Preview of a rollback
 
-The first six need no version, and also apply to each service named by `?also=`. A source is the
-stored Compose files (for a service, those of its app); with `?generated=1` it is generated from
-the specs. `edit` includes `verify`; both take `?timeout=SECONDS`, like `shoal deploy`.
+The first six routes need no object version, and also apply to each service in `?also=`. A
+source is the app's stored Compose files, or with `?generated=1` a file generated from the
+specs. `edit` includes `verify`; both take `?timeout=SECONDS`, like `shoal deploy`.
 """
 
 import re
@@ -100,7 +100,7 @@ class Preview(FullJSON, frozen=True, kw_only=True):
     Attributes:
         difference: the lines of a unified diff, starting with ` `, `-`, `+` or `@`.
         requests: the requests that apply it, in order; none if nothing would change.
-        verify: a request to send afterwards to get the verdict, if they do not return one.
+        verify: a follow-up request that waits for the result, if `requests` do not report it.
     """
 
     difference: tuple[str, ...]

@@ -23,8 +23,8 @@ class NodeNeeds(SwarmJSON, frozen=True, kw_only=True):
     """A task's requirements that only the node can check, not the scheduler.
 
     Attributes:
-        interfaces: the parents of its macvlan and ipvlan networks.
-        directories: those that its volumes bind with `driver_opts`.
+        interfaces: parent interfaces of the task's macvlan and ipvlan networks.
+        directories: host directories that the task's volumes bind with `driver_opts`.
     """
 
     ports: tuple[NodePort, ...] = ()

@@ -62,7 +62,7 @@ class RestoreTarget(FullJSON, frozen=True, kw_only=True):
 
 
 class HoldRequest(SwarmJSON, frozen=True, kw_only=True):
-    """Volumes that are read on `source`, written on `target`, or moved between the two."""
+    """A request to lock volumes for a backup (`source`), restore (`target`) or move (both)."""
 
     volumes: tuple[str, ...]
     source: str = ""

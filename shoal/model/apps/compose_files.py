@@ -22,10 +22,11 @@ class WrittenProject(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         directory: the project's original directory; file names are relative to it.
         merged: the names of the files that are merged, in their order.
-        texts: by name, these files and those that they include or extend.
+        texts: contents of the Compose files, including included and extended ones, by name.
         env_files: by name, files of variables and labels, with only the values that are in use.
         variables: the variables from the shell and `.env` that are in use.
-        stand_ins: placeholders for `DeployRequest.files`.
+        stand_ins: placeholders for the contents of other referenced files
+            (`DeployRequest.files`).
     """
 
     directory: str = "/"

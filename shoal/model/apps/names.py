@@ -11,7 +11,7 @@ KEY_LABEL = "com.docker.compose.service"
 """The Compose key of a service whose name was shortened."""
 SERVICE_NAME_LENGTH = 63
 _IMAGE_NAME_LENGTH = 237
-"""With `docker.io/library/`, the 255 characters that a reference can have."""
+"""Docker's limit of 255 characters for a reference, minus `docker.io/library/`."""
 _HASH_LENGTH = 8
 _WHOLE_APP_LENGTH = 50
 _CUT_APP_LENGTH = 30
@@ -19,12 +19,12 @@ _VALID = re.compile(r"[a-zA-Z0-9](?:[\w.-]*[a-zA-Z0-9])?", re.ASCII)
 
 
 def service_key(key: str) -> str:
-    """Return a Compose key as commands show it: service names have no dots."""
+    """Return a Compose service key with dots replaced by dashes."""
     return key.replace(".", "-")
 
 
 def service_name(app: str, key: str) -> str:
-    """Return `APP_KEY`, shortened if necessary. It begins with `APP_` if that leaves room."""
+    """Return the cluster name of an app's service: `APP_KEY`, shortened if needed."""
     name = f"{app}_{service_key(key)}"
     if _is_valid(name, SERVICE_NAME_LENGTH) and "." not in name:
         return name

@@ -7,7 +7,7 @@ from shoal.model.spec.service import GlobalJob, ReplicatedJob, ServiceMode, Serv
 from shoal.model.spec.task import RestartPolicy
 
 ONE_SHOT_LABEL = "io.shoal.one-shot"
-"""Marks such a job, so that later deploys of the same project keep it a job."""
+"""Marks a service that was converted to a job, so that later deploys keep it one."""
 
 
 def job_mode(mode: ServiceMode) -> ServiceMode:
@@ -30,7 +30,7 @@ def is_one_shot(spec: ServiceSpec) -> bool:
 
 
 def as_one_shot(spec: ServiceSpec) -> ServiceSpec:
-    """Return the job for a service that `may_run_once`. As under Compose, it gets one try."""
+    """Convert a service without a restart policy to a job that runs once."""
     policy = RestartPolicy(condition="none", max_attempts=0)  # as managers store it
     template = replace(spec.task_template, restart_policy=policy)
     return replace(

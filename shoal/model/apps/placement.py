@@ -23,13 +23,13 @@ class PathUse(StrEnum):
 
 
 class PathRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """One host path or device of one service.
+    """The placement rule for a host path or device that a service mounts.
 
     Attributes:
-        nodes: the hostnames of the nodes that have the path, or on which it will be created. A
-            pinned path has one, or none until a task starts if no node could be queried.
-        lacking: nodes that get no task. A node that joins later is in neither list: it gets a
-            task only if `nodes` cannot take it, and never creates the path.
+        nodes: hostnames of the nodes that have the path or will create it. A pinned path has
+            one node; if no node could be queried, none until a task starts.
+        lacking: nodes without the path, which get no task. Nodes that join later are only a
+            fallback for `nodes`, and never create the path.
         create: a missing directory is created on `nodes`; with `PER_NODE` on any node.
         must_exist: the project has `create_host_path: false`.
     """
@@ -47,10 +47,11 @@ class NodeGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
 
     Attributes:
         linked: the members that share a volume or a pinned path with another one.
-        is_settled: the node has a task or data of the group. Until then it is only preferred.
+        is_settled: the node has a task or data of the group, so it is required, not just
+            preferred.
         is_preference: the node always stays a preference, never a requirement.
-        left: the node from which the services moved while it was down or drained. A deploy that
-            replaces their tasks moves loopback ports back to it.
+        left: the down or drained node that the services moved from. The next deploy that
+            replaces their tasks moves loopback ports back there.
     """
 
     services: tuple[str, ...]

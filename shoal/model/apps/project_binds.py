@@ -24,10 +24,10 @@ MAX_KEPT_UNTRACKED_BYTES = 32 << 20
 """Untracked files above this size count as data: their image is deleted once it is applied."""
 
 CONTENT_ROOT = "files"
-"""The only top-level entry of an image: the file or directory to mount, or a volume's root."""
+"""An uploaded image's only top-level entry, which holds the bind's file or directory."""
 
 CONTAINER_USER = 0x7FFF_FFFE
-"""A seed's uid and gid that means the container's user, as Docker Desktop ignores owners."""
+"""Placeholder uid and gid for "the container's user", since Docker Desktop ignores owners."""
 
 PATH_LABEL = "io.shoal.bind.path"
 TRACKED_LABEL = "io.shoal.bind.tracked"
@@ -63,14 +63,14 @@ class Content(SwarmJSON, frozen=True, kw_only=True):
 
 
 class LocalBind(SwarmJSON, frozen=True, kw_only=True):
-    """What the client found at a `BindRoot`.
+    """The client's scan of a bind-mounted project path.
 
     Attributes:
         kind: a `PathKind`.
         tracked: for a read-only root, all its files. For a volume, the root directory and the
             files that Git tracks; None if the path is missing.
         untracked: the other files of a volume. None if there are none, or if `is_written`.
-        is_written: as in the `BindRoot`, so the manager knows why `untracked` is None.
+        is_written: the app has written to the volume, so untracked files were skipped.
     """
 
     kind: str
@@ -101,7 +101,7 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
 
 
 class UploadedFiles(FullJSON, frozen=True, kw_only=True):
-    """`image` is the requested name with the manifest's digest."""
+    """The response to a file upload: the image's name with its manifest digest."""
 
     image: str
 
@@ -112,8 +112,9 @@ class SeedState(FullJSON, frozen=True, kw_only=True):
     Attributes:
         is_written: the app has written to it.
         applied: the content digests of its latest seed.
-        changed: the first seeded files that the app has changed or deleted.
-        left_out: the first files that the last seeding skipped, to keep the app's versions.
+        changed: a sample of the seeded files that the app has changed or deleted.
+        left_out: a sample of the files that the last seeding skipped, to keep the app's
+            versions.
     """
 
     exists: bool = False
@@ -126,7 +127,7 @@ class SeedState(FullJSON, frozen=True, kw_only=True):
 
 
 def image_name(content: Content, *, untracked: bool = False) -> str:
-    """Return the name to upload under. No registry can have the domain `invalid`."""
+    """Return the image name for uploading files, under a domain no registry can have."""
     is_data = untracked and content.size > MAX_KEPT_UNTRACKED_BYTES
     return f"{_DATA_REPOSITORY if is_data else _FILES_REPOSITORY}:{content.digest}"
 
@@ -138,12 +139,12 @@ def content_digest(image: str) -> str:
 
 
 def is_upload_name(name: str) -> bool:
-    """Whether `image_name` can have returned this name."""
+    """Whether a name has the format of an uploaded file image."""
     return _UPLOAD_NAME.fullmatch(name) is not None
 
 
 def is_uploaded(image: str) -> bool:
-    """Whether this is an uploaded image reference, identified by its digest alone."""
+    """Whether this references an uploaded file image, pinned by digest."""
     name, _, digest = image.partition("@")
     return is_upload_name(name) and _MANIFEST_DIGEST.fullmatch(digest) is not None
 

@@ -34,7 +34,7 @@ def own_labels(labels: Mapping[str, str]) -> dict[str, str]:
 
 
 def container_settings(container: ContainerSpec) -> dict[str, Any]:
-    """Return the elements of a service that describe its container."""
+    """Return the Compose service keys for a container spec."""
     dns, privileges = container.dns_config or DNSConfig(), container.privileges
     # Sort by name only: if a variable is set twice, the container gets the later value.
     variables = sorted(

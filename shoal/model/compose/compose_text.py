@@ -62,7 +62,7 @@ class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
 
 
 def compose_text(specs: Iterable[ServiceSpec]) -> str:
-    """Return the file for services of at most one app, whose specs name networks, not ids."""
+    """Generate a Compose file from one app's specs; networks must be given by name."""
     return document_text(compose_document(specs))
 
 
@@ -81,7 +81,7 @@ def compose_document(specs: Iterable[ServiceSpec]) -> dict[str, dict[str, Any]]:
 
 
 def _name_owners(spec: ServiceSpec, elements: dict[str, Any], keys: Mapping[str, str]) -> None:
-    """Convert a sidecar's labels to Compose keys if its owner is in the file."""
+    """Write a sidecar's namespace labels as Compose keys, like `network_mode`."""
     for namespace, owner in joined_namespaces(spec).items():
         if owner in keys:
             elements[COMPOSE_KEYS[namespace]] = SERVICE_MODE + keys[owner]

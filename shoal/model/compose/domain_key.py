@@ -30,7 +30,7 @@ def with_wire_domain_key(service: Any) -> Any:
 
 
 def wire_path(path: KeyPath) -> KeyPath:
-    """Return the path that a key of a file has in the loaded document."""
+    """Map a key path in a Compose file to its path in the loaded document."""
     if path[0] == "services" and path[2:] == (DOMAIN_KEY,):
         return (*path[:2], WIRE_DOMAIN_KEY)
     return path

@@ -88,7 +88,7 @@ class Interpolator:
 
 
 def _closing_brace(text: str, start: int) -> int:
-    """Return the matching brace; if a default opens more than it closes, the line's last."""
+    """Return the index of the `}` that closes a variable, else the line's last `}`."""
     opened, last = 1, None
     for match in _BRACE_OR_LINE_END.finditer(text, start):
         if match[0] == "\n" or not opened:

@@ -71,7 +71,7 @@ class Rules(Generic[T]):
 def convert_tree(
     value: Any, rules: Rules[Convert], warn: Callable[[KeyPath, str], None], path: KeyPath = ()
 ) -> Any:
-    """Apply each rule to its values, outer ones first. A known key without a value is dropped.
+    """Convert a document's values by the rules, top down; drop known keys set to null.
 
     Raises:
         WrongValue: a rule refuses a value, or expects a list or mapping where there is none.
