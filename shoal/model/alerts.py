@@ -28,7 +28,7 @@ class AlertSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class AlertChannel(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """An alert destination. `sealed` has its whole spec, since a URL may be a credential.
+    """An alert destination. `sealed` is its encrypted spec, as a URL may be a credential.
 
     Attributes:
         destination: the non-secret part of the URL.
@@ -81,5 +81,5 @@ class Alert(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     @property
     def name(self) -> str:
-        """The id that users see, and that all messages about it carry."""
+        """The alert's user-visible id, included in all its notifications."""
         return self.id.partition("/")[2]

@@ -6,11 +6,11 @@ from ipaddress import ip_address
 from pathlib import Path
 
 NO_UPLINK = "SHOAL_SANDBOX_NO_UPLINK"
-"""The variable that `shoal sandbox` sets for such a sandbox's daemons."""
+"""Environment variable set for the daemons of a sandbox without `--uplink`."""
 
 
 async def uplink_refusal(host: str) -> str:
-    """Return why a host is unreachable; "" with an uplink, or if it needs no DNS."""
+    """Return an error if `host` needs DNS in a sandbox without an uplink; else ""."""
     if not os.environ.get(NO_UPLINK) or host.endswith(".localhost"):
         return ""
     try:

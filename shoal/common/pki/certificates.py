@@ -55,7 +55,7 @@ def role_name(role: Role) -> str:
 
 
 def cluster_role_name(role: Role, cluster_id: str) -> str:
-    """Return the TLS server name of a role in one cluster; two clusters may share a root."""
+    """Return the TLS server name for a role in one specific cluster."""
     return f"{role}.{cluster_id}.shoal"
 
 
@@ -92,7 +92,7 @@ def new_csr_pem(key_pem: bytes) -> bytes:
 
 
 def load_chain(pem: bytes, *, what: str = "certificate") -> list[x509.Certificate]:
-    """Return the certificates of a PEM, at least one; InvalidArgument names `what`."""
+    """Parse a PEM certificate chain; `what` names it in error messages."""
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:

@@ -56,7 +56,7 @@ class Identity(Struct, frozen=True, kw_only=True):
 
     @override
     def __repr__(self) -> str:
-        """Leave out the key, because identities are written to logs."""
+        """Omit the private key, because identities are written to logs."""
         return (
             f"Identity({self.node_id!r}, {self.role.value!r}, {self.cluster_id!r}, "
             f"not_after={self.not_after.isoformat()!r})"
@@ -105,7 +105,7 @@ def _identity_from(
 
 
 class IdentityStore:
-    """The identity in one directory, replaced completely or not at all.
+    """Stores a node's key and certificates in a directory, and replaces them atomically.
 
     Three files cannot be renamed in one step. So `save` writes a complete new set to a
     directory and commits it by renaming that directory. If a crash interrupts the moving of the
@@ -165,7 +165,7 @@ class IdentityStore:
 
     @contextmanager
     def _exclusive(self) -> Iterator[None]:
-        """Keep other processes and threads of this node from saving at the same time."""
+        """Hold a file lock, so only one process or thread saves at a time."""
         directory = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             fcntl.flock(directory, fcntl.LOCK_EX)
@@ -214,7 +214,7 @@ class CurrentIdentity:
         return self._identity
 
     def replace(self, identity: Identity) -> None:
-        """Use another identity from now on; InvalidArgument if it is not this node's."""
+        """Switch to a renewed identity; InvalidArgument if it is another node's."""
         self.check_same_node(identity)
         self._identity = identity
         self._replaced.set()

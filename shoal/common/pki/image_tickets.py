@@ -21,7 +21,7 @@ from shoal.model.errors import PermissionDenied, Unauthenticated
 
 LIFETIME = timedelta(minutes=10)
 _PURPOSE = b"shoal image ticket 1\0"
-"""Signed with the content, so that no other data signed by a node key is a valid ticket."""
+"""A prefix signed with each ticket, so other signed data cannot pass as a ticket."""
 _DAMAGED = (
     ValueError,
     InvalidSignature,
@@ -39,8 +39,8 @@ class Ticket(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         manifest: a manifest digest, or a layer digest for that layer alone.
-        address: the holder's address, for a manager node that relays.
-        issued: in the holder's clock, so clock skew does not matter.
+        address: the holder's IP address, for a manager that relays the transfer.
+        issued: the issue time by the holder's clock, so clock skew does not matter.
     """
 
     reader: str
@@ -59,13 +59,13 @@ def sign(ticket: Ticket, manager: Identity) -> str:
 
 
 class Signers(msgspec.Struct, frozen=True):
-    """The managers whose tickets the node `own` accepts at the moment."""
+    """Verifies image tickets on the node `own` against the current list of managers."""
 
     own: Identity
     managers: frozenset[str]
 
     def include(self, peer: Peer) -> bool:
-        """Whether a node is a manager; a demoted one may still have a manager's certificate."""
+        """Whether a peer is a current manager, not just one by its certificate."""
         return (
             peer.role is Role.MANAGER
             and peer.cluster_id == self.own.cluster_id

@@ -13,7 +13,7 @@ _VARIABLES = ("SSL_CERT_FILE", "SSL_CERT_DIR")
 
 @contextmanager
 def without_system_certificates() -> Iterator[None]:
-    """Hide them from TLS contexts created in the block. Not thread-safe."""
+    """Hide system CAs from TLS contexts created in the block. Not thread-safe."""
     kept = {name: os.environ.get(name) for name in _VARIABLES}
     os.environ.update(dict.fromkeys(_VARIABLES, os.devnull))
     try:

@@ -39,7 +39,7 @@ class Credentials(Protocol):
 
 
 def grpc_server_credentials(current: CurrentIdentity) -> grpc.ServerCredentials:
-    """Return credentials that require a client certificate and follow each renewal."""
+    """Return gRPC server credentials for mutual TLS that pick up renewals."""
     identity = current.get()
     given = identity
 

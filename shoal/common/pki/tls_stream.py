@@ -22,11 +22,11 @@ _NOT_TLS_RESPONSE = (
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n"
     b"Client sent an HTTP request to an HTTPS server.\n"
 )
-"""The response of Go's server, which the docker CLI shows."""
+"""Go's reply to plain HTTP on a TLS port, which the docker CLI displays."""
 
 
 class TlsStream:
-    """A TLS connection over a plain one; with `server_name`, the client's side of it."""
+    """TLS over an asyncio stream: the client side with `server_name`, else the server side."""
 
     def __init__(
         self,
@@ -114,7 +114,7 @@ class TlsStream:
             self._writer.close()
 
     async def _run_step(self, step: Callable[[], T], *, default: T) -> T:
-        """Run an OpenSSL step until it has enough input; `default` if the peer disconnects."""
+        """Retry an OpenSSL call as input arrives; return `default` on disconnect."""
         while True:
             try:
                 return step()

@@ -52,7 +52,7 @@ class UserRequest(Struct, frozen=True, kw_only=True):
 
 
 class AddedUser(Struct, frozen=True, kw_only=True):
-    """What a client needs to connect. The first address is the responding manager's."""
+    """A new user's connection details; the first address is the responding manager's."""
 
     name: str
     role: Role
@@ -116,7 +116,7 @@ class AccessStatus(Struct, frozen=True, kw_only=True):
 
 
 class DashboardRequest(Struct, frozen=True, kw_only=True):
-    """Turn the dashboard on. The code signs in as `user`, or else as the caller."""
+    """A request to enable the dashboard and get a sign-in code for `user` or the caller."""
 
     user: str = ""
     port: int | None = None
@@ -124,7 +124,7 @@ class DashboardRequest(Struct, frozen=True, kw_only=True):
 
 
 class Invitation(Struct, frozen=True, kw_only=True):
-    """A one-time sign-in code for the first of `addresses`, and the certificate's SHA-256."""
+    """A one-time dashboard sign-in code, with the addresses and certificate fingerprint."""
 
     code: str
     fingerprint: str

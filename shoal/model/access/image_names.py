@@ -1,7 +1,7 @@
-"""Finds the image name changes that would change the code a service runs. Pure.
+"""Detects image tag changes that would alter the code a service runs. Pure.
 
-Controlling a privileged service's image name grants its privileges. So a node checks with its
-manager before it changes a name for a deployer, and before it trusts one for an admin.
+Whoever controls a privileged service's image tag gains its privileges. So a node checks with
+its manager before a deployer changes a tag, and before an admin relies on one.
 """
 
 from collections.abc import Iterator
@@ -20,9 +20,9 @@ class NameChanges(msgspec.Struct, frozen=True, kw_only=True):
     """Changed image names, each fully qualified and tagged.
 
     Attributes:
-        given: names that gain, lose or publish an image built in the cluster.
-        pulled: names that resolve to their registry's image, before and after.
-        made: the names in `given` that gain an image, each with its digest if known.
+        given: names that are tagged, untagged or pushed with an image built in the cluster.
+        pulled: names that only change by a pull from their registry.
+        made: the names in `given` that now point to a new image, with its digest if known.
     """
 
     given: tuple[str, ...] = ()
@@ -32,7 +32,7 @@ class NameChanges(msgspec.Struct, frozen=True, kw_only=True):
     def used_by(self, spec: ServiceSpec) -> Iterator[str]:
         """Yield the changed names that affect a service.
 
-        A tag beside a digest counts, because the next deploy looks it up again.
+        In `name:tag@digest` the tag counts too, because the next deploy resolves it again.
         """
         for image in images_of(spec):
             name = replace(image, digest=None).tagged()

@@ -51,7 +51,7 @@ def refuse(subject: str, privileges: Iterable[str]) -> None:
 
 
 def of_host_config(host: HostConfig) -> Iterator[str]:
-    """Yield a `HostConfig`'s privileges; callers check referenced volumes and containers."""
+    """Yield the host privileges a `HostConfig` needs, except via volumes or peers."""
     yield from (
         f"the setting {f.encode_name}" for f in _REFUSED_FIELDS if getattr(host, f.name)
     )

@@ -1,4 +1,4 @@
-"""Access control records. Sessions carry a random *stamp*; replacing it invalidates them."""
+"""Stored access control records. Changing a record's random `stamp` ends its sessions."""
 
 from datetime import datetime
 from typing import ClassVar
@@ -55,9 +55,9 @@ class OidcProvider(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class OidcEmailTrust(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Accepts unverified email addresses for the provider with this `stamp`.
+    """Marks the OIDC provider with this `stamp` as trusted for unverified email addresses.
 
-    The stamp revokes this if an older manager replaces the provider.
+    If an older manager replaces the provider, the stamp changes and this no longer applies.
     """
 
     table: ClassVar[str] = "oidc-email-trust"
@@ -84,7 +84,7 @@ class DeployerImages(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         made: pairs of a tag and a digest, which is empty if it is not known.
-        has_all_tags: there were too many to list, so every tag counts as theirs.
+        has_all_tags: too many tags to list, so every tag counts as set by a deployer.
     """
 
     table: ClassVar[str] = "deployer-images"

@@ -28,11 +28,11 @@ def channel_kind(text: str) -> str:
 
 
 class ChannelSpec(FullJSON, frozen=True, kw_only=True):
-    """A channel; it replaces the one with its name, which is its kind by default.
+    """An alert channel to create or replace; `name` defaults to its kind.
 
     Attributes:
         severity: the minimum severity that it receives.
-        secret: the password of `user`; without a user, a bearer token or a Telegram bot's.
+        secret: the password of `user`; without a user, a bearer or Telegram bot token.
         to: the recipients of a mail, or the id of a Telegram chat.
         ca: CA certificates (PEM) to trust in addition to the system's.
         no_tls: talk to a mail server in plain text, even to log in.
@@ -104,7 +104,7 @@ class AlertStatus(FullJSON, frozen=True, kw_only=True):
 
 
 class AlertsStatus(FullJSON, frozen=True, kw_only=True):
-    """Alerts (open first), channels and silences; last known, not `current`, without quorum."""
+    """Alerts (open first), channels and silences; `current` is false without a quorum."""
 
     alerts: tuple[AlertStatus, ...]
     channels: tuple[ChannelStatus, ...]

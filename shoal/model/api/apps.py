@@ -59,9 +59,9 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         force_recreate: replace the tasks of the chosen services even if nothing has changed.
         timeout: seconds that a service may go without progress; 0 for the default.
         origin: the project's location, to distinguish it from another with the same name.
-        confirmed: the messages of the risky changes that the user has accepted. Any other one
-            stops the deploy before it begins. Without this field, they are only warnings.
-        binds: what the project's folder has at each `BindRoot`, by its path.
+        confirmed: the risky changes that the user has accepted, by message. Any other risky
+            change blocks the deploy. If this field is absent, risky changes are only warnings.
+        binds: the local contents of each bind source in the project folder, by path.
     """
 
     document: Mapping[str, Any]
@@ -160,7 +160,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         objects: networks, secrets and configs, such as `network shop_default`.
         versions: the length of its history.
-        kept_objects: those that are in use outside the app.
+        kept_objects: networks, secrets and configs kept because they are used outside the app.
         is_stopping: some tasks were still stopping when the response was sent.
     """
 
@@ -173,7 +173,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Progress(SwarmJSON, frozen=True, kw_only=True):
-    """The new state of one line of the display, which `kind` and `name` identify.
+    """A progress update for one display line, identified by `kind` and `name`.
 
     Attributes:
         state: a word such as `Created`, `Waiting`, `Starting`, `Healthy` or `Error`.
@@ -192,7 +192,7 @@ class ServiceFailure(SwarmJSON, frozen=True, kw_only=True):
     """Why a service failed to deploy.
 
     Attributes:
-        task_id: the task that shows it, if there is one; its logs may say more.
+        task_id: a task that shows the failure, if any; its logs may say more.
         node: the host name of that task's node; empty if it has none.
         outcome: a sentence that describes the current state.
     """
@@ -217,11 +217,11 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
 
 
 class DeployEvent(SwarmJSON, frozen=True, kw_only=True):
-    """One line of the response, with at most one field. The last line has the verdict.
+    """One line of a deploy's event stream, with at most one field set; the verdict is last.
 
-    If the response ends without one, the manager was lost, and repeating the request resumes
-    the deploy. A request with `confirmed` may instead get one line with the `unconfirmed` risky
-    changes; then nothing was changed.
+    If the stream ends without a verdict, the manager was lost; repeating the request resumes
+    the deploy. A request with `confirmed` may instead get one line listing `unconfirmed` risky
+    changes, in which case nothing was changed.
     """
 
     progress: Progress | None = None

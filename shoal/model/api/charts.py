@@ -14,8 +14,8 @@ class ChartQuery(msgspec.Struct, frozen=True, kw_only=True):
     """The query that a manager sends to each node.
 
     Attributes:
-        first: the first minute, counted from 1970.
-        services: those to add up, by name; none means the whole host.
+        first: the first minute of the range, in minutes since the Unix epoch.
+        services: the names of the services to sum; empty means the whole host.
     """
 
     first: int
@@ -24,14 +24,14 @@ class ChartQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Usage(msgspec.Struct, array_like=True, gc=False):
-    """One minute of a service or a host.
+    """The resource usage of a service or a host during one minute.
 
     Attributes:
         cpu: cores, on average.
         memory: bytes at the minute's end.
         received: bytes per second; `sent` likewise.
         requests: ingress requests per second; `errors` are those with a 5xx status.
-        restarts: how many there were.
+        restarts: the number of restarts.
     """
 
     cpu: float = 0
@@ -48,7 +48,7 @@ class Usage(msgspec.Struct, array_like=True, gc=False):
 
 
 Minutes = list[Usage | None]
-"""None stands for a minute in which nothing was measured."""
+"""Usage per minute; None for a minute without measurements."""
 
 
 class Charts(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):

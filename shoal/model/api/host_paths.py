@@ -7,9 +7,9 @@ from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID
 
 MAX_PATHS = 20
-"""Maximum per request."""
+"""Maximum number of paths per request."""
 OLD_VERSION = "it runs a version before 0.3"
-"""The `error` that a manager notes for a node without this route."""
+"""The `error` that a manager reports for a node too old to have this route."""
 
 
 class PathKind(StrEnum):
@@ -25,7 +25,7 @@ class PathKind(StrEnum):
 
 
 class PathState(SwarmJSON, frozen=True, kw_only=True):
-    """One path on one host.
+    """The state of one path on one host.
 
     Attributes:
         is_on_network: the path is, or would be created, on a network file system.

@@ -5,13 +5,13 @@ from datetime import datetime
 from shoal.model.formats.json_names import SwarmJSON
 
 USAGE_SECONDS = 2.0
-"""The time between two lines."""
+"""Seconds between two samples of the usage stream."""
 
 
 class FailingRoute(SwarmJSON, frozen=True, kw_only=True):
-    """A router of this host's ingress whose latest `requests` got mostly 5xx `errors`.
+    """An ingress router on this host whose recent requests mostly got 5xx responses.
 
-    `status` is the most frequent of those.
+    `status` is the most frequent 5xx status.
     """
 
     service: str

@@ -16,7 +16,7 @@ from shoal.model.formats.json_names import FullJSON
 
 
 class AvailabilityChange(FullJSON, frozen=True, kw_only=True):
-    """`active`, `pause` or `drain`."""
+    """A request to set a node's availability: `active`, `pause` or `drain`."""
 
     availability: str
 
@@ -28,7 +28,7 @@ class Pruned(FullJSON, frozen=True, kw_only=True):
 
 
 class ServiceForecast(FullJSON, frozen=True, kw_only=True):
-    """What would happen to a service's `tasks` on the node.
+    """What a drain or node failure would do to one service's tasks on that node.
 
     Attributes:
         moves: the number of tasks that move, by target node name.
@@ -59,12 +59,12 @@ class HostForecast(FullJSON, frozen=True, kw_only=True):
 
 
 class InventoryItem(FullJSON, frozen=True, kw_only=True):
-    """An image, volume, network, secret or config, and its users.
+    """An image, volume, network, secret or config, and what uses it.
 
     Attributes:
         nodes: ids of the hosts that have it; none if it belongs to the cluster.
         detail: such as driver and subnets.
-        containers: those that belong to no service.
+        containers: the standalone containers that use it.
     """
 
     id: str

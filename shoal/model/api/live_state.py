@@ -12,11 +12,11 @@ from shoal.model.api.problems import Problem
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 
 KEEP_ALIVE_SECONDS = 5.0
-"""A line is sent about this often at least, an empty object if necessary."""
+"""Maximum time between lines; an empty object is sent as a keep-alive."""
 
 
 class ClusterRow(FullJSON, frozen=True, kw_only=True):
-    """Cluster status from the node `manager`; without a `quorum`, as of `known_at`."""
+    """Cluster status as seen by `manager`; without a quorum, it dates from `known_at`."""
 
     id: str
     manager: str
@@ -57,7 +57,7 @@ class RolloutRow(FullJSON, frozen=True, kw_only=True):
         old: running tasks of an earlier spec.
         new: running tasks of the present spec; `starting` ones do not run yet.
         deadline: when the next of the starting tasks counts as failed.
-        failure_action: what happens then: `pause`, `continue` or `rollback`.
+        failure_action: the action when the update fails: `pause`, `continue` or `rollback`.
     """
 
     state: str
@@ -128,8 +128,8 @@ class StateChange(SwarmJSON, frozen=True, kw_only=True):
     """One line of the stream; unchanged parts are omitted.
 
     Attributes:
-        reset: forget all earlier lines.
-        problems: all of them, the worst first.
+        reset: the client must discard its state from earlier lines.
+        problems: the full list of problems, the worst first.
         removed: ids of nodes, services and tasks. Other rows replace those with their ids.
     """
 

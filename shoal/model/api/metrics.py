@@ -9,7 +9,7 @@ PREFIX = "shoal_"
 
 
 class Metric(msgspec.Struct, frozen=True):
-    """A family of series. Counters' names end in `_total`."""
+    """A Prometheus metric's type, help text and label names. Counters end in `_total`."""
 
     type: str
     help: str
@@ -19,7 +19,7 @@ class Metric(msgspec.Struct, frozen=True):
 class Sample(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One value, with its labels' values in the metric's order.
 
-    Those of a histogram have a `suffix`; a `_bucket` has its upper bound as one more label.
+    Histogram samples have a `suffix`; a `_bucket` has its upper bound as an extra label.
     """
 
     metric: str

@@ -10,7 +10,7 @@ from shoal.model.formats.json_names import SwarmJSON
 
 
 class ProbeOutcome(StrEnum):
-    """A probe result; `DOUBTFUL` is a server error or the proxy's reply for a missing route."""
+    """A probe result; `DOUBTFUL` is a server error, or the ingress having no route."""
 
     ANSWERED = "answered"
     DOUBTFUL = "doubtful"

@@ -19,7 +19,7 @@ class Severity(StrEnum):
 
 
 class ProblemKind(StrEnum):
-    """The cause. Among problems of one severity, this is their order."""
+    """A problem's cause. Problems of equal severity are sorted in this order."""
 
     QUORUM_LOST = "quorum-lost"
     HOST_LOST = "host-lost"
@@ -68,9 +68,9 @@ class Action(FullJSON, frozen=True, kw_only=True):
     """A remedy: a request, a dashboard view, or only a command.
 
     Attributes:
-        command: does the same in a shell.
+        command: the equivalent shell command.
         link: a view, such as `/services/web/logs`.
-        confirm: what the user has to agree to first, if the request cannot be undone.
+        confirm: the confirmation prompt, if the request cannot be undone.
     """
 
     label: str
@@ -91,7 +91,7 @@ class Problem(FullJSON, frozen=True, kw_only=True):
         reason: why, in sentences.
         services: names of the affected services.
         hosts: names of the affected nodes.
-        task_id: the task that shows it best; `exit_code` and `logs` are that task's.
+        task_id: the most representative task; `exit_code` and `logs` are that task's.
     """
 
     id: str
