@@ -63,7 +63,7 @@ def _parse_address(text: str, kind: str) -> str:
 
 
 def option_of(options: Mapping[str, str], name: str) -> str:
-    """Return one of `OPTIONS`; empty if it is absent or invalid."""
+    """Return the value of one of `OPTIONS`; empty if absent or invalid."""
     try:
         return parse_option(name, options[name]) if name in options else ""
     except ValueError:

@@ -28,7 +28,7 @@ class ClusterError(Exception):
     """Base class of all errors that a caller may see. `str()` is the user-facing message."""
 
     field = ""
-    """The path of the request's field that caused it, if there is one."""
+    """The path of the request field that caused the error, if any."""
 
 
 class InvalidArgument(ClusterError):
@@ -37,7 +37,7 @@ class InvalidArgument(ClusterError):
     Attributes:
         field: path of the wrong field, spelled as in the request, e.g.
             `TaskTemplate.ContainerSpec.Image`.
-        refusals: one message per fault, if the request was checked for all of them.
+        refusals: one message per problem, if validation collected them all.
     """
 
     def __init__(self, sentence: str, *, field: str = "") -> None:
@@ -106,7 +106,7 @@ class Internal(ClusterError):
 
 
 def first_of(error: Exception) -> Exception:
-    """Return the first single error of a group, however nested; any other error as it is."""
+    """Return the first leaf of a nested exception group, or the error itself."""
     while isinstance(error, ExceptionGroup):
         error = error.exceptions[0]
     return error

@@ -44,7 +44,7 @@ def replace_matches(value: str, pattern: str, replacement: str, *, all_matches: 
 
 
 def _tokens(pattern: str) -> list[str]:
-    """Return the pattern as regular expressions for one character each, and `*`."""
+    """Split a pattern into `*` and one-character regular expressions."""
     if len(pattern) > _MAX_LENGTH:
         raise InvalidArgument(f"a pattern is longer than {_MAX_LENGTH} characters")
     tokens, characters = [], iter(pattern)

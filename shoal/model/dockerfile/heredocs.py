@@ -25,7 +25,7 @@ class Heredoc(msgspec.Struct, frozen=True, kw_only=True):
         name: its delimiter.
         is_quoted: variables in it are not replaced.
         strips_tabs: the operator is `<<-`.
-        written: its lines as they are in the Dockerfile.
+        written: its raw text in the Dockerfile.
     """
 
     name: str
@@ -39,7 +39,7 @@ class Heredoc(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_word(word: str) -> Heredoc | None:
-    """Return the still empty here-document that a word starts, or None."""
+    """Return the here-document that a word starts, without its text, or None."""
     match = _WORD.fullmatch(word)
     if match is None:
         return None
@@ -51,7 +51,7 @@ def parse_word(word: str) -> Heredoc | None:
 
 
 def find(instruction: str, arguments: str) -> Iterator[Heredoc]:
-    """Yield the still empty here-documents that an instruction starts."""
+    """Yield an instruction's here-documents, without their text."""
     name = instruction.upper()
     if name == "ONBUILD":
         name, _, arguments = arguments.partition(" ")

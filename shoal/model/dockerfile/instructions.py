@@ -46,7 +46,7 @@ class Instruction(msgspec.Struct, frozen=True, kw_only=True):
         text: as written, for the build output.
         number: its line in the Dockerfile.
         last_number: the line where it ends.
-        words: its arguments; a shell-form command is a single word.
+        words: its arguments; a shell-form command is one word.
         pairs: the arguments of ENV, LABEL and ARG.
         flags: by name, without the dashes.
         written_flags: a RUN's flags as written, because `--mount` can be repeated.
@@ -54,7 +54,7 @@ class Instruction(msgspec.Struct, frozen=True, kw_only=True):
         documents: here-documents that become files: sources of a COPY or ADD, or the script of
             a RUN in `SCRIPTS`.
         is_list: the arguments were written as a JSON array.
-        is_literal: it is not from the Dockerfile, so `$` in it does not start a variable.
+        is_literal: not from the Dockerfile, so `$` is not expanded.
     """
 
     name: str
@@ -113,7 +113,7 @@ def parse_trigger(text: str, *, is_buildkit: bool = False) -> Instruction:
 
 
 def _with_documents(instruction: Instruction, documents: tuple[Heredoc, ...]) -> Instruction:
-    """Attach the here-documents that follow an instruction."""
+    """Attach an instruction's here-documents."""
     replace = msgspec.structs.replace
     if instruction.name == "ONBUILD":
         return replace(
@@ -196,7 +196,7 @@ def _unchecked_flags(given: Sequence[str]) -> dict[str, str]:
 
 
 def _command(instruction: Instruction, rest: str, escape: str) -> Instruction:
-    """Parse a command: a JSON array as it is, anything else as one string for the shell."""
+    """Parse a command in exec form (a JSON array) or shell form."""
     del escape
     found = _parse_json_array(rest)
     if found is not None:

@@ -32,7 +32,7 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         number: the line of the file where it begins.
         last_number: the line where it ends, with its here-documents.
-        text: all of it, with continued lines joined.
+        text: the full text, with continued lines joined.
         name: its first word, as written.
         flags: `--name=value` and the like, unquoted.
         rest: the text after the flags.
@@ -119,7 +119,7 @@ class _LineReader:
             yield msgspec.structs.replace(line, last_number=self._last_number)
 
     def _numbered(self, text: str) -> Iterator[tuple[int, str]]:
-        """Yield the rows with their numbers, and remember the last one."""
+        """Yield numbered rows, and record the last row number."""
         for number, row in enumerate(text.split("\n"), 1):
             self._last_number = number
             yield number, row

@@ -57,7 +57,7 @@ class RunMount(msgspec.Struct, frozen=True, kw_only=True):
         target: as written; relative to the working directory. Empty if a secret is only a
             variable, or for the default SSH agent socket path.
         origin: the value of `from`: a stage or an image; empty for the build context.
-        source: path in the origin; empty for all of it.
+        source: path in `origin`; empty for its root.
         id: of the cache, the secret or the SSH agent.
         env: the variable that gets a secret's value.
         size: the size limit of a tmpfs in bytes; 0 for the default.
@@ -232,7 +232,7 @@ def _inside(path: str) -> str:
 
 
 def _identity_and_target(kind: str, fields: Mapping[str, str]) -> tuple[str, str]:
-    """Return the mount's ID and target; each can default from the other."""
+    """Return the mount's ID and target; either may be derived from the other."""
     identity, target = fields.get("id", ""), fields.get("target", "")
     if kind == "cache":
         if fields.get("source") and not fields.get("from"):

@@ -70,7 +70,7 @@ def parse_dockerfile(
     number of instructions.
 
     Raises:
-        InvalidArgument: names the invalid line.
+        InvalidArgument: a line is invalid.
     """
     if not text:
         raise InvalidArgument(f"the Dockerfile ({name}) cannot be empty", field="dockerfile")

@@ -53,7 +53,7 @@ def skip_blanks(text: str, at: int) -> int:
 
 
 def take_word(text: str, escape: str, at: int = 0) -> tuple[str, int]:
-    """Return the word that begins at a position, unquoted, and the position after it."""
+    """Return the word that starts at `at`, unquoted, and its end position."""
     word, quote = "", ""
     while at < len(text):
         char = text[at]

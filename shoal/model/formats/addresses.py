@@ -73,7 +73,7 @@ def mac_of(address: str) -> str:
 
 
 def mac_of_endpoint(addresses: tuple[str, ...]) -> str:
-    """Return the MAC of an endpoint with several addresses, derived from IPv4 if it has one."""
+    """Return the MAC of an endpoint, derived from its IPv4 address if any."""
     if not addresses:
         return ""
     four = [address for address in addresses if family_of(address) == 4]

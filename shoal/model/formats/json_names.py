@@ -82,7 +82,7 @@ T = TypeVar("T")
 
 
 def always(value: T) -> T:
-    """Return a default that is written to JSON too; msgspec leaves out other defaults."""
+    """Return a default that is still encoded; msgspec omits other defaults."""
 
     def make() -> T:
         return value
@@ -121,7 +121,7 @@ def _folder(model: Any) -> Folder:
 
 
 def _zero_of(kind: Any) -> object:
-    """Return the value for null in a map. Go keeps its key: `{"80/tcp": null}` is a port."""
+    """Return what replaces null in a map. Go keeps the key: `{"80/tcp": null}`."""
     origin = get_origin(kind) or kind
     if type(None) in get_args(kind):
         return None

@@ -35,7 +35,7 @@ class PathPattern:
         return bool(self._follow(path) >> len(self._accepts) & 1)
 
     def may_match_below(self, directory: str) -> bool:
-        """Whether a path in a directory, at any depth, can match."""
+        """Whether any path below a directory can match."""
         return bool(self._follow(f"{directory}/"))
 
     def _follow(self, path: str) -> int:
@@ -127,7 +127,7 @@ def _literal(wanted: str) -> _Accepts:
 
 
 def _read_class(text: str, at: int) -> tuple[_Accepts, int] | None:
-    """Parse the class after a `[`; return it and its end, or None without `]`."""
+    """Parse a character class after `[`; return it and its end, or None."""
     is_opposite = text[at : at + 1] in {"^", "!"}
     at += is_opposite
     start = at

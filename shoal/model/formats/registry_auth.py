@@ -49,7 +49,7 @@ class RegistryAuth(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 
 def bind_auth(header: str, registry: str) -> str:
-    """Add to a stored header the registry that its credentials are for."""
+    """Bind the credentials in a stored header to one registry."""
     return _encode(_stored_fields(header) | {_BOUND_TO: registry})
 
 

@@ -28,7 +28,7 @@ def decode_text(content: bytes, name: str, *, replace: bool = False) -> str:
     `replace`: invalid bytes become U+FFFD, for files in which Docker accepts them.
 
     Raises:
-        InvalidArgument: names the likely encoding and the line.
+        InvalidArgument: it cannot be decoded; names the likely encoding and the line.
     """
     text = _decode(content, name, replace)
     return text if "\n" in text else text.replace("\r", "\n")  # from old editors
