@@ -1,9 +1,8 @@
 """A container as the Docker Engine API describes it: the body of `POST /containers/create`.
 
-Every container on a host is created from this, both those of `docker run` and those of
-services; for the latter the agent converts the task. JSON keys follow the container half of the
-API, whose spelling (`Id`, `NanoCpus`, `Dns`) differs from the swarm half's. Durations are
-integer nanoseconds, sizes are bytes.
+Both `docker run` containers and service tasks are created from this; the agent converts a task
+to it. JSON keys follow the API's container endpoints, whose spelling (`Id`, `NanoCpus`, `Dns`)
+differs from the Swarm endpoints'. Durations are integer nanoseconds, sizes are bytes.
 """
 
 from collections.abc import Mapping
@@ -17,7 +16,7 @@ from shoal.model.formats.json_names import always
 class EngineJSON(
     msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omit_defaults=True
 ):
-    """Base class of JSON objects in the container half of the API."""
+    """Base class for the JSON objects of the API's container (non-Swarm) endpoints."""
 
 
 class HealthConfig(EngineJSON, frozen=True, kw_only=True):
@@ -36,7 +35,7 @@ class HealthConfig(EngineJSON, frozen=True, kw_only=True):
 
 
 class ContainerConfig(EngineJSON, frozen=True, kw_only=True):
-    """Settings that do not depend on the host. Defaults come from the image."""
+    """Docker's `Config`: host-independent container settings, with defaults from the image."""
 
     hostname: str = always("")
     domainname: str = always("")
@@ -73,7 +72,7 @@ class PortBinding(EngineJSON, frozen=True, kw_only=True):
 
 
 class RestartPolicy(EngineJSON, frozen=True, kw_only=True):
-    """`no`, `always`, `unless-stopped`, or `on-failure` up to a retry count (0: no limit)."""
+    """A restart policy by name; `on-failure` takes a maximum retry count (0: no limit)."""
 
     name: str = always("")
     maximum_retry_count: int = always(0)
@@ -159,7 +158,7 @@ class ImageOptions(EngineJSON, frozen=True, kw_only=True):
 
 
 class TmpfsOptions(EngineJSON, frozen=True, kw_only=True):
-    """Size in bytes (0: half of the memory), mode as a number, options as `[[key, value]]`."""
+    """Options of a tmpfs mount. Size 0 means half the memory; `options` are key-value pairs."""
 
     size_bytes: int = 0
     mode: int = 0
@@ -292,7 +291,7 @@ class NetworkingConfig(EngineJSON, frozen=True, kw_only=True):
 
 
 class ContainerCreate(ContainerConfig, frozen=True, kw_only=True):
-    """The body of `POST /containers/create`: the config's fields and two more objects."""
+    """The body of `POST /containers/create`: the config, plus host and network settings."""
 
     host_config: HostConfig = HostConfig()
     networking_config: NetworkingConfig = NetworkingConfig()

@@ -81,12 +81,12 @@ def is_job(spec: ServiceSpec) -> bool:
 
 
 def job_schedule(spec: ServiceSpec) -> str:
-    """Return a job's schedule (label `shoal.job.schedule`); empty if it runs at once."""
+    """Return a job's cron schedule (`shoal.job.schedule`); empty if it has none."""
     return spec.labels.get(shoal_labels.JOB_SCHEDULE, "") if is_job(spec) else ""
 
 
 def is_rebalanced(spec: ServiceSpec) -> bool:
-    """Whether tasks move to nodes that join or get free resources (label `shoal.rebalance`)."""
+    """Whether `shoal.rebalance` lets tasks move to new or less loaded nodes."""
     is_on = shoal_labels.is_on(spec.labels, shoal_labels.REBALANCE)
     return is_on and mode_of(spec) is Mode.REPLICATED and not local_volumes(spec)
 
@@ -152,9 +152,9 @@ def restart_rule(spec: ServiceSpec) -> RestartRule:
 class UpdateRule(msgspec.Struct, frozen=True, kw_only=True):
     """Effective settings of an update or rollback. Parallelism 0 updates all slots at once.
 
-    A slot whose new task does not run after `deadline` counts as failed. The time that the user
-    allows the old task to stop and the new one to become healthy is added to the deadline,
-    unless it is `strict`: then the user has set the deadline itself.
+    A slot fails if its new task is not running by `deadline`. The old task's stop time and the
+    new task's health check time are added to the deadline, unless the user has set it
+    explicitly (`strict`).
     """
 
     parallelism: int = 1
@@ -170,9 +170,9 @@ class UpdateRule(msgspec.Struct, frozen=True, kw_only=True):
 def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
     """Return the effective settings of an update or rollback.
 
-    The deadline is the label `shoal.update.deadline`, by default five minutes and the monitor
-    period. A service with a fixed address always stops first, and so does one with local
-    volumes unless it has the label `shoal.update.overlap`.
+    The deadline comes from the label `shoal.update.deadline`; the default is five minutes plus
+    the monitor period. The order is always stop-first for a service with a fixed address, and
+    for one with local volumes unless it has the label `shoal.update.overlap`.
     """
     config = spec.rollback_config if rollback else spec.update_config
     given = config if config is not None else UpdateConfig(parallelism=1)
@@ -196,12 +196,12 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
 
 
 def moves_start_first(spec: ServiceSpec) -> bool:
-    """Whether a moving task runs until its successor does; never with a local volume."""
+    """Whether moves between nodes are start-first; never with local volumes."""
     return update_rule(spec).order is UpdateOrder.START_FIRST and not local_volumes(spec)
 
 
 def has_one_pinned_replica(spec: ServiceSpec) -> bool:
-    """Whether a service has at most one task, and has not opted out of keeping its volumes."""
+    """Whether a service has at most one replica, and volume pinning is not disabled."""
     is_single = mode_of(spec) is Mode.REPLICATED and replicas_of(spec) <= 1
     return is_single and shoal_labels.is_on(spec.labels, shoal_labels.PIN_VOLUMES, default=True)
 
@@ -215,7 +215,7 @@ def stop_grace_period(spec: TaskSpec) -> timedelta:
 
 
 def longest_stop_time(spec: ServiceSpec) -> timedelta:
-    """Return how long a task may take to stop, with its open connections and its hooks."""
+    """Return the longest time to stop a task, including draining and pre-stop hooks."""
     periods = 2 if run_options.PREFIX + PRE_STOP in spec.labels else 1
     return stop_grace_period(spec.task_template) * (periods + DRAIN_FRACTION)
 
@@ -259,7 +259,7 @@ def is_host_port(port: PortConfig) -> bool:
 
 
 def host_ports(spec: ServiceSpec) -> tuple[PortConfig, ...]:
-    """Return the ports that a task takes on its host, on all addresses or on one."""
+    """Return a task's host-mode ports, including those bound to one IP address."""
     of_addresses = (
         PortConfig(
             protocol=port.protocol,
@@ -286,9 +286,10 @@ def spec_of_init(request: InitRequest) -> ClusterSpec:
 
 
 def with_cluster_defaults(spec: ClusterSpec) -> ClusterSpec:
-    """Return the spec given to init, with defaults for all that is absent or zero.
+    """Return the `swarm init` spec, with defaults for missing or zero fields.
 
-    In optional fields (the history limit), zero is a value and only absent means the default.
+    For optional fields (the history limit), zero is kept; only a missing value gets the
+    default.
     """
     merged: ClusterSpec = _fill_defaults(spec, ClusterSpec())
     return msgspec.structs.replace(merged, name=ClusterSpec().name)

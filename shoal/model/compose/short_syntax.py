@@ -1,6 +1,7 @@
 """Expands the short syntax of ports, volumes, commands and the like. Pure.
 
-Each function returns long syntax unchanged, and raises ValueError with a user-facing message.
+Each function leaves values already in long syntax unchanged, and raises ValueError with a
+user-facing message.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Changes one value in the text of a Compose file, preserving all other lines. Pure.
 
-Libraries that preserve comments re-indent the whole file. These edits ignore merges, so callers
-must parse the result to verify it.
+Editing the text avoids YAML libraries, which re-indent the whole file. These edits ignore YAML
+merge keys, so callers must parse the result to verify it.
 """
 
 from collections.abc import Sequence
@@ -60,7 +60,7 @@ def _within(text: str, node: Any, path: Sequence[str], value: object) -> str:
 
 
 def _entry(parent: Any, first: Any, path: Sequence[str], value: object) -> str:
-    """Write an entry that begins in the column of `first`."""
+    """Return the YAML text of an entry, indented like its sibling `first`."""
     if isinstance(parent, yaml.SequenceNode):
         item = path[0] if value is None else f"{path[0]}={value}"
         return yaml_text([item], in_one_line=True).strip()[1:-1]
@@ -78,7 +78,7 @@ def _without(text: str, parent: Any, start: int, end: int) -> str:
 
 
 def _end(text: str, node: Any) -> int:
-    """Return a node's end offset. A block's end mark would include trailing comments."""
+    """Return a YAML node's end offset, excluding the trailing comments of a block."""
     if not _is_collection(node) or node.flow_style:
         return len(text[: node.end_mark.index].rstrip())
     last = node.value[-1]

@@ -1,4 +1,4 @@
-"""Converts scalars to their types; after interpolation, any may be a string. Pure.
+"""Converts Compose values, which may be strings after interpolation, to their types. Pure.
 
 Each function raises ValueError with a message that describes the expected value.
 """
@@ -82,7 +82,7 @@ def microseconds(value: Any) -> int:
 
 
 def file_mode(value: Any) -> int:
-    """Parse a file mode. A string is octal; a number was already parsed by YAML."""
+    """Parse a file mode: a string is read as octal, and an integer is used as is."""
     if isinstance(value, str) and _MODE.fullmatch(value):
         return int(value, 8)
     if type(value) is not int or value < 0:

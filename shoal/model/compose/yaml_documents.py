@@ -1,8 +1,8 @@
 """Parses YAML as Compose does, and records the line of each value. Pure.
 
-Only PyYAML's parser is used. Its constructor follows YAML 1.1, in which the port `22:22` is the
-number 1342 and `restart: no` is false, and it neither limits nesting nor detects duplicate
-keys.
+Only PyYAML's parser is used, not its constructor. The constructor follows YAML 1.1, in which
+the port `22:22` is the number 1342 and `restart: no` is false, and it neither limits nesting
+nor detects duplicate keys.
 """
 
 import math
@@ -185,7 +185,7 @@ class _Reader:
         return found
 
     def _entries(self, node: _Node, depth: int) -> dict[str, tuple[int, _Node]]:
-        """Return the lines and values of a mapping by key, with those that `<<` adds."""
+        """Return the line and value of each key in a mapping, including `<<` merges."""
         self._check_limits(node.event, depth)
         if not issubclass(node.event.kind, yaml.MappingStartEvent):
             raise self._error(node.event, "`<<` takes a mapping or a list of mappings")

@@ -22,7 +22,7 @@ PROXY_ARGS = frozenset(
         *("http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"),
     }
 )
-"""Can be set without an ARG, and are then left out of the image history."""
+"""Build arguments that need no ARG; without one, they are left out of the image history."""
 
 
 class BuildArgs:
@@ -109,7 +109,7 @@ class BuildArgs:
                 self._declared.pop(pair.name, None)
 
     def global_values(self) -> dict[str, str]:
-        """Return the variables that a FROM, and an ARG before the first one, may use."""
+        """Return the variables available to FROM and to ARGs before the first FROM."""
         return self._values({**dict.fromkeys(self._automatic or ()), **self._global})
 
     def values(self) -> dict[str, str]:

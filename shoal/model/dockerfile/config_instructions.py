@@ -105,7 +105,7 @@ def apply_instruction(state: StageState, instruction: Instruction) -> StageState
 
 
 def command_line(config: ContainerConfig, instruction: Instruction) -> tuple[str, ...]:
-    """Return the command: a JSON array as it is, anything else as an argument for the shell."""
+    """Return the argv: exec form unchanged, or shell form wrapped in the shell."""
     if instruction.is_list or not instruction.words:
         return instruction.words
     return (*shell_of(config), *instruction.words)

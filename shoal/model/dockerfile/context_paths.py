@@ -22,8 +22,8 @@ _BEFORE_WILDCARD = re.compile(r"(?:[^/*?\[]*(?:/+|$))*")
 def context_paths(stages: Sequence[Stage], target: int) -> frozenset[str] | None:
     """Return the absolute context paths that a stage and its dependencies read.
 
-    They may be patterns. Returns None if all of the context may be read, as with variables in
-    paths or a mount of the whole context.
+    The paths may be glob patterns. Returns None if all of the context may be read, as with
+    variables in paths or a mount of the whole context.
     """
     found: set[str] = set()
     for number in needed_stages(stages, target):
@@ -38,7 +38,7 @@ def context_paths(stages: Sequence[Stage], target: int) -> frozenset[str] | None
 def source_paths(instruction: Instruction) -> Iterator[str]:
     """Yield the paths that contain the sources of a COPY or ADD, except URLs.
 
-    They may be patterns, but only ones that clients support: no `**` or escaped characters.
+    The paths may be glob patterns, but without `**` or escapes, which clients do not support.
     """
     for path in instruction.words[:-1]:
         if "\\" in path:

@@ -29,7 +29,7 @@ _BUILT_IN = re.compile(
 def parse_buildkit_dockerfile(
     text: str, name: str, build_args: Mapping[str, str | None]
 ) -> Dockerfile:
-    """Parse and check a Dockerfile. Two build arguments override its directives.
+    """Parse and check a Dockerfile; BUILDKIT_* build args override its directives.
 
     Raises:
         Unimplemented: it needs another frontend.

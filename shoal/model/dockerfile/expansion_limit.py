@@ -1,4 +1,4 @@
-"""Limits total variable expansion in a Dockerfile, since each line can multiply it."""
+"""Limits total variable expansion in a Dockerfile, which could grow exponentially."""
 
 from collections.abc import Mapping
 
@@ -9,7 +9,7 @@ _MAX_GROWTH = 8 << 20
 
 
 class Expander:
-    """Expands variables like `words`, and counts the added characters.
+    """Wraps the expansion functions in `words`, counting the characters that they add.
 
     Its methods raise `InvalidArgument` once the limit is exceeded.
     """
