@@ -25,7 +25,7 @@ API_SOCKETS = {
 }
 """Maps bind sources to the name of a socket in the agent's run directory."""
 API_SOCKET_LABEL = "shoal.api-socket"
-"""On a task's container: its binds of `API_SOCKETS` point to its node's agent."""
+"""Label for task containers whose Docker socket binds point to the node's agent."""
 
 
 class HostPath(NamedTuple):
@@ -83,7 +83,7 @@ def concurrent_tasks(spec: ServiceSpec) -> int:
 
 
 def is_spread(spec: ServiceSpec) -> bool:
-    """Whether the spec itself requires tasks on several nodes."""
+    """Whether the spec forces the service's tasks onto several nodes."""
     if is_global(spec):
         return True
     placement, tasks = spec.task_template.placement or Placement(), concurrent_tasks(spec)

@@ -30,7 +30,7 @@ class IdSource(Protocol):
 
 
 def id_from_bits(bits: int) -> str:
-    """Return the 25-character base 36 form of a non-negative number, without any higher digits.
+    """Encode a non-negative number as a 25-digit base 36 ID, dropping overflow.
 
     >>> id_from_bits(35)
     '000000000000000000000000z'

@@ -115,7 +115,7 @@ class TakenPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
 
     @override
     def __str__(self) -> str:
-        """Return the start of a message about this port."""
+        """Return a message that says the port is taken, and by what."""
         return f"port {self.port}/{self.protocol} is taken ({self.reason})"
 
 
@@ -142,7 +142,8 @@ class NodeSession(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
 class Applied(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """A manager's report to other managers about which stopping tasks are drained.
 
-    `tasks`: as of `revision`, no node connected to this manager sends them new requests.
+    `tasks`: stopping tasks that, as of `revision`, get no new requests from this manager's
+    nodes.
     """
 
     revision: int = 0
@@ -244,8 +245,8 @@ class UpdatedSlot(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
     Attributes:
         task: the first task of the new version in the slot.
         begun_at: when that task was created. After the update's deadline it counts as failed.
-        settled_at: when the task was seen running, ended or too late. The update's delay counts
-            from here. If the task ends during the monitor period, it counts as a failure.
+        settled_at: when the task started running, ended or timed out; the update delay counts
+            from then. Ending during the monitor period counts as a failure.
     """
 
     task: TaskID
@@ -293,7 +294,7 @@ class Service(Object, frozen=True, kw_only=True, gc=False):
 
 
 class ServiceVersion(Object, frozen=True, kw_only=True, gc=False):
-    """A spec that tasks are made from; an old one is deleted after the last of them."""
+    """A version of a service's spec, kept as long as tasks use it."""
 
     id: str  # "<service id>/<number>"
     service_id: ServiceID
@@ -359,8 +360,8 @@ class Task(Object, frozen=True, kw_only=True, gc=False):
         replaces: the previous task of the slot. With stop-first, this task waits for it to
             stop; with start-first, it is stopped once this task runs.
         reason: why the leader created it, or why it is to stop.
-        attached: it only represents a container that a user started. Its node creates the task
-            and deletes it.
+        attached: the standalone container that this task represents. Its node creates and
+            deletes the task.
         moves: why the task should move to another node; a task there will replace it.
         log_driver: the cluster's default when it was created, if its service sets none.
     """
@@ -389,7 +390,7 @@ class Task(Object, frozen=True, kw_only=True, gc=False):
 
     @property
     def name(self) -> str:
-        """`web.1.<id>`; tasks of a global service have their node's id in place of the slot.
+        """The task's name: `web.1.<id>`, or `web.<node id>.<id>` for a global service.
 
         A task that represents a user's container has that container's name.
         """
@@ -411,7 +412,7 @@ class Task(Object, frozen=True, kw_only=True, gc=False):
 
     @property
     def wanted(self) -> bool:
-        """Whether it should run or become ready, rather than stop."""
+        """Whether the task's desired state is to run or be ready, not to stop."""
         return self.desired_state <= TaskState.COMPLETE
 
 
@@ -454,8 +455,7 @@ class Network(Object, frozen=True, kw_only=True, gc=False):
 class Secret(Object, frozen=True, kw_only=True, gc=False):
     """A secret. `sealed` is its content, encrypted with the cluster's data key.
 
-    If it is `replaced`, another secret has its name now. It is deleted with the last service
-    that may still use it.
+    `replaced`: a newer secret has taken its name. It is deleted once no service can use it.
     """
 
     id: SecretID

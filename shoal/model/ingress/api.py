@@ -1,7 +1,7 @@
 """The bodies of `/shoal/v1/ingress`.
 
-`GET` returns an `IngressStatus`, `POST` takes an `IngressSpec` and turns it on, `DELETE`
-turns it off. `POST` with `?keep=1` ignores its body and uses the stored settings.
+`GET` returns an `IngressStatus`. `POST` turns the ingress on with an `IngressSpec` (with
+`?keep=1`, the stored one), and `DELETE` turns it off.
 """
 
 import msgspec
@@ -60,7 +60,7 @@ class RouteProblem(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name
 class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
     """The output of `shoal ingress status`.
 
-    `configured`: it has been on, and its spec is stored.
+    `configured`: the ingress has been on before, so its settings are stored.
     """
 
     on: bool

@@ -19,7 +19,7 @@ MAX_PEM_BYTES = 64 * 1024
 
 
 class Source(StrEnum):
-    """A certificate's source. If two are valid, the one listed later here is served."""
+    """A certificate's source, from lowest to highest precedence."""
 
     CLUSTER = "cluster"
     ACME = "acme"
@@ -31,7 +31,7 @@ class Certificate(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         directory: the ACME directory that it was ordered from.
-        expired: set by the leader, so that deliveries depend only on the store.
+        expired: set by the leader, so that the data sent to nodes does not depend on a clock.
     """
 
     table = "certificate"
@@ -143,7 +143,7 @@ class CertificateState(StrEnum):
 
 
 class CertificateStatus(Struct, frozen=True, kw_only=True, rename=docker_name):
-    """A name and the certificate that is served for it now, if there is one.
+    """The certificate status of one domain, wildcard or IP address.
 
     `message` is the last error, or else a notice about the certificate.
     """

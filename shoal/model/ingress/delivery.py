@@ -11,7 +11,7 @@ from shoal.model.ingress.traefik_options import Options
 
 ROUTING_ID = "ingress/routing"
 LOCAL_ENTRY_POINT, LOCAL_PORT = "local", 8082
-"""On Traefik's loopback address: for the agent, and for Traefik's own requests to services."""
+"""Traefik's loopback entry point, used by the agent and by Traefik's own subrequests."""
 
 
 class Routing(msgspec.Struct, frozen=True, kw_only=True):
@@ -22,10 +22,10 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
         http: the section `http` of Traefik's dynamic configuration.
         backends: the addresses and ports on the gateway network that Traefik may connect to.
         certificates: ids of the secrets that each have a `KeyPair`.
-        default_certificate: the index of the one for clients that send no server name.
+        default_certificate: index of the certificate for clients that send no SNI.
         challenges: responses to HTTP-01 challenges, by token.
-        held: backends without a task whose requests wait for one, each with its URL scheme.
-            Agents before 0.3 answer 503.
+        held: URL schemes of the backends whose requests wait for a task to start. Agents before
+            0.3 return 503.
     """
 
     on: bool = True

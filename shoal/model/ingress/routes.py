@@ -1,8 +1,8 @@
 """Parses a service's routes from its labels: `shoal.ingress.host` and `traefik.*`. Pure.
 
-An invalid label never raises. It is listed in `problems`, and the affected object is omitted or
-closed, so that a typo in an authentication label does not expose a site. References to other
-services' middlewares are resolved by `manager.ingress`.
+Invalid labels never raise. They are listed in `problems`, and the affected object is omitted or
+disabled, so a typo in an authentication label cannot expose a site. `manager.ingress` resolves
+references to other services' middlewares.
 """
 
 import re
@@ -26,7 +26,7 @@ HTTP, HTTPS = "http", "https"
 NO_SERVICE = "noop@internal"
 """Traefik's service for routers that only redirect."""
 OWN_TLS = "own-tls:"
-"""Prefix of the transport name, followed by a domain, for a port that serves its own TLS."""
+"""Prefix of Traefik transport names (`own-tls:DOMAIN`) for containers that serve TLS."""
 _ENTRY_POINTS = {
     HTTP: re.compile(r"(web|http|insecure|unsecured?|plain|public|external|port|80)+"),
     HTTPS: re.compile(r"(web|https?|secured?|ssl|tls|public|external|port|443)+"),
@@ -37,7 +37,7 @@ class Router(msgspec.Struct, frozen=True, kw_only=True):
     """A rule that matches requests, and their backend.
 
     Attributes:
-        backend: the name of a Traefik service; "" if an invalid label closed the router.
+        backend: the name of a Traefik service; "" if an invalid label disabled the router.
         domains: names to get certificates for, besides those of the rule.
     """
 

@@ -26,7 +26,7 @@ _PLACEHOLDER = re.compile(r"(?<!\\[pPx])\{[A-Za-z]\w*[:}]")
 
 
 class Rule(msgspec.Struct, frozen=True):
-    """A rule, and the domain and path of each of its alternatives; "" matches any."""
+    """A Traefik rule, and the (domain, path) pairs that it matches; "" matches any."""
 
     text: str
     targets: tuple[tuple[str, str], ...] = (("", ""),)

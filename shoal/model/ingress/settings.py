@@ -6,7 +6,7 @@ from shoal.model.ingress.api import IngressSpec
 from shoal.model.objects import KeyedObject
 
 SETTINGS = "settings"
-"""The name of the only `IngressSettings`."""
+"""The store key of the singleton `IngressSettings`."""
 
 
 class IngressSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -19,7 +19,7 @@ class IngressSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
 class ExposedPorts(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The TCP ports that the images of a service expose; named by the service's id.
 
-    Only for services whose routes name no port. The newest image is the last.
+    Stored only for services with a route that has no port. Images are ordered oldest first.
     """
 
     table = "exposed-ports"

@@ -236,7 +236,7 @@ REQUIRED = {
 """The required option of each middleware."""
 _HTTP_ONLY = "the ingress routes HTTP only: publish the port instead"
 _PROVIDER: Schema = {"network": str, "lbswarm": boolean}
-"""Settings of Traefik's own providers. The ingress needs neither a network nor a virtual IP."""
+"""Labels for Traefik's Docker and Swarm providers: accepted, but ignored by the ingress."""
 
 LABELS: Schema = {
     "enable": boolean,
@@ -252,7 +252,7 @@ LABELS: Schema = {
         "middlewares": {ANY_NAME: _MIDDLEWARE},
     },
 }
-"""The labels under `traefik.`. Traefik leaves other names there to users, for constraints."""
+"""The schema of `traefik.*` labels. Other top-level names are ignored, as in Traefik."""
 
 
 def set_option(options: Options, words: Sequence[str], text: str) -> None:

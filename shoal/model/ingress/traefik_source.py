@@ -11,7 +11,7 @@ OLDEST_VERSION = (3, 7)
 
 PROXY_SERVICE = "shoal-ingress"
 SOURCE_LABEL = "shoal.ingress.traefik"
-"""The container label with the source; only Traefik's tasks have it."""
+"""Container label that marks Traefik's tasks, and says where the program comes from."""
 CAPABLE_LABEL = "shoal.ingress.capable"
 """The engine label of agents that can configure Traefik; leaders of any version match it."""
 
@@ -24,7 +24,7 @@ def is_proxy(service: str, container: ContainerSpec | None) -> bool:
 
 
 def traefik_image(source: str) -> str:
-    """Return the source's image, or else the official one; InvalidArgument if it is invalid."""
+    """Return the image for a `--traefik` value; InvalidArgument if it is invalid."""
     if source in (AUTO, IMAGE, HOST, PYPI) or source.startswith("/"):
         return OFFICIAL_IMAGE
     kind, _, name = source.partition(":")

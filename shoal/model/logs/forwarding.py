@@ -1,9 +1,8 @@
 """Log drivers that forward lines to a log server: addresses and valid options. Pure.
 
-Names and defaults match Docker's drivers `fluentd`, `gelf`, `journald` and `syslog`. The agent
-keeps every line on the host until it has been sent, so a container starts and runs while its
-log server is unreachable. That is what the retry and buffer options ask for, so they are
-accepted and have no effect.
+Names and defaults match Docker's `fluentd`, `gelf`, `journald` and `syslog` drivers. The agent
+buffers lines on disk until they are sent, so containers run even while the log server is down.
+Retry and buffer options are therefore accepted but ignored.
 """
 
 from collections.abc import Callable, Mapping

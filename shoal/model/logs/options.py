@@ -167,7 +167,7 @@ def _pattern_fault(text: str) -> str:
 
 
 def usable_options(stored: Mapping[str, str]) -> dict[str, str]:
-    """Drop patterns that an earlier version stored and that are now too large."""
+    """Return stored log options, without regex patterns that are no longer valid."""
     return {
         option: value
         for option, value in stored.items()

@@ -28,7 +28,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         task: an id; empty means all.
         also_as_text: lines also match if they contain `pattern` itself.
         level: the minimum severity.
-        after: the page has the first lines after this time; without it, the last ones.
+        after: return the oldest lines after this time; if empty, return the newest lines.
         before: all lines are before this time.
         ended: exclude running tasks.
     """
@@ -65,7 +65,7 @@ class LogEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=docke
 
 
 class LogPage(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
-    """One line of the response. With `follow`, pages of new lines come after the first.
+    """A page of log search results. With `follow`, further pages carry new lines.
 
     Attributes:
         lines: oldest first.
@@ -100,7 +100,7 @@ class PageWriter:
 
 
 def merge_pages(search: LogSearch, one: LogPage, other: LogPage) -> LogPage:
-    """Merge two nodes' pages, up to where both have searched, so there is no gap."""
+    """Merge two nodes' log pages, limited to the time range that both cover."""
     nearer = min if search.after else max
     stop = nearer(filter(None, (one.next, other.next)), default="")
     lines = sorted(one.lines + other.lines, key=lambda line: line.time)
