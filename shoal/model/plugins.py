@@ -18,13 +18,13 @@ LABEL = "shoal.plugins"
 VOLUME, LOG = "Volume", "Log"
 NOTE = "shoal."
 SHARED = "shoal.shared"
-"""The plugin's volumes have the scope `global`."""
+"""Plugin entry type: the plugin's volumes have the scope `global`."""
 REVISION = "shoal.revision"
-"""The revision of an enabled managed plugin; it changes with the digest and the settings."""
+"""Plugin entry type: an enabled plugin's revision, derived from its digest and settings."""
 COPIED = "shoal.copied"
-"""The host has the plugin only because of the label."""
+"""Plugin entry type: the plugin was installed only because of the `shoal.plugins` label."""
 PROBLEM = "shoal.problem"
-"""Why the host could not install, change or start the plugin."""
+"""Plugin entry type: why the node could not install, change or start the plugin."""
 
 Entry = tuple[str, str]
 _NAME = re.compile(r"[A-Za-z0-9_\[][A-Za-z0-9_.:/@+\[\]-]{0,399}")
@@ -42,9 +42,9 @@ class PluginCopy(Struct, frozen=True, kw_only=True):
     """Everything that a node needs to install the same plugin as another node.
 
     Attributes:
-        reference: where it came from; with `digest` it names the content.
-        privileges: what was granted to that digest.
-        settings: those of `docker plugin set`, by name. They may be passwords.
+        reference: the plugin's registry reference, pinned by `digest`.
+        privileges: the privileges granted to the plugin at that digest.
+        settings: the values of `docker plugin set`, by name. They may include passwords.
     """
 
     name: str
@@ -80,7 +80,7 @@ def short_name(name: str) -> str:
 
 
 def labelled(labels: Mapping[str, str]) -> list[str]:
-    """Return the plugins that a node's label names."""
+    """Return the plugins listed in a node's `shoal.plugins` label."""
     return [short_name(name) for name in labels.get(LABEL, "").replace(",", " ").split()]
 
 
@@ -89,7 +89,7 @@ def note(kind: str, plugin: str, text: str = "") -> Entry:
 
 
 def reported(node: Node, *kinds: str) -> dict[str, str]:
-    """Return a node's plugin entries of these types, as note text by short name."""
+    """Map plugin names to their text in a node's plugin entries of these types."""
     entries = node.description.engine.plugins if node.description is not None else ()
     found = (text.partition(" ") for kind, text in entries if kind in kinds)
     return {short_name(name): text for name, _, text in found}

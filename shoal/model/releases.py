@@ -12,14 +12,14 @@ STATE_FORMAT = 1
 """The newest format of stored records that this version reads."""
 
 FIRST_VERSION = "0.1.0"
-"""The version of a manager that reports none."""
+"""The version assumed for a manager that reports none."""
 
 CLUSTER_FORMAT = "cluster"
-"""The name of the only `ClusterFormat`."""
+"""The key of the single `ClusterFormat` record."""
 
 
 class Format(Struct, frozen=True):
-    """The format of Shoal's records, and etcd's major and minor version; () if not known."""
+    """A store format: Shoal's record format, and etcd's (major, minor) or () if unknown."""
 
     state: int = 1
     etcd: tuple[int, ...] = ()
@@ -36,8 +36,8 @@ class Format(Struct, frozen=True):
 class ClusterFormat(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The format to which the cluster was upgraded; absent before the first format upgrade.
 
-    Managers of 0.1 do not know formats. They parse this record as a `Cluster` because of its
-    key, fail at `rotation`, and log its value.
+    Managers of 0.1 ignore formats, so this record stops them on purpose: they parse it as a
+    `Cluster`, fail at `rotation`, and log that field's value.
     """
 
     table = "format"
@@ -46,7 +46,7 @@ class ClusterFormat(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class MemberFormat(Struct, frozen=True, kw_only=True):
-    """The format of a manager's data, and the newest that Shoal `version` can run there."""
+    """A manager's current store format, and the newest that its Shoal `version` supports."""
 
     version: str
     current: Format
@@ -95,7 +95,7 @@ def series(version: str) -> tuple[int, int]:
 def are_adjacent(one: str, other: str) -> bool:
     """Whether two versions work together: they are at most one minor version apart.
 
-    0.1 counts as 0.2, which only added keys to its store. So 0.3 works with both.
+    0.1 counts as 0.2, since 0.2 only added store keys. So 0.3 works with both.
     """
     (major, minor), (other_major, other_minor) = (
         max(series(version), (0, 2)) for version in (one, other)
@@ -139,7 +139,7 @@ def check_format(version: str, newest: Format, stored: Format) -> None:
 
 
 def admission_refusal(own: str, stored: Format, version: str, newest: Format) -> str:
-    """Return why a manager of version `own` does not admit one of `version`, or ""."""
+    """Return why a manager on `version` may not join managers on `own`, or ""."""
     if not are_adjacent(own, version):
         return f"Shoal {version} is too far from the managers' {own}: install that version"
     if not newest.reads(stored):

@@ -23,7 +23,7 @@ NOTHING_RESERVED = Resources()
 
 
 class FreeResources(msgspec.Struct, kw_only=True):
-    """A node's unreserved resources. `named` has the free names of each kind, sorted."""
+    """A node's unreserved resources; `named` lists free named resources by kind."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0

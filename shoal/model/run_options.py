@@ -46,7 +46,7 @@ Change = Callable[[HostConfig, str], HostConfig]
 
 
 class AddressPort(msgspec.Struct, frozen=True):
-    """A port that is published on one address of a task's host; `published` 0 is a free one.
+    """A port published on one IP address of a task's host; `published` 0 picks a free port.
 
     It is not part of the endpoint spec, so anything that drops or ignores the label closes the
     port instead of opening it on all addresses.
@@ -59,7 +59,7 @@ class AddressPort(msgspec.Struct, frozen=True):
 
 
 def run_options(labels: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the flags among a service's labels, with their values."""
+    """Return a service's `shoal.run.*` labels as a map of flag to value."""
     return {
         name.removeprefix(PREFIX): value
         for name, value in labels.items()
@@ -84,7 +84,7 @@ def address_ports(labels: Mapping[str, str]) -> tuple[AddressPort, ...]:
 
 
 def join_values(values: Sequence[str]) -> str:
-    """Return the value of a label for a flag that is given several times."""
+    """Encode the values of a repeated `docker run` flag as one label value."""
     if any("," in value or value.startswith('["') for value in values):
         return msgspec.json.encode(values).decode()
     return ",".join(values)
@@ -163,7 +163,7 @@ def _number_flag(name: str, read: Callable[[str], int | None]) -> Change:
 
 
 def _list_flag(name: str, read: Callable[[str], Any]) -> Change:
-    """Return a function that appends the values to those from the spec."""
+    """Return a handler that appends a flag's values to a `HostConfig` list."""
 
     def change(host: HostConfig, value: str) -> HostConfig:
         present: Iterable[Any] = getattr(host, name) or ()

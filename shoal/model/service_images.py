@@ -6,7 +6,7 @@ from shoal.model.spec.task import ContainerSpec
 
 
 def image_names(spec: ServiceSpec) -> list[str]:
-    """Return the image that a service runs, those it mounts, and the seeds of its volumes."""
+    """Return the images a service runs, mounts, or fills its volumes from."""
     container = spec.task_template.container_spec or ContainerSpec()
     mounted = (mount.source for mount in container.mounts if mount.type == "image")
     seeds = (image for mount in container.mounts for image in seed_images(mount))

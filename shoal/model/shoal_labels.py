@@ -23,7 +23,7 @@ from shoal.model.spec.network import is_alias
 PREFIX = "shoal."
 UPDATE_DEADLINE = "shoal.update.deadline"
 OVERLAP = "shoal.update.overlap"
-"""An old and a new task may use the service's volumes at the same time."""
+"""Label that lets an old and a new task use the service's volumes at the same time."""
 LOCAL_ONLY = "shoal.ingress.local-only"
 DOMAIN_FROM_FLAG = "shoal.deploy.keep-host"
 DOMAIN_PORT_FROM_FILE = "shoal.deploy.host-port"
@@ -60,7 +60,7 @@ def is_on(labels: Mapping[str, str], name: str, *, default: bool = False) -> boo
 def flag_domains(labels: Mapping[str, str]) -> str:
     """Return the domains that `--domain` gave a service; empty if it gave none.
 
-    They omit the port that the Compose file supplied, which the next deploy may change.
+    A port taken from the Compose file is stripped, since the next deploy may change it.
     """
     if not is_on(labels, DOMAIN_FROM_FLAG):
         return ""
@@ -147,9 +147,9 @@ OF_SERVICES: Mapping[str, Check] = {
     PIN_VOLUMES: _bool_correction,
     SHARE_VOLUMES: _bool_correction,
 }
-"""Service labels. A name that ends with a dot matches all labels that start with it."""
+"""Validators by service label. A name ending in a dot matches as a prefix."""
 OF_PAYLOADS: Mapping[str, Check] = {REPLACE: _bool_correction}
-"""Labels of secrets and configs."""
+"""Validators for the labels of secrets and configs."""
 
 
 def label_correction(name: str, value: str, known: Mapping[str, Check]) -> str:

@@ -12,7 +12,7 @@ from shoal.model.run_options import AFTER_HEALTHY, NETWORK, PREFIX, SERVICE_MODE
 from shoal.model.spec.service import ServiceSpec
 
 COMPOSE_KEYS = {NETWORK: "network_mode", "pid": "pid", "ipc": "ipc"}
-"""The namespaces that a service can join, with their elements in a Compose file."""
+"""Maps each namespace that a service can join to its Compose file key."""
 WAITS_FOR_OWNER = "waits for service "
 """The prefix of the error of a sidecar task that has no owner to join yet."""
 _LABELS = {namespace: PREFIX + namespace for namespace in COMPOSE_KEYS}
@@ -39,7 +39,7 @@ def joined_namespaces(spec: ServiceSpec) -> dict[str, str]:
 
 
 def owner_names(spec: ServiceSpec) -> tuple[str, ...]:
-    """Return the names of the service's owners, each once."""
+    """Return the distinct names of the services whose namespaces this one joins."""
     return tuple(dict.fromkeys(joined_namespaces(spec).values()))
 
 

@@ -56,7 +56,7 @@ def _differ_in_files_only(before: Sequence[Mount], after: Sequence[Mount]) -> bo
 
 
 def _without_files(mounts: Iterable[Mount]) -> dict[str, Mount]:
-    """Return the mounts by target, without the images of the project's files."""
+    """Return the mounts by target, ignoring which uploaded files they contain."""
     found = {}
     for mount in mounts:
         found[mount.target], options = mount, mount.volume_options

@@ -1,4 +1,4 @@
-"""The labels of `docker stack deploy`. Apps have the same, so either tool can take over."""
+"""The labels of `docker stack deploy`. Shoal apps use them too, for compatibility."""
 
 APP_LABEL = "com.docker.stack.namespace"
 """The app that an object belongs to."""

@@ -1,7 +1,7 @@
 """States of tasks, nodes and updates.
 
-Task states are ordered, with gaps as in Swarm, and only increase. So of two reports the one
-with the higher state is the newer. A task is never reused and never moves to another node.
+Task states are ordered, with gaps as in Swarm, and only increase, so the report with the higher
+state is newer. A task is never reused and never moves to another node.
 """
 
 from enum import IntEnum, StrEnum

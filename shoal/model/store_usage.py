@@ -16,7 +16,7 @@ SMALL_DATA = 32 * MIB
 MIN_RECLAIMED = 64 * MIB
 READ_RATE = 16 * MIB
 DISK_RESERVE = 16 * MIB
-"""Kept free for etcd's log and other files on the same disk."""
+"""Disk space kept free for etcd's log and other files on the same disk."""
 
 
 class StoreUsage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -87,7 +87,7 @@ class StoreUsage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @override
     def __str__(self) -> str:
-        """`84 % full (26.9 of 32.0 MiB)`."""
+        """Format the usage like `84% full (26.9 of 32.0 MiB)`."""
         return (
             f"{self.fullness:.0%} full ({mebibytes(self.data)} of {mebibytes(self.quota)} MiB)"
         )

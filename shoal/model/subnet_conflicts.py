@@ -1,8 +1,8 @@
 """Avoid subnets that the hosts already have routes to. Pure.
 
-A route indicates where other machines may be, and narrower routes are more reliable: a LAN's
-route covers just its machines, but a VPN's often covers all private addresses. So a subnet that
-Shoal chooses overlaps no route if possible, and otherwise only the widest ones.
+A route shows where other machines may be, and narrower routes are more reliable: a LAN's route
+covers just its machines, but a VPN's often covers all private addresses. So Shoal picks subnets
+that overlap no route if possible, and otherwise only the widest routes.
 """
 
 from bisect import bisect_right

@@ -139,7 +139,7 @@ def _template_error(text: str, reason: str) -> InvalidArgument:
 
 
 class _AnyLabel(dict[str, str]):
-    """Labels of an unknown service: every label exists and is empty."""
+    """Placeholder labels for validating templates: every label exists and is empty."""
 
     @override
     def __contains__(self, key: object) -> bool:

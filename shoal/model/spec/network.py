@@ -21,10 +21,10 @@ _ALIAS = re.compile(rf"(?=.{{1,253}}$){_LABEL}(?:\.{_LABEL})*", re.ASCII)
 
 HOST = "host"
 HOST_NETWORK = "hostnetworkofeverynode000"
-"""The id of the predefined, unstored network `host`: the network of each task's node."""
+"""The fixed id of the predefined `host` network, which is not stored."""
 BRIDGE = "bridge"
 BRIDGE_NETWORK = "bridgenetworkofeverynode0"
-"""The id of the predefined network `bridge`: outgoing traffic, which all tasks have anyway."""
+"""The fixed id of the predefined `bridge` network; tasks have outbound access anyway."""
 PREDEFINED_IDS = {HOST: HOST_NETWORK, BRIDGE: BRIDGE_NETWORK}
 
 
@@ -89,7 +89,7 @@ def ignored_subnets(spec: NetworkSpec) -> tuple[str, ...]:
 
 
 def is_alias(name: str) -> bool:
-    """Whether a network's DNS can resolve this name."""
+    """Whether a name is valid as a DNS alias on a network."""
     return _ALIAS.fullmatch(name) is not None
 
 

@@ -17,7 +17,7 @@ from shoal.model.validate.node import check_availability
 from shoal.model.validate.spec_errors import SWARM_WORDING, invalid, unimplemented
 
 MAX_SUBNET_SIZE = 29
-"""A /30 has only one address left for a task, besides the gateway's."""
+"""The longest subnet prefix; a /30 would leave only one IP address for tasks."""
 MIN_HEARTBEAT = 500_000_000  # ns
 MAX_HEARTBEAT = 60_000_000_000
 MIN_CERTIFICATE_LIFE = 3_600_000_000_000  # ns
@@ -61,7 +61,7 @@ def check_init(request: InitRequest) -> None:
 
 
 def _check_heartbeat(period: int) -> None:
-    """Refuse an interval that is too short or too long.
+    """Refuse an agent heartbeat interval that is too short or too long.
 
     A lost node is detected after at least two and a half intervals without a heartbeat.
     """
