@@ -80,7 +80,7 @@ SHARED_MODULES = (
     "shoal.model.ingress.port_readiness",
     "shoal.model.sidecars",
 )
-"""These import all that both programs need (`tests/architecture/test_shared_modules.py`)."""
+"""Modules whose imports cover everything that both agent and manager need."""
 
 
 def preload(shared: Sequence[str], programs: Sequence[str]) -> None:

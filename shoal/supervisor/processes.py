@@ -1,7 +1,7 @@
 """The supervisor's three child processes (agent, manager, etcd), and how each is started.
 
-`shoal.supervisor.child` decides when they are restarted, `shoal.supervisor.request_handler`
-which of them run.
+`shoal.supervisor.child` handles restarts; `shoal.supervisor.request_handler` decides which
+processes run.
 """
 
 import importlib
@@ -85,7 +85,7 @@ class Processes:
         return Pids(os.getpid(), self.agent.pid, self.manager.pid, self.etcd.pid)
 
     def _check_not_upgraded(self) -> None:
-        """Raise OSError if a new child would have modules of two versions."""
+        """Raise OSError if an upgrade has replaced the program files on disk."""
         if not self._loaded_modules.is_replaced():
             return
         if missing := import_error(self._modules):

@@ -43,7 +43,7 @@ from shoal.supervisor.systemd import Systemd
 
 SendReply = Callable[[str], None]
 _CHILDREN_SECONDS = 4 * STOP_SECONDS
-"""For stopping three child processes, with a margin."""
+"""Timeout for stopping all three child processes, with a margin."""
 
 
 class RequestHandler:
@@ -68,7 +68,7 @@ class RequestHandler:
         processes.agent.start_supervised()
 
     def stop_all(self, then: Callable[[], None], *, is_machine_stopping: bool = False) -> None:
-        """Stop manager, agent and etcd in this order, leaving the saved record as is.
+        """Stop manager, agent and etcd in order, without changing the desired state.
 
         If the machine shuts down, the agent first stops its containers.
         """

@@ -48,8 +48,8 @@ def execute(
 ) -> int:
     """Fork and execute a program, protected from the OOM killer; return its pid.
 
-    Its timers may be up to a millisecond late, so that several of them wake it only once. The
-    descriptors in `keep` stay open in the program.
+    It gets 1 ms of timer slack, to coalesce wake-ups. The descriptors in `keep` stay open in
+    the program.
 
     Raises:
         OSError: the program cannot be executed.
