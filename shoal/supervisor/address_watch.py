@@ -1,9 +1,9 @@
 """Waits for the advertised IP address if the host lacks it at startup.
 
 A VPN or private network may come up after Shoal. The daemons start anyway, since the VPN may
-run in a container, and they keep the address: another one, such as the public address, would
-carry container traffic unencrypted. Only a new address on the same interface (DHCP) or a
-changed `address` setting replaces it.
+run in a container, and they keep the missing address: falling back to another one, such as the
+public address, would send container traffic unencrypted. Only a new address on the same
+interface (DHCP) or a changed `address` setting replaces it.
 """
 
 from collections.abc import Mapping
@@ -34,7 +34,7 @@ class AddressWatch:
         self._check()
 
     def tick(self) -> bool:
-        """Check if due; return whether the address changed (daemons must restart)."""
+        """Run the check if it is due; return True if the address changed."""
         is_due = self.deadline is not None and monotonic() >= self.deadline
         return is_due and self._check()
 

@@ -1,4 +1,4 @@
-"""The supervisor's end of the control channels, and the descriptors it keeps for the agent.
+"""The supervisor's control channels to its children, and the agent's saved descriptors.
 
 Each fork of agent or manager creates a new channel. Nothing here blocks.
 """
@@ -64,7 +64,7 @@ class ControlChannel:
 
 
 class KeptDescriptors:
-    """Owns descriptors by name; those named in `persistent` survive a supervisor restart."""
+    """Holds file descriptors across agent restarts; `persistent` ones across its own too."""
 
     def __init__(self) -> None:
         self._descriptors: dict[str, int] = {}
@@ -92,7 +92,7 @@ class KeptDescriptors:
             os.close(descriptor)
 
     def list_after(self, name: str) -> list[tuple[str, int]]:
-        """Return the descriptors after `name`, in name order, as many as fit in a message."""
+        """Return the next page of descriptors after `name`, as many as fit in a message."""
         chosen: list[tuple[str, int]] = []
         room = MAX_MESSAGE // 2
         for kept_name in sorted(key for key in self._descriptors if key > name)[

@@ -2,7 +2,7 @@
 
 After a restart or a power cut, `<state>/roles.json` tells the supervisor to start manager and
 etcd again. `<run>/pids.json` is for `shoal sandbox` and tests. Both files are replaced
-atomically. The next `roles.json` has its disk block reserved, so that a manager can leave the
+atomically. Disk space for the next `roles.json` is reserved, so that a manager can leave the
 cluster even if the disk is full.
 """
 

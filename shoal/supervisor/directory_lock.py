@@ -24,7 +24,8 @@ def lock_directory(directory: Path) -> int:
     """Lock a directory for this process and its forks; keep the returned descriptor open.
 
     Raises:
-        FailedPrecondition: another supervisor runs there, or a dead one's children do not exit.
+        FailedPrecondition: another supervisor holds the lock, or a dead supervisor's children
+            still do.
     """
     path = directory / "host.lock"
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

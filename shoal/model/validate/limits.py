@@ -1,8 +1,8 @@
 """Refuse numbers, strings and sizes that are invalid in any field of a spec. Pure.
 
 Messages to agents have 64-bit integers, the kernel ends strings at a NUL character, and the
-store limits the size of a record; JSON has none of these limits. This is checked once for a
-whole request body or spec, so the other rules need not do it.
+store limits the size of a record; JSON has none of these limits. They are checked once for a
+whole request body or spec, so other validators can rely on them.
 """
 
 from collections.abc import Iterable, Mapping
@@ -16,9 +16,9 @@ from shoal.model.validate.spec_errors import invalid
 MAX_INTEGER = (1 << 63) - 1
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
 _SUSPECTS = (b"\\u0000", b"0" * 19, b"null")
-"""Signs of a fault: NUL characters, numbers near 64 bits, and null (JSON's encoding of NaN)."""
+"""JSON fragments that may mean a bad value: NUL, a 19-digit number, or null (for NaN)."""
 SPEC_BYTES = 1 << 20
-"""One transaction holds a service's spec, the previous spec and a copy for its tasks."""
+"""The size limit of a spec. One transaction must hold three: new, previous, and the tasks'."""
 
 
 def check_limits(spec: msgspec.Struct) -> None:
@@ -36,7 +36,7 @@ def first_fault(value: msgspec.Struct) -> tuple[str, str] | None:
 
 
 def _is_harmless(value: msgspec.Struct) -> bool:
-    """Fast check: whether the JSON encoding shows no sign of a fault."""
+    """Fast path: whether the encoded JSON contains none of `_SUSPECTS`."""
     try:
         text = msgspec.json.encode(value).translate(_DIGITS_AS_ZERO)
     except (ValueError, OverflowError):

@@ -67,7 +67,7 @@ def bool_option(options: Mapping[str, str], name: str, *, default: bool) -> bool
 
 
 def _without_rpc_prefix(sentence: str) -> str:
-    """Return the sentence without `rpc error: ...`, which only the swarm API has."""
+    """Strip the `rpc error: ...` prefix, which only the Swarm API's errors have."""
     return sentence.partition(" desc = ")[2] if sentence.startswith(_RPC_PREFIX) else sentence
 
 
@@ -122,7 +122,7 @@ def _needs_no_check(name: str, value: str) -> bool:
 
 
 def local_warnings(spec: NetworkSpec) -> tuple[str, ...]:
-    """Return warnings for options without effect, which are kept like labels, as in Docker."""
+    """Warn about options that have no effect; as in Docker, they are still stored."""
     driver = spec.driver or "bridge"
     known = (PARENT, *DRIVER_OPTIONS.get(driver, ()))
     return (

@@ -1,4 +1,4 @@
-"""Create the errors for refused specs: Swarm's wording and the path of the field. Pure."""
+"""Builds validation errors in Swarm's wording, with the path of the invalid field. Pure."""
 
 import re
 from collections.abc import Callable
@@ -27,7 +27,7 @@ def invalid(path: str, sentence: str) -> InvalidArgument:
 
 
 def plain_sentence(error: ClusterError) -> str:
-    """Return an error's text without the prefix that only Docker's clients expect."""
+    """Return an error's text without its `rpc error: ...` prefix."""
     return re.sub(r"^rpc error: code = \w+ desc = ", "", str(error))
 
 
@@ -45,7 +45,7 @@ def failed_precondition(sentence: str) -> FailedPrecondition:
 
 
 def already_exists(kind: str, name: str) -> AlreadyExists:
-    """Return the error for a name that is taken. For services, Swarm's sentence is longer."""
+    """Return the error for a name that is already in use, in Swarm's wording."""
     conflict = "name conflicts with an existing object: " if kind == "service" else ""
     return AlreadyExists(
         f"rpc error: code = AlreadyExists desc = {conflict}{kind} {name} already exists"
@@ -68,7 +68,7 @@ def out_of_sequence() -> OutOfSequence:
 
 
 class Wording(msgspec.Struct, frozen=True):
-    """The error format of the Swarm or the Engine API, for rules that both share."""
+    """An API's error format (Swarm or Engine), passed to validators that both APIs use."""
 
     invalid: Callable[[str, str], InvalidArgument]
     unimplemented: Callable[[str, str], Unimplemented]

@@ -32,7 +32,7 @@ _SPREAD_PREFIXES = ("node.labels.", "engine.labels.")
 
 
 def check_task(spec: TaskSpec, service_name: str, labels: Mapping[str, str]) -> None:
-    """Refuse a template that tasks cannot be made from."""
+    """Refuse an invalid or unsupported task template."""
     _check_runtime(spec)
     if spec.container_spec is None:
         raise invalid(

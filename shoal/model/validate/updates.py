@@ -45,7 +45,7 @@ def _invalid_fields(stored: Spec, check: Callable[[Spec], None]) -> dict[str, An
 
 
 def _locate(document: dict[str, Any], path: str) -> tuple[dict[str, Any], str]:
-    """Return the object and key of a path. A list counts as one field; keys may have dots."""
+    """Return the dict and key that a field path names; list indexes are ignored."""
     while path not in document:
         name, dot, path = path.partition(".")
         inner = document.get(name)

@@ -9,7 +9,7 @@ from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 
 _SYSTEM_DIRECTORIES = ("/", "/etc/", "/tmp/", "/usr/", "/var/", "/var/log/")  # noqa: S108
-"""These are not data, but paths below them may be, such as /etc/letsencrypt."""
+"""System directories that hold no data, though paths below them may (/etc/letsencrypt)."""
 _IN_ETC = """
     ca-certificates group hostname hosts localtime machine-id os-release passwd pki resolv.conf
     shadow ssl/certs timezone
@@ -59,10 +59,11 @@ def is_data_path(path: str) -> bool:
 def data_mounts(
     spec: ServiceSpec, adopted: Iterable[str] = (), *, read_only: bool = False
 ) -> dict[str, Storage]:
-    """Return the writable storage of a service by container path; with `read_only`, all of it.
+    """Map container paths to a service's data mounts; `read_only` includes read-only ones.
 
-    Anonymous volumes are included only at the `adopted` paths, where each task passes them on.
-    The result is empty if `shoal.volumes.pin=false` declares the data expendable.
+    Anonymous volumes are included only at the `adopted` paths, where a new task inherits them
+    from its predecessor. The result is empty if `shoal.volumes.pin=false` declares the data
+    expendable.
     """
     container = spec.task_template.container_spec
     if container is None or not is_on(spec.labels, PIN_VOLUMES, default=True):

@@ -24,11 +24,11 @@ _ON_SERVERS = (
 )
 _NEW_FOR_EACH_TASK = (".Task.ID", ".Task.Name")
 IsShared = Callable[[str], bool]
-"""Whether the plugin of this name has the scope `global`."""
+"""Called with a volume plugin's name; returns whether its scope is `global`."""
 
 
 def local_volumes(spec: ServiceSpec, is_shared: IsShared = lambda _: True) -> tuple[str, ...]:
-    """Return the names, with placeholders, of the volumes that pin a service to nodes.
+    """Return the volumes that pin a service to nodes; names may have placeholders.
 
     There are none if the label `shoal.volumes.pin` is false. Plugin volumes are included only
     if `is_shared` reports a local scope.
@@ -41,7 +41,7 @@ def volumes_of_task(
 ) -> tuple[str, ...]:
     """Return a task's local volumes, using the labels of the `current` service spec.
 
-    Placeholders are expanded, except the node's, which is not chosen yet.
+    Placeholders are expanded, except node placeholders, since no node is chosen yet.
     """
     names = _names(task.spec, current.labels, is_shared)
     if not names:
@@ -94,8 +94,8 @@ def is_named_by_node(volume: str) -> bool:
 def is_on_local_disk(driver: str, options: Mapping[str, str]) -> bool:
     """Whether a volume with this driver and options stores its data on the local disk.
 
-    For drivers with the scope `local`. Network storage plugins such as rclone have that scope
-    too, because each host keeps its own volume list; they are recognized by name.
+    Only for drivers with the scope `local`. Network storage plugins such as rclone report that
+    scope too, because each host keeps its own volume list, so they are recognized by name.
     """
     kind = options.get("type", "").lower().removeprefix("fuse.")
     words = re.split(r"[-_.]", driver.lower().rpartition("/")[2].partition(":")[0])

@@ -14,7 +14,7 @@ MAX_REPORTED = 1000
 
 
 class VolumeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """A host's named volumes: those on its disk, and those on a file server or in memory."""
+    """A host's named volumes: `local` ones on its disk, `other` ones remote or in memory."""
 
     local: tuple[str, ...] = ()
     other: tuple[str, ...] = ()
@@ -35,7 +35,7 @@ class VolumeDetails(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """Additional volume details that agents report since version 0.3.
 
     Attributes:
-        host_mounts: the volumes that are a directory or a device of the host.
+        host_mounts: the volumes backed by a directory or device of the host.
         tasks: live tasks of apps that have or had anonymous volumes.
     """
 
@@ -64,11 +64,11 @@ class NodeVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class VolumeClaim(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The node on which a slot last used a volume.
+    """Pins a service's slot to the node on which it last used a volume.
 
     Attributes:
-        service: its name, so that the claim also applies to a recreated service.
-        hostname: to name the node after its removal.
+        service: the service's name, so that the claim also applies to a recreated service.
+        hostname: the node's name, for messages after the node is removed.
         task_created_at: the creation time of the task that used it; an older task does not
             change the claim.
     """
@@ -95,11 +95,11 @@ class AnonymousVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class OutdatedCopy(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A volume that a service has left behind on a node; its name is `<node>/<volume>`.
+    """A stale copy of a volume, left on a node by a moved service; keyed `<node>/<volume>`.
 
     Attributes:
-        moved_to: the service's new node. Empty while the slot has abandoned the volume but not
-            started elsewhere: until then the copy is still the newest.
+        moved_to: the service's new node. Empty until the slot starts elsewhere; until then this
+            copy is still the newest.
         path: the mount path, if it is an anonymous volume whose data was not moved with the
             service.
     """
@@ -115,7 +115,7 @@ class OutdatedCopy(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class HostMountVolume(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A volume that was a host mount on some node while a service mounted it."""
+    """Records that a service's volume was backed by a host path or device on some node."""
 
     table = "host-mount-volume"
     volume: str
@@ -127,5 +127,5 @@ def copy_name(node: NodeID, volume: str) -> str:
 
 
 def claim_name(service: str, slot: int, volume: str) -> str:
-    """Return the name of a claim in the store; its parent is the service's name."""
+    """Return a claim's key in the store, prefixed with the service's name."""
     return f"{service}/{slot}.{quote(volume, safe='')}"
