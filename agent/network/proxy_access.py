@@ -19,7 +19,10 @@ Backends = frozenset[tuple[str, int]]
 def routed_elements(
     access: Mapping[str, Backends], endpoints: Iterable[Endpoint]
 ) -> tuple[str, ...]:
-    """Return the allowed (proxy IP, task IP, port) elements of the set `routed`."""
+    """Return the allowed (proxy IP, task IP, port) elements of the set `routed`.
+
+    `access` is keyed by proxy container.
+    """
     return tuple(
         f"{interface.ipv4} . {address} . {port}"
         for endpoint in endpoints

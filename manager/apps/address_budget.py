@@ -35,7 +35,10 @@ class AddressBudget:
             self.reserve(step)
 
     def allows(self, step: ServiceStep) -> bool:
-        """Whether enough IP addresses are free to start updating this service."""
+        """Whether enough IP addresses are free to start updating this service.
+
+        The first service on a network may always start, even if it then fails.
+        """
         if not _is_rolling_update(step):
             return True
         needed = self._extra_tasks(step)

@@ -52,7 +52,10 @@ def declare_timeouts(table: str) -> str:
 def pick_chains(
     table: str, picks: Iterable[tuple[int, int]], timeouts: bool
 ) -> Iterator[Request]:
-    """Yield requests that create or refill the chains that pick a port's backend."""
+    """Yield requests that create or refill the chains that pick a port's backend.
+
+    `timeouts` says whether the table has the conntrack timeout objects.
+    """
     for family, size in sorted(picks):
         chain = chain_name(family, size)
         number, length = _FAMILIES[family]
