@@ -115,13 +115,12 @@ class _IdleConnection(asyncio.Protocol):
         self._streams = streams
         self._transport = streams[1].transport
         self._protocol = self._transport.get_protocol()
-        self._now = monotonic
-        self._expires = self._now() + _IDLE_SECONDS
+        self._expires = monotonic() + _IDLE_SECONDS
         self._transport.set_protocol(self)
 
     def resume(self) -> Streams | None:
         """Return the connection for the next request; None if it is stale."""
-        if self._transport.is_closing() or self._now() >= self._expires:
+        if self._transport.is_closing() or monotonic() >= self._expires:
             self.close()
             return None
         self._transport.set_protocol(self._protocol)
