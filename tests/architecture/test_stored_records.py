@@ -1,4 +1,4 @@
-"""A version that rewrites another version's stored record loses none of its fields.
+"""No field is lost when one Shoal version rewrites a record stored by another.
 
 During an upgrade, managers of both versions rewrite the same objects. A downgraded host reads
 the files of the newer version.
@@ -29,15 +29,15 @@ def rewritten(writer: Version, by: Version) -> Iterator[tuple[str, object, objec
     before, after = records(written), records(by.run("stored.py", "rewrite", told=written))
     assert writer is TODAY or after.keys() == before.keys(), "a stored kind is no longer read"
     for kind in after:
-        for one, other in zip(before[kind], after[kind], strict=True):
-            yield kind, one, other
+        for original, other in zip(before[kind], after[kind], strict=True):
+            yield kind, original, other
 
 
 def where(kind: str, sentences: Iterable[str]) -> set[str]:
     return {f"{kind}: {sentence.partition(':')[0]}" for sentence in sentences}
 
 
-def test_a_release_keeps_the_records_of_this_version(release: Version) -> None:
+def test_release_preserves_records_written_by_current_version(release: Version) -> None:
     gone: set[str] = set()
     for kind, before, after in rewritten(TODAY, by=release):
         if kind.startswith(stored.STORE):
@@ -47,7 +47,7 @@ def test_a_release_keeps_the_records_of_this_version(release: Version) -> None:
     assert gone == set(), "new data needs a key of its own: docs/design/versions.md"
 
 
-def test_this_version_keeps_the_records_of_a_release(release: Version) -> None:
+def test_current_version_preserves_records_written_by_release(release: Version) -> None:
     gone: set[str] = set()
     for kind, before, after in rewritten(release, by=TODAY):
         gone |= where(kind, lost(before, after))

@@ -54,7 +54,7 @@ def errors(runtime: OciRuntime, rootfs: Path, parent: str, tmp_path: Path) -> Er
     return run_programs
 
 
-async def test_default_seccomp_profile_matches_dockers(errors: Errors) -> None:
+async def test_default_seccomp_profile_matches_docker(errors: Errors) -> None:
     found = await errors(
         default_profile(),
         {

@@ -26,9 +26,9 @@ class Behaviour(msgspec.Struct, frozen=True, kw_only=True):
     """How a task's container behaves; times in seconds.
 
     Attributes:
-        prepare_error, start_error: why the step fails; empty: it succeeds.
+        prepare_error, start_error: the step's error message; empty if it succeeds.
         retryable: whether a retry of these failures may succeed.
-        runs: how long it runs before it exits by itself; None: for ever.
+        runs: run time until the container exits by itself; None: forever.
         exit_code: the exit code when it exits by itself.
         unhealthy: it exits because its health check failed.
         progress_seconds: how long `progress` of its image pull keeps changing.
@@ -47,7 +47,7 @@ class Behaviour(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ContainerEvent(StrEnum):
-    """What happened to a container."""
+    """A container lifecycle event."""
 
     STARTED = "started"
     ENDED = "ended by itself"
@@ -58,7 +58,7 @@ class ContainerEvent(StrEnum):
 
 
 EventListener = Callable[[TaskID, ContainerEvent], None]
-"""Called with each event of a container as it happens; must not raise."""
+"""Called synchronously for each container event; must not raise."""
 
 
 class FakeContainer:
@@ -120,17 +120,17 @@ class FakeHost:
         return tuple(self.containers)
 
     def running(self) -> tuple[TaskID, ...]:
-        """Return the tasks whose container runs now."""
+        """Return the tasks whose container is running."""
         return tuple(key for key, container in self.containers.items() if container.runs)
 
     def create(self, task: AssignedTask) -> FakeContainer:
-        """Return the container of a task, created if there is none."""
+        """Return a task's container, creating it if needed."""
         if task.id not in self.containers:
             self.containers[task.id] = FakeContainer(task, self._address(), self._on_event)
         return self.containers[task.id]
 
     def _address(self) -> str:
-        """Return the next free address of the subnet; reuse addresses as late as possible."""
+        """Return the subnet's next free IP address, delaying reuse."""
         subnet = ip_network(self.subnet)
         used = {container.address for container in self.containers.values()}
         while True:

@@ -1,7 +1,7 @@
-"""A map with etcd's revisions, history and transactions, in memory.
+"""An in-memory key-value store with etcd's revisions, history and transactions.
 
-Synchronous, without clock and random numbers; `simulated` adds both. Leases are only numbers
-here to which keys are attached. `tests/contract/test_kv.py` compares it with a real etcd. Pure.
+Synchronous and deterministic; `simulated_store` adds time and randomness. A lease is only an ID
+with attached keys. `tests/contract/test_kv.py` compares it with a real etcd. Pure.
 """
 
 from bisect import bisect_left, insort
@@ -59,7 +59,7 @@ class Mvcc:
         return kv.RangeResult(self._current_revision(), tuple(found), count, len(found) < count)
 
     def events_at(self, revision: int) -> tuple[kv.Event, ...]:
-        """Return the events of a revision in their order, each with the key before it."""
+        """Return a revision's events in order, each with the key's previous value."""
         return self._log.get(revision, ())
 
     def _current_revision(self) -> int:
@@ -216,7 +216,9 @@ class Mvcc:
             self._history[key] = _visible_from(self._history[key], revision)
         self._history = {key: events for key, events in self._history.items() if events}
         self._keys = sorted(self._history)
-        self.size = sum(_bytes_of(one) for events in self._history.values() for one in events)
+        self.size = sum(
+            _bytes_of(event) for events in self._history.values() for event in events
+        )
 
 
 def _bytes_of(event: kv.Event) -> int:
@@ -246,7 +248,7 @@ def _check_unique_keys(branch: tuple[kv.Op, ...]) -> None:
     """Refuse a branch that writes a key twice, or writes and deletes it."""
     puts = sorted(op.key for op in branch if isinstance(op, kv.Put))
     spans = [kv.as_span(op.select) for op in branch if isinstance(op, kv.DeleteRange)]
-    twice = any(one == other for one, other in pairwise(puts))
+    twice = any(key == other for key, other in pairwise(puts))
     for span in spans:
         index = bisect_left(puts, span.start)
         twice = twice or (index < len(puts) and span.contains(puts[index]))

@@ -1,7 +1,7 @@
 """Simulates the file sizes, quota and defragmentation of store members.
 
 As in etcd, a write that would reach a member's quota raises that member's alarm. Until the
-alarm is cleared, all members refuse writes, however small. Used by `simulated`.
+alarm is cleared, all members refuse writes, however small. Used by `simulated_store`.
 """
 
 from manager.store import kv
@@ -21,11 +21,11 @@ class QuotaFiles:
         self._defragmented: dict[int, int] = {}
 
     def size(self, member: int) -> int:
-        """Return the size of a member's file: the largest ever, unless it was defragmented."""
+        """Return a member's file size: its peak since the last defragmentation."""
         return self._defragmented.get(member, self._largest)
 
     def admit(self, written: int, member: int) -> None:
-        """Count the bytes that a request writes, or refuse it if there is no room."""
+        """Count the bytes that a request writes, or reject it if over quota."""
         if written and (self.full or self.size(member) + written >= self.quota):
             self.full = self.full or {member}
             raise kv.NoSpace("the store says: etcdserver: mvcc: database space exceeded")
@@ -39,6 +39,6 @@ class QuotaFiles:
             self._defragmented[member] = max(size, data)
 
     def defragment(self, member: int, data: int) -> None:
-        """Shrink a member's file to the data."""
+        """Shrink a member's file to the size of its data."""
         self.data = self._last_data = data
         self._defragmented[member] = data

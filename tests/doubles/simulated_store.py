@@ -1,4 +1,4 @@
-"""Implements `KV` in memory with etcd's behaviour and, on request, its faults.
+"""An in-memory `KV` that simulates etcd, with optional fault injection.
 
 `SimulatedEtcd` is the whole cluster, `SimulatedKV` the client of one manager. Time is the event
 loop's, so it also works with virtual time. All random numbers come from the given source, so
@@ -25,7 +25,7 @@ from tests.doubles.simulated_quota import QuotaFiles
 T = TypeVar("T")
 
 WATCH_BATCH = 1000
-"""The most revisions that etcd puts into one response while a watch catches up."""
+"""Maximum number of revisions in one etcd response while a watch catches up."""
 
 Interval = tuple[float, float]
 
@@ -35,14 +35,14 @@ class Faults(Struct):
 
     Attributes:
         request: delay of a request.
-        answer: delay of the answer.
-        lag: delay of a watch's response, which then also has the events of that time.
+        answer: delay of the response.
+        lag: delay of a watch response; it includes events that occur meanwhile.
         lease_lag: how late an expired lease is noticed (etcd checks twice a second).
         unavailable: a call is refused; nothing happened.
         lost_request: a write is lost; the caller gets `OutcomeUnknown`.
         lost_answer: a write happens; the caller gets `OutcomeUnknown`.
         late_request: the caller gets `OutcomeUnknown`, and the write happens later.
-        late: how much later.
+        late: delay of such a late write.
         broken_watch: a watch raises `Unavailable` instead of its next response.
         stale: by how many revisions a serializable read may be outdated.
     """
@@ -67,10 +67,10 @@ class _Lease(Struct):
 
 
 class SimulatedEtcd:
-    """The cluster: one state, leases on the event loop's time, and members.
+    """A simulated etcd cluster: shared state, members, and leases on the event loop's clock.
 
-    While `quorum` is False, linearizable calls and watches fail, as if most members were gone.
-    As in etcd, leases do not expire meanwhile, and get their full time when it returns.
+    While `quorum` is False, linearizable calls and watches fail, as if most members were down.
+    As in etcd, leases do not expire meanwhile, and their TTL resets when quorum returns.
     """
 
     def __init__(
@@ -95,7 +95,7 @@ class SimulatedEtcd:
         self._last_lease = 0
 
     def client(self, member: int = 0) -> "SimulatedKV":
-        """Return a new client of a member (0: the leader's), to be disconnected by itself."""
+        """Return a separately disconnectable client of a member (0: the leader)."""
         return SimulatedKV(self, member)
 
     @property
@@ -124,10 +124,10 @@ class SimulatedEtcd:
             watch.wake()
 
     def expire(self, lease: int) -> None:
-        """End a lease now."""
+        """Expire a lease now."""
         self._end_lease(lease)
 
-    # -- requests of clients; each is one step, and changes nothing if it raises
+    # -- client requests; each is atomic, and changes nothing if it raises
 
     def txn(
         self,
@@ -181,7 +181,7 @@ class SimulatedEtcd:
 
     @property
     def leader(self) -> int:
-        """The member that leads the Raft group while there is a quorum."""
+        """The Raft leader while there is a quorum."""
         return self._leader if self._leader in self.members else min(self.members)
 
     def move_leader(self, number: int) -> None:
@@ -237,7 +237,7 @@ class SimulatedEtcd:
 
 
 class SimulatedKV:
-    """A client. `reachable` False disconnects it and leaves open calls with unknown outcomes.
+    """A client. With `reachable` False it is disconnected; pending calls have unknown outcomes.
 
     `lag` delays the watches of this client, in addition to `Faults.lag`.
     """
@@ -250,7 +250,7 @@ class SimulatedKV:
 
     @property
     def member(self) -> int:
-        """The member that answers."""
+        """The member that serves this client."""
         return self._member or self._server.leader
 
     @property
@@ -384,7 +384,7 @@ class SimulatedKV:
         await self._mutate(lambda: self._server.member_update(member, peer_urls))
 
     async def _call(self, action: Callable[[], T], *, linearizable: bool = True) -> T:
-        """Run a call that may be repeated, with its delays and faults."""
+        """Run an idempotent call with simulated delays and faults."""
         await self._send_request(linearizable=linearizable)
         result = action()
         await asyncio.sleep(self._server.delay(self._server.faults.answer))
@@ -420,7 +420,7 @@ class SimulatedKV:
 
 
 def _run_late(action: Callable[[], object]) -> None:
-    """Carry out a late request. Nobody waits for an answer, so errors are ignored."""
+    """Apply a late request, ignoring errors: no client awaits the response."""
     try:
         action()
     except errors.ClusterError:
@@ -428,7 +428,7 @@ def _run_late(action: Callable[[], object]) -> None:
 
 
 class SimulatedWatch:
-    """Reads the server's log from its own position."""
+    """A watch that reads the server's event log from its own revision."""
 
     def __init__(
         self, server: SimulatedEtcd, client: SimulatedKV, span: kv.Span, start: int, prev: bool
@@ -465,7 +465,7 @@ class SimulatedWatch:
             raise kv.Compacted(self._server.state.compacted)
 
     async def _read(self) -> kv.WatchResponse | None:
-        """Return the next events after the delay; None if none of them is selected."""
+        """Return the next events after the lag; None if none matches the key range."""
         server = self._server
         lag = server.delay(server.faults.lag) + server.delay(self._client.lag)
         if lag:

@@ -82,7 +82,9 @@ def fresh_cluster(images: None) -> Iterator[Cluster]:
         cluster.sandbox("down")
 
 
-def test_from_a_folder_to_https(fresh_cluster: Cluster, tmp_path: Path) -> None:
+def test_deploy_serves_folder_over_https_then_updates_and_rolls_back(
+    fresh_cluster: Cluster, tmp_path: Path
+) -> None:
     folder = Folder(fresh_cluster, shutil.copytree(ROOT / "deploy" / "demo", tmp_path / "app"))
     output = folder.shoal("deploy", "--domain", "demo.test")
     assert "Enabling the ingress" in output
@@ -143,7 +145,9 @@ def change_and_roll_back(folder: Folder) -> None:
     assert re.search(r"rollback to 1.*current", last)
 
 
-def test_a_dockerfile_that_does_not_answer(fresh_cluster: Cluster, tmp_path: Path) -> None:
+def test_deploy_reports_interrupt_and_timeout_for_unresponsive_port(
+    fresh_cluster: Cluster, tmp_path: Path
+) -> None:
     folder = Folder(fresh_cluster, tmp_path)
     (tmp_path / "Dockerfile").write_text(
         "FROM busybox\nEXPOSE 8123\nCMD echo on localhost; httpd -f -p 127.0.0.1:8123\n"

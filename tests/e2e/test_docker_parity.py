@@ -66,7 +66,7 @@ def test_container_keeps_its_ip_addresses_while_they_are_free(host: Cluster) -> 
     assert pings(host, "other", "web")
 
 
-def test_ipv6_link_local_address_and_disable_ipv6(host: Cluster) -> None:
+def test_ipv6_link_local_works_and_disable_ipv6_removes_address(host: Cluster) -> None:
     host.docker("m1", "network", "create", *_DUAL_STACK, "red")
     run(host, "one", "--network", "red", "--mac-address", "02:42:ac:11:00:02")
     run(host, "two", "--network", "red")
@@ -148,7 +148,7 @@ def test_image_create_event_needs_api_1_46(host: Cluster) -> None:
     host.docker("m1", "rmi", image)
 
 
-def test_logs_follow_skips_lines_before_a_future_since(host: Cluster) -> None:
+def test_logs_follow_with_future_since_prints_nothing(host: Cluster) -> None:
     script = "for i in 1 2 3 4 5; do echo $i; sleep 0.2; done"
     host.docker("m1", "run", "-d", "--name", "talker", "busybox", "sh", "-c", script)
     assert host.docker("m1", "logs", "-f", "--since", "2100-01-01T00:00:00Z", "talker") == ""

@@ -1,4 +1,4 @@
-"""A sandbox reports that it has no uplink, and removes paused containers too."""
+"""A sandbox reports its missing uplink; `down` also removes paused containers."""
 
 import os
 
@@ -9,7 +9,7 @@ from tests.e2e.cluster import Cluster
 pytestmark = [pytest.mark.root, pytest.mark.e2e]
 
 
-def test_a_pull_names_the_missing_uplink(host: Cluster) -> None:
+def test_pull_error_mentions_missing_uplink(host: Cluster) -> None:
     assert "sandbox has no uplink" in host.docker("m1", "pull", "example/none", check=False)
 
 

@@ -1,4 +1,4 @@
-"""The S3 client against a proxy that adds the rules and failures of hosted stores."""
+"""The S3 client against a proxy that simulates hosted stores' restrictions and faults."""
 
 import base64
 import hashlib
@@ -96,14 +96,14 @@ async def content_of(storage: s3.Bucket, name: str) -> bytes:
     return b"".join([chunk async for chunk in storage.read(name)])
 
 
-async def test_parts_have_one_size_and_a_checksum(bucket: Destination) -> None:
+async def test_upload_parts_have_equal_size_and_checksum(bucket: Destination) -> None:
     async with proxied(bucket) as (proxy, storage):
         await storage.write("small", once(b"x"))
         await storage.write("large", once(bytes(502 * _PART + 1)))
     assert proxy.part_sizes == [_PART] * 502 + [1]
 
 
-def test_part_size_fits_the_expected_size() -> None:
+def test_part_size_scales_with_expected_upload_size() -> None:
     assert s3.part_size(0) == s3.part_size(30 * 10**9) == s3.PART_BYTES
     for size in (100 * 10**9, 880 * 10**9):
         assert s3.part_size(size) * s3.MAX_PARTS >= size
@@ -146,7 +146,7 @@ async def test_failed_upload_is_aborted_and_keeps_the_old_file(
 
 
 @pytest.mark.parametrize("ignores_ranges", [False, True])
-async def test_download_resumes(bucket: Destination, ignores_ranges: bool) -> None:
+async def test_interrupted_download_resumes(bucket: Destination, ignores_ranges: bool) -> None:
     data = os.urandom(4 * _PART)
     async with proxied(bucket) as (proxy, storage):
         await storage.write("file", once(data))
@@ -168,6 +168,6 @@ async def test_download_fails_if_the_file_is_replaced(bucket: Destination) -> No
         assert proxy.ranges == ["bytes=450-"]
 
 
-def test_default_retries_last_two_minutes_unless_the_store_never_answered() -> None:
+def test_default_retries_last_two_minutes_unless_store_never_responded() -> None:
     assert sum(RetryPolicy().delays(has_answered=True)) >= 120
     assert 5 <= sum(RetryPolicy().delays(has_answered=False)) < 20

@@ -51,7 +51,7 @@ def test_power_cuts_use_no_restart_attempts(mode: str, condition: str) -> None:
     play(3, script)
 
 
-def test_power_cut_does_not_roll_an_update_back() -> None:
+def test_power_cut_does_not_trigger_update_rollback() -> None:
     async def script(world: World) -> None:
         config = UpdateConfig(monitor=20 * SECOND, failure_action="rollback")
         spec = make_spec(update=config, placement=on_worker(world))

@@ -38,7 +38,7 @@ def seeded(name: str, seed: str, **mount: Any) -> dict[str, Any]:
 
 @pytest.fixture(autouse=True)
 async def agents(port: Port) -> AsyncIterator[None]:
-    """Agents of this version that have every image, and no volume."""
+    """Run fake agents of the current version that report every image and no volumes."""
 
     async def answer(_: web.BaseRequest) -> web.Response:
         return web.json_response({"GitCommit": f"shoal-{__version__}", "Volumes": []})
@@ -62,7 +62,7 @@ async def known(port: Port, who: ssl.SSLContext, **settings: Any) -> list[str]:
     return list(root["Known"])
 
 
-async def test_privileged_service_reuses_only_files_that_an_admin_sent(port: Port) -> None:
+async def test_privileged_service_reuses_only_files_uploaded_by_admin(port: Port) -> None:
     deployer, admin = await port.certificate("deployer"), await port.certificate("admin")
     await deploy(port, deployer, request(upload("1")))
     assert await known(port, deployer) == await known(port, admin) == [DIGEST]
@@ -75,7 +75,7 @@ async def test_privileged_service_reuses_only_files_that_an_admin_sent(port: Por
     assert (await port.ask(f"POST {PATH}/deploy", deployer, changed))[0] == 403
 
 
-async def test_deployer_does_not_seed_the_volume_of_a_privileged_service(port: Port) -> None:
+async def test_deployer_cannot_seed_volume_of_privileged_service(port: Port) -> None:
     deployer, create = await port.certificate("deployer"), "POST /services/create"
     assert (await port.ask(create, deployer, seeded("first", upload("1"))))[0] == 201
     shared = {"Type": "volume", "Source": "conf", "Target": "/conf"}

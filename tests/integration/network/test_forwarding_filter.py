@@ -1,4 +1,4 @@
-"""A host that forwards for its containers does not route for other machines on its link."""
+"""Enabling IP forwarding for containers does not make the host a router for its LAN."""
 
 import contextlib
 import os
@@ -27,7 +27,7 @@ from tests.integration.network.lab import (
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
 PRIVATE = ("10.97.0.2", "fd97::2")
-"""Addresses of `b` on a second link, which only `a` shares."""
+"""IP addresses of `b` on a second link, shared only with `a`."""
 
 
 def shell(host: str, script: str) -> None:
@@ -80,7 +80,9 @@ async def is_routed(address: str, within: float) -> bool:
     return True
 
 
-async def test_other_machines_are_not_routed_also_after_a_restart(tmp_path: Path) -> None:
+async def test_forwarding_for_other_machines_stays_blocked_after_restart(
+    tmp_path: Path,
+) -> None:
     async with agent(tmp_path):
         pass
     async with agent(tmp_path) as host:
@@ -101,7 +103,7 @@ async def test_router_keeps_routing_unless_the_filter_is_requested(tmp_path: Pat
 
 
 @pytest.mark.parametrize("is_upgraded", [False, True])
-async def test_no_filter_on_upgraded_hosts_or_if_turned_off(
+async def test_filter_is_off_on_upgraded_hosts_or_when_disabled(
     tmp_path: Path, is_upgraded: bool
 ) -> None:
     if is_upgraded:

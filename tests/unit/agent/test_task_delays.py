@@ -1,4 +1,4 @@
-"""Waits for mounts that hang, in virtual time."""
+"""Timeouts and cancellation for hung mounts, in virtual time."""
 
 import asyncio
 
@@ -15,7 +15,7 @@ async def touch(seconds: float, *mounts: str) -> None:
         await asyncio.sleep(seconds)
 
 
-async def test_only_a_remote_mount_has_a_reason_and_a_deadline() -> None:
+async def test_only_remote_mount_reports_delay_and_times_out() -> None:
     reasons: list[str] = []
     with reporting_delays(reasons.append):
         await touch(1000)
@@ -24,9 +24,9 @@ async def test_only_a_remote_mount_has_a_reason_and_a_deadline() -> None:
     assert reasons == ["waits for the mount of /nas", ""]
 
 
-async def test_the_stop_cancels_waits_that_last_once_no_task_listens() -> None:
+async def test_shutdown_cancels_hung_mount_waits_once_no_task_is_listening() -> None:
     async with asyncio.TaskGroup() as group:
-        quick, hung = (group.create_task(touch(each, "/nas")) for each in (0.1, 1000))
+        quick, hung = (group.create_task(touch(seconds, "/nas")) for seconds in (0.1, 1000))
         with reporting_delays(list[str]().append):
             step = group.create_task(touch(1000, "/nas"))
             cancel_waits()

@@ -1,10 +1,10 @@
-"""Containers hold images."""
+"""Tracking of images in use by containers and leases."""
 
 from agent.images.in_use import ImagesInUse, Leases
 from agent.images.removal import ImageUser
 
 
-def test_each_container_holds_one_image() -> None:
+def test_image_users_are_tracked_until_released() -> None:
     holds, running = ImagesInUse(), [True]
     holds.acquire("sha256:a", "one", lambda: running[0])
     holds.acquire("sha256:a", "another", lambda: False)
@@ -17,7 +17,7 @@ def test_each_container_holds_one_image() -> None:
     assert holds.users_of("sha256:a") == (another,)
 
 
-def test_leases_are_counted() -> None:
+def test_leases_are_reference_counted() -> None:
     leases = Leases()
     with leases.lease(["a", "a", "b"]):
         with leases.lease(["a"]):

@@ -1,4 +1,4 @@
-"""The task machine: which step is next, and what the status is during and after it."""
+"""The task state machine: the next step, and the task status during and after it."""
 
 import pytest
 from hypothesis import given
@@ -45,7 +45,9 @@ STEPS = {
     ("desired", "state", "expected"),
     [(d, s, found) for d, row in STEPS.items() for s, found in row.items()],
 )
-def test_steps(desired: S, state: S, expected: Step) -> None:
+def test_next_step_depends_on_desired_and_current_state(
+    desired: S, state: S, expected: Step
+) -> None:
     assert step(desired, state) is expected
 
 
@@ -53,7 +55,7 @@ def status(state: S, message: str = "before", err: str = "") -> TaskStatus:
     return TaskStatus(state=state, timestamp=at(0), message=message, err=err)
 
 
-def test_a_task_that_has_come_is_accepted() -> None:
+def test_new_task_status_is_accepted() -> None:
     assert accepted(at(1)) == TaskStatus(state=S.ACCEPTED, timestamp=at(1), message="accepted")
 
 
@@ -68,7 +70,9 @@ def test_a_task_that_has_come_is_accepted() -> None:
         (S.SHUTDOWN, Step.REMOVE, S.SHUTDOWN),
     ],
 )
-def test_the_status_while_a_step_is_done(before: S, step: Step, during: S) -> None:
+def test_only_prepare_and_start_set_an_in_progress_state(
+    before: S, step: Step, during: S
+) -> None:
     after = begin(status(before, err="old"), step, at(5))
     assert after.state is during
     if during is before:
@@ -87,7 +91,9 @@ def test_the_status_while_a_step_is_done(before: S, step: Step, during: S) -> No
         (S.SHUTDOWN, Step.REMOVE, S.SHUTDOWN, "before"),
     ],
 )
-def test_a_step_that_went_well(before: S, step: Step, after: S, message: str) -> None:
+def test_successful_step_sets_state_and_message(
+    before: S, step: Step, after: S, message: str
+) -> None:
     found = finish(status(before), step, Outcome(), at(5))
     assert (found.state, found.message) == (after, message)
 
@@ -100,12 +106,12 @@ def test_a_step_that_went_well(before: S, step: Step, after: S, message: str) ->
         (S.RUNNING, Step.WAIT, S.FAILED),
     ],
 )
-def test_a_step_that_failed_for_good(before: S, step: Step, after: S) -> None:
+def test_permanent_error_rejects_or_fails_task(before: S, step: Step, after: S) -> None:
     found = finish(status(before), step, Outcome(error="no such image"), at(5))
     assert (found.state, found.err, found.timestamp) == (after, "no such image", at(5))
 
 
-def test_what_may_succeed_later_says_why_it_waits_once() -> None:
+def test_retryable_error_keeps_state_and_is_reported_once() -> None:
     outcome = Outcome(error="registry is away", retryable=True)
     first = finish(status(S.PREPARING), Step.PREPARE, outcome, at(5))
     assert first.state is S.PREPARING
@@ -118,7 +124,7 @@ def test_what_may_succeed_later_says_why_it_waits_once() -> None:
     assert over == status(S.SHUTDOWN)
 
 
-def test_what_is_known_of_the_container_is_kept_and_the_rest_stays() -> None:
+def test_status_records_container_and_keeps_addresses_and_ports_on_exit() -> None:
     container = ContainerState(
         container_id="c1", pid=7, addresses=("10.1.0.2",), ports=(("tcp", 80, 8080),)
     )
@@ -137,7 +143,9 @@ def test_what_is_known_of_the_container_is_kept_and_the_rest_stays() -> None:
 @given(
     st.sampled_from(S), st.sampled_from(Step), st.booleans(), st.sampled_from(["", "broken"])
 )
-def test_no_step_lowers_a_status(state: S, done: Step, retryable: bool, error: str) -> None:
+def test_task_state_never_moves_backwards(
+    state: S, done: Step, retryable: bool, error: str
+) -> None:
     before = status(state)
     during = begin(before, done, at(1))
     after = finish(during, done, Outcome(error=error, retryable=retryable), at(2))
@@ -151,7 +159,7 @@ def test_no_step_lowers_a_status(state: S, done: Step, retryable: bool, error: s
         [TaskState[name] for name in ("READY", "RUNNING", "COMPLETE", "SHUTDOWN", "REMOVE")]
     )
 )
-def test_well_done_steps_bring_a_task_to_where_it_is_desired(desired: S) -> None:
+def test_successful_steps_reach_desired_state(desired: S) -> None:
     found = accepted(at(0))
     for _ in range(6):
         following = step(desired, found.state)

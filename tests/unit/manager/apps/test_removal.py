@@ -27,7 +27,7 @@ SHOP = project(db=DB) | {
 
 
 @simulated
-async def test_history_outlives_the_last_service(shop: AppCluster) -> None:
+async def test_history_is_kept_after_last_service_is_removed(shop: AppCluster) -> None:
     await shop.deploy(SHOP)
     await shop.manager.operations.services.remove("shop_db")
     await asyncio.sleep(60)

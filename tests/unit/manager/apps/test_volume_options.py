@@ -1,4 +1,4 @@
-"""Declared options of a volume are compared with the volumes on all nodes."""
+"""A volume's declared options are compared with the existing volumes on all nodes."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -44,7 +44,7 @@ async def compare(
 
 
 @pytest.mark.parametrize("on_n2", [{"Options": OLD}, {}])
-async def test_changed_option_is_named_without_its_value(on_n2: dict[str, object]) -> None:
+async def test_changed_option_is_reported_without_its_value(on_n2: dict[str, object]) -> None:
     (found,) = await compare({"driver_opts": NEW}, {"driver_opts": OLD}, **on_n2)
     assert found.is_new
     assert "exists on host-n2 with other settings (option o)" in found.sentence
@@ -56,7 +56,9 @@ async def test_changed_option_is_named_without_its_value(on_n2: dict[str, object
     ("wanted", "existing"),
     [({}, OLD), ({"driver_opts": NEW}, None), ({"driver": "rclone"}, None)],
 )
-async def test_leftover_volume_is_compared(wanted: Declaration, existing: object) -> None:
+async def test_leftover_volume_with_different_options_is_new_mismatch(
+    wanted: Declaration, existing: object
+) -> None:
     (found,) = await compare(wanted, None, Options=existing)
     assert found.is_new
 
@@ -66,7 +68,7 @@ async def test_mismatch_of_an_unchanged_service_is_not_new() -> None:
     assert not found.is_new
 
 
-async def test_equal_external_and_prepared_volumes_pass() -> None:
+async def test_matching_external_and_precreated_volumes_have_no_mismatch() -> None:
     assert not await compare({"driver": "local", "driver_opts": OLD}, {}, Options=OLD)
     assert not await compare({"external": True}, None, Options=OLD)
     assert not await compare({}, None, Options=OLD, Labels=None)

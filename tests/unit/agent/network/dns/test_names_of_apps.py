@@ -62,7 +62,9 @@ def resolve(name: str, *services: NetworkService) -> str:
 @pytest.mark.parametrize("name", ["db", "db-alias"])
 @pytest.mark.parametrize("own", [OWN, SHARED])
 @pytest.mark.parametrize("other", [OWN, SHARED])
-def test_own_service_wins_on_any_network(name: str, own: NetworkID, other: NetworkID) -> None:
+def test_own_app_service_takes_precedence_on_any_network(
+    name: str, own: NetworkID, other: NetworkID
+) -> None:
     blog, shop = service(other, "blog", "db", BLOG), service(own, "my_shop", "db", SHOP)
     assert resolve(name, blog, shop) == SHOP
 
@@ -71,12 +73,12 @@ def test_own_service_without_tasks_does_not_resolve_to_another_app() -> None:
     assert not resolve("db", service(SHARED, "blog", "db", BLOG), service(OWN, "my_shop", "db"))
 
 
-def test_own_network_wins_among_services_of_others() -> None:
+def test_app_network_takes_precedence_among_other_apps_services() -> None:
     guest = service(OWN, "guest", "db", SHOP)
     assert resolve("db", service(SHARED, "blog", "db", BLOG), guest) == SHOP
 
 
 @pytest.mark.parametrize("name", ["blog_db", "db.common"])
-def test_other_app_is_reached_by_its_full_name_or_its_network(name: str) -> None:
+def test_other_app_resolves_by_full_name_or_network_suffix(name: str) -> None:
     blog, shop = service(SHARED, "blog", "db", BLOG), service(OWN, "my_shop", "db", SHOP)
     assert resolve(name, blog, shop) == BLOG

@@ -1,4 +1,4 @@
-"""Which AppArmor profile a container gets. `tests/machine` tries them on a real kernel."""
+"""AppArmor profile selection. `tests/machine` tests the profiles on a real kernel."""
 
 from pathlib import Path
 
@@ -27,7 +27,7 @@ def profiles(tmp_path: Path) -> Path:
         ("apparmor:my (web) app", True, "my (web) app"),
     ],
 )
-def test_profile_follows_options(
+def test_security_opt_and_privileged_select_profile(
     profiles: Path, option: str, privileged: bool, expected: str
 ) -> None:
     host = HostConfig(security_opt=(option,), privileged=privileged)
@@ -39,7 +39,9 @@ def test_profile_that_is_not_loaded_is_refused(profiles: Path) -> None:
         AppArmor(profiles=profiles).profile_for(HostConfig(security_opt=("apparmor=my",)))
 
 
-def test_host_without_default_profile_runs_only_unconfined_by_default(profiles: Path) -> None:
+def test_missing_default_profile_falls_back_to_unconfined_unless_requested(
+    profiles: Path,
+) -> None:
     profiles.write_text("")
     apparmor = AppArmor(profiles=profiles, problem="apparmor_parser: not found")
     assert apparmor.profile_for(HostConfig()) == "unconfined"
