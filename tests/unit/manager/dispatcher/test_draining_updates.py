@@ -1,4 +1,4 @@
-"""Connection draining with several managers and slow nodes: never early, but eventual."""
+"""Connection draining with several managers and slow nodes always finishes, never early."""
 
 import asyncio
 
@@ -12,7 +12,7 @@ from shoal.model.states import TaskState
 from tests.doubles.simulated_store import Faults
 from tests.unit.manager.dispatcher.simulated_managers import BACK, Agent, World, until, world
 
-pytestmark = pytest.mark.looptime(noop_cycles=0)  # not 42 idle turns before each timer
+pytestmark = pytest.mark.looptime(noop_cycles=0)  # skip the 42 idle loop cycles per timer
 
 PORT = PortConfig(protocol="tcp", target_port=80, published_port=8080)
 
@@ -22,14 +22,14 @@ def time() -> float:
 
 
 async def spread(made: World) -> None:
-    """Node n1 with task t1 at m1, n2 with t22 at m2, n3 without a task at m3."""
+    """Connect n1 (task t1) to m1, n2 (task t22) to m2, and n3 (no task) to m3."""
     for number, task in ((1, "t1"), (2, "t22"), (3, "")):
         await made.add(Agent(f"n{number}"), f"m{number}")
         if task:
             await made.task(task, f"n{number}", BACK)
 
 
-async def test_a_slow_node_of_another_manager_is_waited_for() -> None:
+async def test_draining_waits_for_slow_node_on_another_manager() -> None:
     async with world(1, 3) as made:
         await spread(made)
         host, client = made.agents["n1"], made.agents["n2"]
@@ -41,10 +41,10 @@ async def test_a_slow_node_of_another_manager_is_waited_for() -> None:
         await until(lambda: task in host.drained_at)
         assert not client.serves(task)
         assert 2.0 <= host.drained_at[task] - began < 2.2
-        assert await made.written() == 1  # by m2, which alone has a session that counts
+        assert await made.written() == 1  # by m2, the only manager with a relevant session
 
 
-async def test_a_published_port_waits_for_all_nodes() -> None:
+async def test_draining_published_port_waits_for_all_nodes() -> None:
     async with world(2, 3) as made:
         await spread(made)
         task = await made.task("t333", "n1", ports=(PORT,))
@@ -73,12 +73,12 @@ async def test_port_added_after_task_start_is_drained_on_all_nodes() -> None:
 
 
 async def spread_two(made: World) -> None:
-    """Node n1 at m1 and n2 at m2, without tasks."""
+    """Connect n1 to m1 and n2 to m2, without tasks."""
     for number in (1, 2):
         await made.add(Agent(f"n{number}"), f"m{number}")
 
 
-async def test_a_node_whose_session_ends_is_no_longer_waited_for() -> None:
+async def test_draining_stops_waiting_for_node_when_its_session_ends() -> None:
     async with world(3, 2) as made:
         await made.add(Agent("n1"), "m1")
         await made.add(Agent("n2"), "m2")
@@ -94,7 +94,7 @@ async def test_a_node_whose_session_ends_is_no_longer_waited_for() -> None:
         await until(lambda: task in host.drained_at)
 
 
-async def test_a_dead_managers_sessions_are_no_longer_waited_for() -> None:
+async def test_draining_stops_waiting_for_sessions_of_dead_manager() -> None:
     async with world(4, 2) as made:
         await made.add(Agent("n1"), "m1")
         await made.add(Agent("n2"), "m2")
@@ -108,7 +108,7 @@ async def test_a_dead_managers_sessions_are_no_longer_waited_for() -> None:
         await until(lambda: task in made.agents["n1"].drained_at)
 
 
-async def test_doubted_session_ends_and_the_next_one_stays_open() -> None:
+async def test_doubted_session_is_closed_and_new_session_stays_open() -> None:
     async with world(5, 2) as made:
         await made.add(Agent("n1"), "m1")
         manager, agent = made.managers["m1"], made.agents["n1"]
@@ -126,7 +126,7 @@ async def test_doubted_session_ends_and_the_next_one_stays_open() -> None:
         assert not after.ended.is_set()
 
 
-async def test_node_that_switches_manager_is_still_waited_for() -> None:
+async def test_draining_still_waits_for_node_that_switches_manager() -> None:
     async with world(5, 3) as made:
         await made.add(Agent("n1"), "m1")
         await made.add(Agent("n2"), "m2")
@@ -186,7 +186,7 @@ async def test_lost_progress_write_is_retried() -> None:
         await until(lambda: task in made.agents["n1"].drained_at)
 
 
-async def test_nothing_is_checked_or_written_while_no_task_stops() -> None:
+async def test_no_drain_checks_or_writes_while_no_task_is_stopping() -> None:
     async with world(7, 3) as made:
         await spread(made)
         await until(lambda: made.agents["n2"].serves(TaskID("t1")))
@@ -197,7 +197,7 @@ async def test_nothing_is_checked_or_written_while_no_task_stops() -> None:
         await made.end(never_ran)
         await asyncio.sleep(30)
         decryptions = [manager.draining.checks for manager in made.managers.values()]
-        assert sum(decryptions) <= 2 * len(decryptions)  # for `y`, which nobody could reach
+        assert sum(decryptions) <= 2 * len(decryptions)  # for `y`, which was never reachable
         assert await made.written() == 0
 
 
@@ -213,7 +213,7 @@ async def test_random_faults_never_drain_early_and_always_drain_eventually(seed:
         early: list[tuple[str, str]] = []
 
         def drained(host: Agent, task: TaskID) -> None:
-            """Record agents that were connected since the stop but still route to it."""
+            """Record agents connected since before the stop that still route to the task."""
             for agent in made.agents.values():
                 steady = agent.manager is not None and since[agent.node] < stopped[task]
                 if agent is not host and steady and agent.serves(task):

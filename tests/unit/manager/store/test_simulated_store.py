@@ -1,4 +1,4 @@
-"""The faults of the simulated store. `tests/contract/test_kv.py` tests it without faults."""
+"""Fault injection in the simulated store. `tests/contract/test_kv.py` covers normal use."""
 
 import asyncio
 import random
@@ -17,7 +17,7 @@ def server_with(**knobs: float | tuple[float, float] | int) -> SimulatedEtcd:
 
 
 async def trace(seed: int) -> list[object]:
-    """Return what a client sees while there are many faults."""
+    """Return the results and errors that a client sees under many faults."""
     faults = Faults(
         request=(0.0, 0.1),
         answer=(0.0, 0.1),
@@ -50,7 +50,7 @@ async def trace(seed: int) -> list[object]:
     return [*met, asyncio.get_running_loop().time()]
 
 
-async def test_same_seed_same_run() -> None:
+async def test_same_seed_reproduces_same_run() -> None:
     start = asyncio.get_running_loop().time()
     first = await trace(7)
     between = asyncio.get_running_loop().time()
@@ -65,7 +65,9 @@ async def test_same_seed_same_run() -> None:
     ("knob", "done_now", "done_later"),
     [("lost_request", 0, 0), ("lost_answer", 1, 1), ("late_request", 0, 1)],
 )
-async def test_unknown_outcomes(knob: str, done_now: int, done_later: int) -> None:
+async def test_lost_or_late_write_raises_outcome_unknown(
+    knob: str, done_now: int, done_later: int
+) -> None:
     server = server_with(**{knob: 1.0})
     with pytest.raises(kv.OutcomeUnknown):
         await server.client().txn((), (kv.Put(b"a", b""),))
@@ -74,7 +76,7 @@ async def test_unknown_outcomes(knob: str, done_now: int, done_later: int) -> No
     assert server.state.range(b"a").count == done_later
 
 
-async def test_refused_calls_are_surely_undone() -> None:
+async def test_refused_write_is_never_applied() -> None:
     server = server_with(unavailable=1.0)
     with pytest.raises(errors.Unavailable) as caught:
         await server.client().txn((), (kv.Put(b"a", b""),))
@@ -82,7 +84,7 @@ async def test_refused_calls_are_surely_undone() -> None:
     assert server.state.revision == 1
 
 
-async def test_cut_between_request_and_answer_is_an_unknown_outcome() -> None:
+async def test_disconnect_before_response_raises_outcome_unknown() -> None:
     server = server_with(answer=(1.0, 1.0))
     store = server.client()
     async with asyncio.TaskGroup() as group:
@@ -103,7 +105,7 @@ async def outcome(store: kv.KV) -> type[errors.Unavailable] | None:
     return None
 
 
-async def test_without_quorum_only_local_reads_answer() -> None:
+async def test_only_serializable_reads_succeed_without_quorum() -> None:
     server = server_with()
     store = server.client()
     async with store.watch(b"a", start_revision=2) as watch:
@@ -116,7 +118,7 @@ async def test_without_quorum_only_local_reads_answer() -> None:
     assert (await store.status()).leader == 0
 
 
-async def test_leases_stand_still_without_quorum() -> None:
+async def test_leases_do_not_expire_without_quorum() -> None:
     server = server_with()
     store = server.client()
     lease = await store.lease_grant(2)
@@ -129,7 +131,7 @@ async def test_leases_stand_still_without_quorum() -> None:
     assert (await store.range(b"a")).count == 0
 
 
-async def test_lagging_watch_gets_all_that_happened_meanwhile() -> None:
+async def test_lagging_watch_receives_all_events_in_order() -> None:
     server = server_with(lag=(1.0, 1.0))
     store = server.client()
     async with store.watch(kv.Prefix(b""), start_revision=2) as watch:
@@ -145,7 +147,7 @@ async def test_lagging_watch_gets_all_that_happened_meanwhile() -> None:
         assert asyncio.get_running_loop().time() >= start + 1
 
 
-async def test_one_learner_at_a_time() -> None:
+async def test_only_one_learner_is_allowed_and_promotion_requires_sync() -> None:
     server = server_with()
     store = server.client()
     learner = await store.member_add_learner(("http://m2:2384",))

@@ -1,4 +1,4 @@
-"""Deleting old tasks, stopping tasks that no longer fit their node, and the state of nodes."""
+"""The task reaper, the constraint enforcer and node health."""
 
 from collections.abc import Sequence
 from datetime import timedelta
@@ -78,7 +78,7 @@ def test_history_limit_includes_the_running_task(limit: int | None, gone: list[s
     assert reap(limited(limit), make_service(), node, *ended(7), living) == gone
 
 
-def test_history_limit_defaults_to_dockers() -> None:
+def test_history_limit_defaults_to_docker_default() -> None:
     assert reap(make_service(), make_node(), *ended(7)) == ["h0", "h1"]
 
 
@@ -152,7 +152,7 @@ def test_replaced_secret_is_deleted_once_nothing_references_it(held: str) -> Non
     assert task_reaper.replaced_secret_or_config(view, "kept", at(0), Ids()) == NOTHING
 
 
-def test_a_task_that_never_reached_a_node_leaves_no_history() -> None:
+def test_stopped_unassigned_task_is_deleted_without_history() -> None:
     pending = make_task("t1", node=None, state=S.PENDING, desired_state=S.SHUTDOWN)
     assert reap(make_service(), pending) == ["t1"]
     assert reap(make_service(), replace(pending, desired_state=S.READY)) == []
@@ -180,7 +180,7 @@ def orphans(*objects: StoredObject, now: float = 0) -> Decision:
     return task_reaper.orphan_tasks(tables(*objects), "n1", at(now), Ids())
 
 
-def test_tasks_of_a_removed_node_are_orphaned() -> None:
+def test_tasks_of_removed_node_are_orphaned() -> None:
     done = make_task("t2", slot=2, state=S.COMPLETE)
     tasks = updated(orphans(make_task("t1"), done))
     assert list(tasks) == ["t1"]
@@ -189,7 +189,7 @@ def test_tasks_of_a_removed_node_are_orphaned() -> None:
     assert orphans(done) == NOTHING
 
 
-def test_tasks_of_a_node_that_is_down_for_a_day_are_orphaned() -> None:
+def test_tasks_are_orphaned_after_node_is_down_for_a_day() -> None:
     down = make_node("n1", state=NodeState.DOWN, down_since=at(0))
     day = timedelta(days=1).total_seconds()
     assert orphans(down, make_task("t1"), now=5) == Decision(wake_at=at(day))
@@ -308,7 +308,7 @@ def health(node: StoredObject, now: float = 100, more: int = 0) -> Decision:
     return node_health.decide(view, "n1", at(now), Ids())
 
 
-def test_a_node_with_a_session_is_ready() -> None:
+def test_node_with_session_is_ready() -> None:
     assert health(make_node("n2")) == NOTHING
     assert health(make_node("n1")) == NOTHING
     down = make_node(
@@ -340,7 +340,7 @@ def test_node_without_session_is_down_after_grace_period() -> None:
 
 
 @pytest.mark.parametrize("session", [True, False])
-def test_node_that_left_is_down_immediately_and_can_return(session: bool) -> None:
+def test_node_that_left_is_down_immediately_and_can_rejoin(session: bool) -> None:
     left = make_node("n1", session=session, left=True)
     down = updated(health(left), Node)["n1"]
     assert (down.state, down.message) == (NodeState.DOWN, "left the cluster")
@@ -350,12 +350,12 @@ def test_node_that_left_is_down_immediately_and_can_return(session: bool) -> Non
     assert updated(health(returned), Node)["n1"].state is NodeState.READY
 
 
-def test_a_node_that_never_had_a_session_stays_unknown() -> None:
+def test_node_that_never_connected_stays_unknown() -> None:
     assert health(make_node("n1", state=NodeState.UNKNOWN, session=False)) == NOTHING
 
 
 def test_doubted_session_counts_as_no_session() -> None:
-    """Its key may exist until a dead manager's lease expires; the leader does not wait."""
+    """Its key may remain until a dead manager's lease expires; the leader ignores it."""
     doubted = make_node("n1", doubted="s1")
     assert doubted.session is not None
     first = health(doubted)

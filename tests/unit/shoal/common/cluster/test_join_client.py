@@ -35,7 +35,7 @@ Test = Callable[..., Awaitable[None]]
 
 
 def with_door(test: Test) -> Test:
-    """Gives the test a listener, within its own task: a TaskGroup cannot span a fixture."""
+    """Pass the test a listener started in its own task: a TaskGroup cannot span a fixture."""
 
     @wraps(test)
     async def run(**given: object) -> None:
@@ -50,7 +50,7 @@ def with_door(test: Test) -> Test:
 
 @pytest.mark.parametrize("role", Role)
 @with_door
-async def test_the_token_decides_the_role(door: RunningListener, role: Role) -> None:
+async def test_join_token_determines_node_role(door: RunningListener, role: Role) -> None:
     token = getattr(door.backend.tokens, role.value)
     key_pem = new_key_pem()
     joined = await join(door.manager, str(token), NEWCOMER, key_pem)
@@ -73,7 +73,7 @@ async def test_joining_node_address_and_availability_reach_the_manager(
 
 
 @with_door
-async def test_joining_again_with_the_same_key_gives_the_same_node(
+async def test_rejoin_with_same_key_keeps_node_id(
     door: RunningListener,
 ) -> None:
     token, key_pem = str(door.backend.tokens.worker), new_key_pem()
@@ -84,7 +84,7 @@ async def test_joining_again_with_the_same_key_gives_the_same_node(
 
 
 @with_door
-async def test_a_wrong_secret_is_refused(door: RunningListener) -> None:
+async def test_token_with_wrong_secret_is_rejected(door: RunningListener) -> None:
     wrong = JoinToken(digest=door.backend.tokens.worker.digest, secret="0" * 25)
     with pytest.raises(Unauthenticated, match="A valid join token is necessary"):
         await join(door.manager, str(wrong), NEWCOMER, new_key_pem())
@@ -92,7 +92,7 @@ async def test_a_wrong_secret_is_refused(door: RunningListener) -> None:
 
 
 @with_door
-async def test_a_token_of_an_older_rotation_is_refused(door: RunningListener) -> None:
+async def test_old_token_is_rejected_after_rotation(door: RunningListener) -> None:
     older = door.backend.tokens
     door.backend.tokens = new_tokens(door.backend.trust.authority.root, random_bytes)
     with pytest.raises(Unauthenticated, match="A valid join token is necessary"):
@@ -130,7 +130,7 @@ async def test_token_is_not_sent_to_impostor_serving_the_real_root(
 
 
 @with_door
-async def test_a_worker_cannot_pose_as_a_manager(door: RunningListener) -> None:
+async def test_token_is_not_sent_to_worker_posing_as_manager(door: RunningListener) -> None:
     token, trust = str(door.backend.tokens.manager), door.backend.trust
     fake = FakeBackend(trust)
     async with running_listener(fake, trust.current("n9", Role.WORKER)) as impostor:

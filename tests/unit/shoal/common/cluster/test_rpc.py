@@ -1,4 +1,4 @@
-"""Calls over loopback with mutual TLS: errors, who may call what, how streams end."""
+"""RPC over loopback with mutual TLS: error mapping, authorization and stream shutdown."""
 
 import asyncio
 import inspect
@@ -230,15 +230,15 @@ async def test_method_missing_from_access_table_is_denied(lab: Lab) -> None:
         await lab.call("Absent", lab.trust.identity("n3"))
 
 
-async def test_another_clusters_certificate_is_refused(lab: Lab) -> None:
+async def test_certificate_from_another_cluster_is_rejected(lab: Lab) -> None:
     with pytest.raises(Unavailable):
         await lab.call("Say", Trust("c2").identity())
     assert not lab.door.entered.is_set()
 
 
-async def test_another_cluster_under_the_same_root_is_refused(lab: Lab) -> None:
+async def test_another_cluster_with_same_root_ca_is_rejected(lab: Lab) -> None:
     stranger = Trust("c2", lab.trust.authority).identity()
-    with pytest.raises(Unavailable):  # by the client: the server's name is not of its cluster
+    with pytest.raises(Unavailable):  # client-side: the server name is from another cluster
         await lab.call("Say", stranger)
     with pytest.raises(Unauthenticated, match="belongs to cluster c2, not to c1"):
         await lab.call("Say", stranger, "n1")
@@ -251,14 +251,14 @@ async def test_client_rejects_server_with_wrong_role_name(lab: Lab) -> None:
     assert await lab.call("Say", name="n1") == b"hello"
 
 
-async def test_an_expired_certificate_is_refused(lab: Lab) -> None:
+async def test_expired_certificate_is_rejected(lab: Lab) -> None:
     stale = lab.trust.identity(signed=lab.trust.now - timedelta(hours=2))
     with pytest.raises(Unavailable):
         await lab.call("Say", stale)
     assert not lab.door.entered.is_set()
 
 
-async def test_a_certificate_that_expires_on_an_open_connection_is_refused(lab: Lab) -> None:
+async def test_certificate_expiring_on_open_connection_is_rejected(lab: Lab) -> None:
     async with channel(lab.address, lab.trust.identity()) as connection:
         say: Any = connection.unary_unary("/test.Door/Say")
         assert await unary(say, b"hello", seconds=3) == b"hello"
@@ -267,7 +267,7 @@ async def test_a_certificate_that_expires_on_an_open_connection_is_refused(lab: 
             await unary(say, b"hello", seconds=3)
 
 
-async def test_a_caller_without_a_certificate_is_refused(lab: Lab) -> None:
+async def test_client_without_certificate_is_rejected(lab: Lab) -> None:
     credentials = grpc.ssl_channel_credentials(lab.trust.authority.roots_pem)
     options = [("grpc.ssl_target_name_override", "manager.c1.shoal")]
     async with grpc.aio.secure_channel(lab.address, credentials, options) as connection:
@@ -325,7 +325,7 @@ async def test_port_in_use_error_names_the_address() -> None:
         await other.stop(0)
 
 
-async def test_a_renewed_certificate_serves_the_next_connection() -> None:
+async def test_new_connections_use_renewed_server_certificate() -> None:
     trust, clock = Trust(), FixedClock()
     current = trust.current()
     made = server(current, ACCESS, clock)
@@ -335,7 +335,7 @@ async def test_a_renewed_certificate_serves_the_next_connection() -> None:
     await made.start()
     try:
         assert await lab.call("Say") == b"hello"
-        newer = Trust()  # a rotated root: callers of the old one are refused from now on
+        newer = Trust()  # a rotated root CA: clients of the old one are now rejected
         current.replace(newer.identity())
         with pytest.raises(Unavailable):
             await lab.call("Say")
@@ -344,14 +344,14 @@ async def test_a_renewed_certificate_serves_the_next_connection() -> None:
         await made.stop(0)
 
 
-async def test_an_unreachable_server_is_unavailable() -> None:
+async def test_unreachable_server_raises_unavailable() -> None:
     trust = Trust()
     async with channel("127.0.0.1:1", trust.identity()) as connection:
         with pytest.raises(Unavailable):
             await unary(connection.unary_unary("/test.Door/Say"), b"x", seconds=3)
 
 
-async def test_the_deadline_reaches_the_caller_as_unavailable(lab: Lab) -> None:
+async def test_exceeded_deadline_raises_unavailable_and_cancels_handler(lab: Lab) -> None:
     ended = asyncio.Event()
 
     async def wait(_request: bytes, _context: object) -> bytes:
@@ -375,7 +375,7 @@ async def test_the_deadline_reaches_the_caller_as_unavailable(lab: Lab) -> None:
     await made.start()
     try:
         async with channel(f"127.0.0.1:{port}", lab.trust.identity()) as connection:
-            await connection.channel_ready()  # on a busy machine TLS would use the time up
+            await connection.channel_ready()  # under load, TLS could exceed the deadline
             with pytest.raises(Unavailable):
                 await unary(connection.unary_unary("/test.Door/Say"), b"x", seconds=0.2)
         async with asyncio.timeout(20):

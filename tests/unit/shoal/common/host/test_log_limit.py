@@ -1,4 +1,4 @@
-"""New hosts limit container logs; upgraded hosts keep them until the setting is made."""
+"""New hosts limit container log size; upgraded hosts do so only if `log_max_size` is set."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ def test_new_host_keeps_its_limit_after_a_restart(tmp_path: Path) -> None:
     assert log_limit(started(tmp_path / "new", "0")) == 0
 
 
-def test_upgraded_host_has_no_limit_and_is_advised(tmp_path: Path) -> None:
+def test_upgraded_host_has_no_log_limit_and_gets_warning(tmp_path: Path) -> None:
     (tmp_path / "containers").mkdir()
     assert log_limit(started(tmp_path)) == 0
     [finding] = storage.container_logs(CheckedHost(config=started(tmp_path)))

@@ -33,5 +33,5 @@ def test_passwords_are_masked(url: str, shown: str) -> None:
         ("", ""),
     ],
 )
-def test_a_proxys_user_is_masked_too(address: str, shown: str) -> None:
+def test_proxy_username_and_password_are_masked(address: str, shown: str) -> None:
     assert mask_credentials(address) == shown

@@ -1,4 +1,4 @@
-"""Limits for a whole Dockerfile."""
+"""Variable expansion limits that apply to a whole Dockerfile."""
 
 import pytest
 
@@ -22,7 +22,7 @@ LARGE = {"A": "x" * 500_000}
     ],
     ids=["stages", "pairs", "words", "here-documents"],
 )
-def test_variables_have_a_limit_for_the_whole_build(
+def test_variable_expansion_is_limited_across_whole_build(
     steps: str, automatic: dict[str, str] | None
 ) -> None:
     arguments = BuildArgs({}, automatic)
@@ -35,7 +35,7 @@ def test_variables_have_a_limit_for_the_whole_build(
         _ = [stage.expand(step, LARGE, "\\") for stage, step in instructions]
 
 
-def test_changes_of_a_commit_have_the_same_limit() -> None:
+def test_variable_expansion_is_limited_in_commit_changes() -> None:
     config = ContainerConfig(env=(f"A={LARGE['A']}",))
     with pytest.raises(InvalidArgument, match="variables expand to more than 8 MiB"):
         apply_changes(config, [f"ENV B{number}=$A" for number in range(20)])

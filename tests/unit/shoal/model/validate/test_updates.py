@@ -1,4 +1,4 @@
-"""An update is not refused for a stored field that it leaves unchanged."""
+"""Update validation ignores invalid stored fields that the update leaves unchanged."""
 
 from typing import Any
 
@@ -51,6 +51,8 @@ def test_unchanged_invalid_fields_are_accepted(update: ServiceSpec) -> None:
         (spec(memory=0, **INVALID), "SwapBytes"),
     ],
 )
-def test_an_error_that_the_update_causes_is_refused(update: ServiceSpec, field: str) -> None:
+def test_update_that_introduces_invalid_field_is_rejected(
+    update: ServiceSpec, field: str
+) -> None:
     with pytest.raises(ClusterError, match=field):
         check_update(update, spec(**INVALID), check_service)
