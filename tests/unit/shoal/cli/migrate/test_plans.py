@@ -181,7 +181,7 @@ def test_auto_assigned_swarm_port_is_kept_and_must_be_free() -> None:
     survey = survey_of(replace(web, spec=spec, endpoint=open_port))
     assert only_group(after(survey, Phase.STOPPED)).members[0].spec.endpoint_spec == open_port
     shoal = replace(survey.shoal, services={"x": replace(service("x"), endpoint=open_port)})
-    assert "service x has port 30000/tcp" in problems(replace(survey, shoal=shoal))
+    assert "service x publishes port 30000/tcp" in problems(replace(survey, shoal=shoal))
 
 
 def test_rerun_copies_volumes_again_only_before_shoal_may_have_written() -> None:

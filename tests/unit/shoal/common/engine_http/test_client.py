@@ -106,7 +106,7 @@ async def test_get_is_repeated_once_and_post_never(tmp_path: Path) -> None:
     async with serving(tmp_path, dies, dies, dies, dies, replies(OK)) as client:
         with pytest.raises(Unavailable, match="the change may have happened"):
             await client.fetch(Request("POST", "/"))
-        with pytest.raises(Unavailable, match="the server does not answer"):
+        with pytest.raises(Unavailable, match="the server does not respond"):
             await client.fetch(GET)
         assert await client.fetch(GET) == (200, b"ok")
 
@@ -206,7 +206,7 @@ async def test_failing_upload_raises_its_error_and_sends_no_last_chunk(tmp_path:
 async def test_stop_waiting_fails_a_waiting_request(tmp_path: Path) -> None:
     client, loop = UnixClient("the server", tmp_path / "s"), asyncio.get_running_loop()
     stop = loop.call_later(1, client.stop_waiting)
-    with pytest.raises(Unavailable, match="the server does not answer"):
+    with pytest.raises(Unavailable, match="the server does not respond"):
         await client.fetch(GET)
     assert loop.time() == pytest.approx(stop.when(), abs=0.1)
 

@@ -192,7 +192,7 @@ async def test_client_connection_survives_an_unavailable_server(
     servers = Servers(tmp_path)
     servers.client.stop_waiting()
     async with servers.front():
-        assert b"the back server does not answer" in await servers.ask(request("/echo"))
+        assert b"the back server does not respond" in await servers.ask(request("/echo"))
         async with servers.back():
             assert await servers.ask(request("/echo")) == b"owner 0"
         servers.writer.close()
