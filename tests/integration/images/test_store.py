@@ -153,7 +153,7 @@ async def test_concurrent_loads_of_same_image_store_it_once(store: ImageStore) -
         (docker_archive(BASE, config=b"{"), "invalid image configuration"),
         (docker_archive(BASE, tags=("Bad",)), "must be lowercase"),
         (docker_archive(tar(entry("../x", b""))), "climbs out"),
-        (tar(entry("manifest.json", type=b"2", linkname="/etc/passwd")), "lacks"),
+        (tar(entry("manifest.json", type=b"2", linkname="/etc/passwd")), "does not contain"),
         (tar(entry("manifest.json", type=b"2", linkname="manifest.json")), "not a regular"),
     ],
 )

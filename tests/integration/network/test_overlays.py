@@ -212,7 +212,7 @@ async def test_vni_conflict_error_names_other_device(
 ) -> None:
     theirs = "ip link add theirs type vxlan id 4097 dstport 4789 dev eth0"
     in_host("a", "sh", "-c", theirs)
-    with pytest.raises(FailedPrecondition, match=r"VXLAN device theirs .* number 4097 .* 4789"):
+    with pytest.raises(FailedPrecondition, match=r"VXLAN device theirs .* VNI 4097 .* 4789"):
         await managers.run("one", "a", 10, "red")
     blue = await managers.run("two", "a", 11, "blue")
     in_host("a", "ip", "link", "del", "theirs")
