@@ -73,7 +73,7 @@ def test_cp_rejects_an_archive_that_escapes_the_destination(host: Cluster, box: 
         capture_output=True,
         check=False,
     )
-    assert b"leads out of it" in done.stderr
+    assert b"points outside it" in done.stderr
 
 
 def test_diff_and_export_show_changed_files(host: Cluster, box: str) -> None:

@@ -165,7 +165,7 @@ def test_down_node_is_reported_until_it_returns(
     cluster.sandbox(*fault.split())
     try:
         problem = screen.await_problem("Node w1")
-        expect(problem).to_contain_text(re.compile("bound is down.*Switch w1 on"))
+        expect(problem).to_contain_text(re.compile("bound is down.*Power on w1"))
         expect(screen.problems("bound")).to_have_count(0)
     finally:
         cluster.sandbox(*repair.split())
