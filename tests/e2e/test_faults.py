@@ -4,6 +4,7 @@ Each test restores all five hosts, so the next one starts with a healthy cluster
 """
 
 import json
+import re
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -82,7 +83,9 @@ def moved_unreported(cluster: Cluster) -> set[str]:
     store = cluster.etcd_directory("m1")
     lines = cluster.etcdctl(store, "get", "--prefix", "shoal/task/", "--print-value-only")
     tasks = map(json.loads, lines.splitlines())
-    return {task["id"] for task in tasks if "before it took" in task.get("reason", "")}
+    # The reason of a replacement quotes that of the moved task, after "replaces task ID:".
+    moved = re.compile(r"node \S+ lost its session before it took")
+    return {task["id"] for task in tasks if moved.match(task.get("reason", ""))}
 
 
 def test_update_completes_while_each_daemon_is_killed(cluster: Cluster) -> None:
