@@ -30,7 +30,7 @@ def why_not_acme(name: str, spec: IngressSpec) -> str:
     is_public = _within(urlsplit(directory or LETS_ENCRYPT).hostname or "", _PUBLIC_AUTHORITIES)
     is_reserved = "." not in name.removeprefix("*.") or _within(name, _RESERVED)
     if _within(name, ("localhost",)) or (is_public and is_reserved):
-        return "not eligible for a public certificate"
+        return "no public authority signs this name"
     if not directory:
         return "for a public certificate, run `shoal ingress on --email ADDRESS`"
     if is_wildcard(name) and not spec.dns_hook:

@@ -95,7 +95,7 @@ def _check(arguments: argparse.Namespace) -> int:
 async def _status(client: Client, _: argparse.Namespace) -> int:
     status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
     print_table(("HOSTNAME", "ROLE", "VERSION", "FORMAT", "NEWEST"), map(_row, status.nodes))
-    print(f"\nThe cluster uses store format {status.format.text}.")
+    print(f"\nThe cluster has format {status.format.text}.")
     for obstacle in status.obstacles:
         print(f"  {obstacle}")
     if status.rises_to is not None:
@@ -127,10 +127,7 @@ async def _finish(client: Client, _: argparse.Namespace) -> int:
             status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
         except Unavailable:
             continue  # this manager's etcd member is restarting
-    print(
-        f"The cluster uses store format {status.format.text}, the newest that all"
-        " managers support."
-    )
+    print(f"The cluster has format {status.format.text}, the newest that all managers support.")
     return 0
 
 
