@@ -51,8 +51,8 @@ def inventory(*objects: StoredObject, directory: str = DIRECTORY) -> Inventory:
         ("my-example.com", IngressSpec(), "--email"),
         ("*.my-example.com", PUBLIC, "--dns-hook"),
         ("10.0.0.1", PRIVATE, "IP addresses"),
-        ("app.localhost", PRIVATE, "not eligible"),
-        *((name, PUBLIC, "not eligible") for name in (NAME, "nas", "a.home.arpa")),
+        ("app.localhost", PRIVATE, "no public authority"),
+        *((name, PUBLIC, "no public authority") for name in (NAME, "nas", "a.home.arpa")),
     ],
 )
 def test_acme_is_used_only_for_eligible_domains(
