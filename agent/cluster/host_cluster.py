@@ -161,7 +161,7 @@ class HostCluster:
     def use_identity(self, identity: Identity, managers: Sequence[str]) -> None:
         """Become a node with this identity, and connect to these managers."""
         current = CurrentIdentity(identity)
-        first = [ManagerAddress(node_id=NodeID(""), address=each) for each in managers]
+        first = [ManagerAddress(node_id=NodeID(""), address=address) for address in managers]
         agent = self._make(self.config, current, first, self._on_assignments)
         client = CertificateClient(current, agent.manager_addresses, self._clock)
         self._attachments = AttachmentClient(current, agent.manager_addresses)
@@ -182,7 +182,9 @@ class HostCluster:
             return
         own = self._current.get()
         if own.role is Role.MANAGER:
-            self.manager.set_managers([each.address for each in assignments.managers.managers])
+            self.manager.set_managers(
+                [manager.address for manager in assignments.managers.managers]
+            )
         if assignments.role != own.role.value or assignments.trust not in ("", own.trust):
             self._renewal.force()
 

@@ -264,7 +264,9 @@ def is_sent_with_tasks(event: Event) -> bool:
 
     Not so for published ports, which go to all nodes, or for changed registry credentials.
     """
-    forms = [one for one in (event.before, event.after) if isinstance(one, Service)]
-    if any(ingress_ports(one.endpoint.ports) for one in forms):
+    versions = [
+        service for service in (event.before, event.after) if isinstance(service, Service)
+    ]
+    if any(ingress_ports(service.endpoint.ports) for service in versions):
         return False
-    return len(forms) == 1 or forms[0].registry_auth == forms[1].registry_auth
+    return len(versions) == 1 or versions[0].registry_auth == versions[1].registry_auth

@@ -65,7 +65,7 @@ async def unplug(target: Target, host: NodeID, seconds: float) -> None:
         manager.kv.reachable = False
     await asyncio.sleep(seconds)
     for other in others:
-        target.network.mend(host, other)
+        target.network.heal(host, other)
     if manager is not None and target.managers.get(host) is manager:
         manager.kv.reachable = True
     target.truth.say(f"fault: {host} is plugged in")
@@ -178,7 +178,7 @@ class FaultInjector:
             etcd.expire(lease)
         await self._sleep_up_to(4.0)
         for other in cut:
-            self._target.network.mend(host, other)
+            self._target.network.heal(host, other)
         manager.kv.lag = (0.0, 0.0)
         self._say(f"{manager.node} sees in time")
 
@@ -237,8 +237,8 @@ class FaultInjector:
             self._target.network.cut(host, other)
         await self._sleep_up_to(8.0)
         for host, other in pairs:
-            self._target.network.mend(host, other)
-        self._say("links mended")
+            self._target.network.heal(host, other)
+        self._say("links healed")
 
     async def _short_outage(self) -> None:
         """Unplug a host for about as long as the node-down timeout."""
@@ -259,7 +259,7 @@ class FaultInjector:
         self._say(f"no link between {host} and {manager}")
         self._target.network.cut(host, manager)
         await self._sleep_up_to(6.0)
-        self._target.network.mend(host, manager)
+        self._target.network.heal(host, manager)
         self._say(f"link between {host} and {manager}")
 
     # -- processes and hosts

@@ -233,7 +233,7 @@ class Network:
     def cut(self, one: str, other: str) -> None:
         self._cut[_pair(one, other)] = None
 
-    def mend(self, one: str, other: str) -> None:
+    def heal(self, one: str, other: str) -> None:
         self._cut.pop(_pair(one, other), None)
         self._wake()
 
