@@ -13,6 +13,7 @@ from manager.access.control import AccessControl
 from manager.access.sessions import Principal
 from manager.api.backend import LOCAL_READ
 from manager.gateway.deployer_request_checks import RequestLimits, read_body
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http import body, versions
 from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.common.engine_http.client import Response
@@ -96,11 +97,7 @@ class Gateway:
         kinds = (AccessSettings, User, OidcProvider, EndedSession)
         with self._operations.memory.woken_by(*kinds) as changed:
             while True:
-                timer = asyncio.get_running_loop().call_later(
-                    _EXPIRY_CHECK_SECONDS, changed.set
-                )
-                await changed.wait()
-                timer.cancel()
+                await wait_for_event(changed, _EXPIRY_CHECK_SECONDS)
                 changed.clear()
                 await asyncio.sleep(_LAST_ANSWER_SECONDS)
                 for client, role in self._under_way:
