@@ -27,6 +27,7 @@ from shoal.model.ingress.certificates import (
     IngressCA,
 )
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
+from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.releases import ClusterFormat
@@ -80,4 +81,6 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AcmeAccount,  # acme-account/<digest of the directory's URL>
     ClusterPlugin,  # cluster-plugin/<name>
     IngressCA,  # ingress-ca/root
+    MeshSettings,  # mesh/settings
+    MeshMember,  # mesh-member/<mesh address>
 )

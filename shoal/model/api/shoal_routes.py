@@ -81,6 +81,18 @@ NODE_REMOVE = Route("POST", "/shoal/v1/nodes/{id}/remove", ADMIN)
 NODE_REMOVE_ITEM = Route("DELETE", "/shoal/v1/nodes/{id}/{kind}/{name*}", ADMIN)
 INVENTORY = Route("GET", "/shoal/v1/inventory/{kind}", VIEWER, stream=True)
 
+# The mesh, on managers
+MESH_STATUS = Route("GET", "/shoal/v1/mesh", VIEWER, stream=True)
+MESH_TOPOLOGY = Route("GET", "/shoal/v1/mesh/topology", ADMIN)
+MESH_MEMBER_ADD = Route("POST", "/shoal/v1/mesh/members", ADMIN)
+MESH_MEMBER_REMOVE = Route("DELETE", "/shoal/v1/mesh/members/{address}", ADMIN)
+
+# The mesh, on every host
+MESH_HOST_STATUS = Route("GET", "/shoal/v1/mesh/host", VIEWER, stream=True)
+MESH_HOST_PREPARE = Route("POST", "/shoal/v1/mesh/host/key", ADMIN)
+MESH_HOST_APPLY = Route("PUT", "/shoal/v1/mesh/host", ADMIN)
+MESH_HOST_REMOVE = Route("DELETE", "/shoal/v1/mesh/host", ADMIN)
+
 # Ingress and certificates
 INGRESS_STATUS = Route("GET", "/shoal/v1/ingress", VIEWER)
 INGRESS_ENABLE = Route("POST", "/shoal/v1/ingress", ADMIN)
