@@ -1,0 +1,256 @@
+"""Create a cluster with a mesh, and join hosts to it, through the hosts' APIs.
+
+Every function can be called again after an interruption. A call that fails or is cancelled
+undoes its changes. Used by `shoal cluster create`, `shoal node add` and `shoal sandbox up`.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+from shoal.cli.client.api import Client
+from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.mesh import MeshPeer, MeshTopology
+from shoal.model.mesh_addresses import choose_subnet, first_address
+from shoal.model.spec.cluster import InitRequest, RemoteManager
+
+HANDSHAKE_SECONDS = 10
+"""How long a new host waits for a manager to respond inside the mesh."""
+_STEP_SECONDS = 120
+_UNDO_SECONDS = 30
+
+_Undo = Callable[[], Awaitable[None]]
+
+
+class NodeInfo(SwarmJSON, frozen=True, kw_only=True):
+    """The `Swarm` section of `docker info`. `node_id` is empty outside a cluster."""
+
+    node_id: str = ""
+    node_addr: str = ""
+    remote_managers: tuple[RemoteManager, ...] | None = None
+
+
+class _Info(SwarmJSON, frozen=True, kw_only=True):
+    swarm: NodeInfo = NodeInfo()
+
+
+class _JoinTokens(SwarmJSON, frozen=True, kw_only=True):
+    worker: str
+    manager: str
+
+
+class _Swarm(SwarmJSON, frozen=True, kw_only=True):
+    join_tokens: _JoinTokens
+
+
+async def node_info(client: Client) -> NodeInfo:
+    """Return the host's view of its cluster."""
+    return (await client.get(docker_routes.INFO.path(), _Info)).swarm
+
+
+async def prepare_host(client: Client, options: MeshHostOptions) -> MeshCandidate:
+    """Have the host create its WireGuard key, unless it has one. Refused in a cluster."""
+    async with _time_limit(f"{client.url} did not create its WireGuard key", _STEP_SECONDS):
+        path = shoal_routes.MESH_HOST_PREPARE.path()
+        return await client.call("POST", path, MeshCandidate, body=options)
+
+
+async def create_cluster(
+    client: Client,
+    candidate: MeshCandidate,
+    *,
+    other_routes: Iterable[str],
+    is_join_port_open: bool = False,
+) -> NodeInfo:
+    """Create a mesh and a cluster with this host as its only manager.
+
+    `other_routes` are the subnets of the hosts that will join; the mesh must not overlap them.
+    """
+    async with _time_limit(f"{candidate.name} did not respond", _STEP_SECONDS):
+        node = await node_info(client)
+        if node.node_id:
+            await _require_own_key(client, candidate)
+            return node
+    subnet = choose_subnet([*candidate.routes, *other_routes])
+    address = first_address(subnet)
+    topology = MeshTopology(
+        subnet=subnet,
+        peers=(_first_peer(candidate, address),),
+        is_join_port_open=is_join_port_open,
+    )
+    undo = {f"on {candidate.name}": partial(_reset_host, client, address)}
+    async with (
+        _undo_on_failure(undo),
+        _time_limit(f"{candidate.name} did not create the cluster", _STEP_SECONDS),
+    ):
+        await _apply(client, MeshMembership(address=address, topology=topology), 0)
+        request = InitRequest(advertise_addr=address)
+        await client.send("POST", docker_routes.SWARM_INIT.path(), body=request)
+        return await node_info(client)
+
+
+async def join_cluster(
+    manager: Client,
+    client: Client,
+    candidate: MeshCandidate,
+    role: str,
+    *,
+    handshake_seconds: float = HANDSHAKE_SECONDS,
+) -> NodeInfo:
+    """Add the host to the mesh, and join it to the cluster as a `manager` or `worker`.
+
+    A failure removes the host's key, so the next attempt starts with `prepare_host`.
+    """
+    async with _time_limit(f"{candidate.name} or the manager did not respond", _STEP_SECONDS):
+        node = await node_info(client)
+        if node.node_id:
+            peer = await _find_peer(manager, candidate)
+            if peer is None or peer.node_id != node.node_id:
+                raise _in_another_cluster(candidate)
+            return node
+        tokens = (await manager.get(docker_routes.SWARM_INSPECT.path(), _Swarm)).join_tokens
+        token = {"manager": tokens.manager, "worker": tokens.worker}[role]
+    undo: dict[str, _Undo] = {"in the cluster": partial(_remove_member, manager, candidate)}
+    async with (
+        _undo_on_failure(undo),
+        _time_limit(f"{candidate.name} did not join the cluster", _STEP_SECONDS),
+    ):
+        path = shoal_routes.MESH_MEMBER_ADD.path()
+        membership = await manager.call("POST", path, MeshMembership, body=candidate)
+        undo[f"on {candidate.name}"] = partial(_reset_host, client, membership.address)
+        mesh = await _apply(client, membership, handshake_seconds)
+        request = {
+            "AdvertiseAddr": membership.address,
+            "RemoteAddrs": [_nearest_manager(await node_info(manager), mesh)],
+            "JoinToken": token,
+        }
+        await client.send("POST", docker_routes.SWARM_JOIN.path(), body=request)
+        return await node_info(client)
+
+
+def _first_peer(candidate: MeshCandidate, address: str) -> MeshPeer:
+    return MeshPeer(
+        address=address,
+        public_key=candidate.public_key,
+        name=candidate.name,
+        is_manager=True,
+        port=candidate.options.port,
+        allows_relay=candidate.options.allows_relay,
+        given_endpoints=candidate.options.given_endpoints,
+        own_addresses=candidate.own_addresses,
+    )
+
+
+async def _apply(client: Client, membership: MeshMembership, seconds: float) -> HostMesh:
+    path = shoal_routes.MESH_HOST_APPLY.path()
+    query = {"wait": f"{seconds:g}"}
+    return await client.call("PUT", path, HostMesh, body=membership, query=query)
+
+
+def _nearest_manager(cluster: NodeInfo, mesh: HostMesh) -> str:
+    """Return `IP:PORT` of a manager that the host reaches, without a relay if possible."""
+    kinds = {path.peer: path.kind for path in mesh.paths}
+    addresses = [manager.addr for manager in cluster.remote_managers or ()]
+    if not addresses:
+        raise Unavailable("the cluster lists no manager yet; run the command again")
+    order = ("direct", "relayed", "none")
+    return min(addresses, key=lambda addr: order.index(kinds.get(addr.split(":")[0], "none")))
+
+
+async def _require_own_key(client: Client, candidate: MeshCandidate) -> None:
+    try:
+        mesh = await client.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
+    except NotFound as error:
+        raise _in_another_cluster(candidate) from error
+    if mesh.public_key != candidate.public_key:
+        raise _in_another_cluster(candidate)
+
+
+def _in_another_cluster(candidate: MeshCandidate) -> FailedPrecondition:
+    return FailedPrecondition(
+        f"{candidate.name} is already a node of another cluster; "
+        "run `docker swarm leave` there to take it out"
+    )
+
+
+async def _find_peer(manager: Client, candidate: MeshCandidate) -> MeshPeer | None:
+    topology = await manager.get(shoal_routes.MESH_TOPOLOGY.path(), MeshTopology)
+    return next((p for p in topology.peers if p.public_key == candidate.public_key), None)
+
+
+async def _reset_host(client: Client, address: str) -> None:
+    """Take the host out of the mesh, and out of the cluster if it joined with this address."""
+    node = await node_info(client)
+    with suppress(NotFound):
+        if not node.node_id:
+            await client.send("DELETE", shoal_routes.MESH_HOST_REMOVE.path())
+        elif node.node_addr == address:
+            await client.send("POST", docker_routes.SWARM_LEAVE.path(), query={"force": "1"})
+
+
+async def _remove_member(manager: Client, candidate: MeshCandidate) -> None:
+    """Remove the host's key from the cluster, and its node if the join got that far."""
+    with suppress(NotFound):
+        peer = await _find_peer(manager, candidate)
+        if peer is None:
+            return
+        if peer.node_id:
+            await _remove_node(manager, peer.node_id)
+        else:
+            path = shoal_routes.MESH_MEMBER_REMOVE.path(address=peer.address)
+            await manager.send("DELETE", path)
+
+
+class _Version(SwarmJSON, frozen=True, kw_only=True):
+    index: int
+
+
+class _Node(SwarmJSON, frozen=True, kw_only=True):
+    version: _Version
+    spec: dict[str, object]
+
+
+async def _remove_node(manager: Client, node_id: str) -> None:
+    node = await manager.get(docker_routes.NODE_INSPECT.path(id=node_id), _Node)
+    if node.spec.get("Role") == "manager":
+        await manager.send(
+            "POST",
+            docker_routes.NODE_UPDATE.path(id=node_id),
+            body=node.spec | {"Role": "worker"},
+            query={"version": str(node.version.index)},
+        )
+    path = docker_routes.NODE_REMOVE.path(id=node_id)
+    await manager.send("DELETE", path, query={"force": "1"})
+
+
+@asynccontextmanager
+async def _time_limit(failure: str, seconds: float) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(seconds):
+            yield
+    except TimeoutError as error:
+        raise Unavailable(f"{failure} within {seconds:g} s") from error
+
+
+@asynccontextmanager
+async def _undo_on_failure(steps: dict[str, _Undo]) -> AsyncIterator[None]:
+    """Run the steps in reverse order if the block fails. The keys say where each one acts."""
+    try:
+        yield
+    except BaseException as error:
+        problems = []
+        for place, step in reversed(steps.items()):
+            try:
+                async with _time_limit("no response", _UNDO_SECONDS):
+                    await step()
+            except ClusterError as problem:
+                problems.append(f"The changes {place} could not be undone: {problem}")
+        if problems and isinstance(error, ClusterError):
+            raise Unavailable("\n".join([str(error), *problems])) from error
+        for text in problems:
+            error.add_note(text)
+        raise
