@@ -90,11 +90,14 @@ class MemberStatus(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         error: why its agent did not report paths, or its `HostMesh.error`.
+        is_silent: its agent did not respond, so `error` is not about its device.
     """
 
     peer: MeshPeer
     paths: tuple[MeshPath, ...] = ()
     error: str = ""
+    is_silent: bool = False
+    is_userspace: bool = False
 
 
 class MeshStatus(FullJSON, frozen=True, kw_only=True):
