@@ -14,6 +14,7 @@ from msgspec import field
 
 from shoal.model.defaults import has_one_pinned_replica
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
+from shoal.model.mesh import MeshSettings
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -25,6 +26,7 @@ from shoal.model.objects import (
     ServiceVersion,
     Task,
 )
+from shoal.model.public_addresses import NodeAddresses
 from shoal.model.states import NodeRole, NodeState
 from shoal.model.volumes.locations import AnonymousVolumes
 
@@ -183,6 +185,23 @@ def managers_in(view: View) -> dict[NodeID, str]:
         for node in view.nodes()
         if node.manager is not None and node.spec.role == NodeRole.MANAGER.value
     }
+
+
+def has_mesh(view: View) -> bool:
+    return bool(view.all_keyed(MeshSettings))
+
+
+def public_addresses_of(view: View, node: Node) -> tuple[str, ...]:
+    """Return the IP addresses at which visitors reach a node; on a mesh it may have none."""
+    if record := view.keyed(NodeAddresses, node.id):
+        return record.public
+    return (node.addr,) if node.addr and not has_mesh(view) else ()
+
+
+def contact_address_of(view: View, node: Node) -> str:
+    """Return the IP address or DNS name at which an administrator reaches a node."""
+    record = view.keyed(NodeAddresses, node.id)
+    return record.contact if record else node.addr or node.joined_from
 
 
 def is_returning(node: Node) -> bool:

@@ -30,6 +30,7 @@ from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
+from shoal.model.public_addresses import NodeAddresses
 from shoal.model.releases import ClusterFormat
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.volumes.locations import (
@@ -67,6 +68,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     VolumeHold,  # volume-hold/<id>
     NetworkDemand,  # network-demand/<network id>
     NamespaceOwners,  # namespace-owners/<task>
+    NodeAddresses,  # node-addresses/<node>
     NodeVolumes,  # node-volumes/<node>
     NodeVolumeDetails,  # node-volume-details/<node>
     AnonymousVolumes,  # anonymous-volumes/<service>
