@@ -47,20 +47,30 @@ def run_with_client(
     needs_manager: bool = True,
 ) -> int:
     """Connect, check the version, and run the command. Ctrl-C and SIGTERM cancel it."""
-    if isinstance(sys.stdout, io.TextIOWrapper):  # the locale may not encode every character
-        sys.stdout.reconfigure(errors="backslashreplace")
     flags = vars(arguments)
     endpoint = find_endpoint(
         flags.get("docker_host", ""), flags.get("docker_context", ""), os.environ
     )
 
     async def main() -> int:
-        if task := asyncio.current_task():
-            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
         async with connect(endpoint) as client:
             if needs_manager:
                 await check_version(client)
             return await verb(client, arguments)
+
+    return run_command(main)
+
+
+def run_command(command: Callable[[], Awaitable[int]]) -> int:
+    """Run a command in an event loop. Ctrl-C and SIGTERM cancel it."""
+    if isinstance(sys.stdout, io.TextIOWrapper):  # the locale may not encode every character
+        sys.stdout.reconfigure(errors="backslashreplace")
+
+    async def main() -> int:
+        if task := asyncio.current_task():
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+        with first_error():
+            return await command()
 
     try:
         return asyncio.run(main())
@@ -90,6 +100,13 @@ def first_error() -> Iterator[None]:
         raise first from first.__cause__
 
 
+@contextmanager
+def socket_directory() -> Iterator[Path]:
+    """Yield a private directory. Not in TMPDIR: socket paths are limited to about 100 bytes."""
+    with TemporaryDirectory(prefix="shoal-", dir="/tmp") as directory:
+        yield Path(directory)
+
+
 @asynccontextmanager
 async def _local_socket(endpoint: Endpoint) -> AsyncIterator[str]:
     if isinstance(endpoint, UnixEndpoint):
@@ -97,8 +114,7 @@ async def _local_socket(endpoint: Endpoint) -> AsyncIterator[str]:
         yield endpoint.path
         return
     async with AsyncExitStack() as stack:
-        # Not in TMPDIR: socket paths are limited to about 100 bytes.
-        directory = Path(stack.enter_context(TemporaryDirectory(prefix="shoal-", dir="/tmp")))
+        directory = stack.enter_context(socket_directory())
         if isinstance(endpoint, SshEndpoint):
             dial = await stack.enter_async_context(ssh_dialer(endpoint, directory))
         else:

@@ -2,8 +2,9 @@
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
-from urllib.parse import unquote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
 from msgspec import Struct
 
@@ -61,6 +62,28 @@ def find_endpoint(url: str, context: str, environment: Mapping[str, str]) -> End
         url = environment.get("DOCKER_HOST") or f"unix://{DEFAULT_SOCKET}"
     certificates = Path(environment.get("DOCKER_CERT_PATH") or config.directory)
     return _parse(url.strip(), certificates, skip_verify=False)
+
+
+def ssh_endpoint(destination: str) -> SshEndpoint:
+    """Parse `[USER@]HOST[:PORT]` or an `ssh://` URL. A bare IPv6 address needs no brackets.
+
+    >>> ssh_endpoint(" pi@2001:db8::1").url
+    'ssh://pi@[2001:db8::1]'
+    """
+    url = destination.strip()
+    if "://" not in url:
+        user, at, host = url.rpartition("@")
+        if host.count(":") > 1 and not host.startswith("["):
+            host = f"[{host}]"
+        url = f"ssh://{quote(user, safe=':@')}{at}{host}"
+    if url.lower().startswith("ssh://"):
+        with suppress(InvalidArgument):
+            if isinstance(endpoint := _parse(url, Path(), skip_verify=False), SshEndpoint):
+                return endpoint
+    shown = re.sub(r":[^/].*@", ":***@", destination)
+    raise InvalidArgument(
+        f"{shown!r} is not an SSH destination: write [USER@]HOST[:PORT], without a password"
+    )
 
 
 def _parse(url: str, certificates: Path, *, skip_verify: bool) -> Endpoint:

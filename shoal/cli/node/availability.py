@@ -1,11 +1,13 @@
-"""`shoal node`: drains a node after showing the risks, or reactivates it."""
+"""`shoal node drain`, which shows the risks first, and `shoal node activate`."""
 
 import argparse
 import sys
+from functools import partial
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.subcommands import Subcommands
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import AvailabilityChange, HostForecast, ServiceForecast
@@ -13,22 +15,17 @@ from shoal.model.api.shoal_routes import NODE_FORECAST, NODE_SET_AVAILABILITY
 from shoal.model.states import Availability
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    commands = parser.add_subparsers(dest="action", metavar="COMMAND", required=True)
+def add_commands(commands: Subcommands) -> None:
     drain = commands.add_parser("drain", help="move a node's tasks to other nodes")
     drain.add_argument(
         "--dry-run", action="store_true", help="show the effects without draining"
     )
     add_yes_argument(drain)
     activate = commands.add_parser("activate", help="let a node accept tasks again")
-    for command in (drain, activate):
+    for command, action in ((drain, _drain), (activate, _activate)):
         command.add_argument("node", metavar="NODE", help="node name or ID")
-    for command in (parser, drain, activate):
         add_connection_arguments(command)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _drain if arguments.action == "drain" else _activate)
+        command.set_defaults(action=partial(run_with_client, verb=action))
 
 
 async def _drain(client: Client, arguments: argparse.Namespace) -> int:

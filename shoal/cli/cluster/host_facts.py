@@ -1,0 +1,146 @@
+"""What a host is like before it is changed. One script reads it, with a bare system's tools."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from ipaddress import ip_address
+
+from msgspec import Struct
+
+from shoal.cli.cluster.remote_host import RemoteHost
+from shoal.common.clock import SystemClock
+from shoal.common.error_text import printable
+
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+_SCRIPT = r"""
+exec 2>/dev/null </dev/null
+part() { printf '\n@@%s\n' "$1"; }
+has() { command -v "$1" >/dev/null; }
+part kernel; uname -s
+part machine; uname -m
+part architecture; dpkg --print-architecture
+part hostname; uname -n
+part os; (. /etc/os-release; printf '%s\n' "id=$ID" "like=$ID_LIKE" "version=$VERSION_ID" \
+  "name=$PRETTY_NAME")
+part apt; has apt-get && echo yes
+part systemd; [ -d /run/systemd/system ] && echo yes
+part identity; cat /proc/sys/kernel/random/boot_id; readlink /proc/self/ns/net
+part disk; df -Pk /var/lib/shoal || df -Pk /var/lib
+part version; shoal --version
+part package; dpkg-query -W -f '${db:Status-Status} ${Version}' shoal
+part running; shoal dial-stdio ${1:+"$1"} && echo yes
+part node; ls /var/lib/shoal/identity
+part swarm; ls /var/lib/docker/swarm/state.json
+part addresses; ip -o addr show scope global
+part listeners; ss -Hlntup
+part ufw; has ufw && ufw status verbose
+part firewalld; has firewall-cmd && firewall-cmd --state >/dev/null && firewall-cmd --list-all
+part nftables; nft -j list ruleset
+part iptables; iptables -S INPUT
+part perl; perl -MSocket -e 'print "yes"'
+exit 0
+"""
+
+
+class HostFacts(Struct, frozen=True, kw_only=True):
+    """A host's system, and the Shoal on it.
+
+    Attributes:
+        kernel: `Linux`.
+        architecture: in Debian's words: `amd64`, `arm64`.
+        os_id: `ID` of /etc/os-release, such as `debian`; `os_like` is `ID_LIKE`.
+        os_version: `VERSION_ID`, such as `13` or `24.04`; empty on Debian testing.
+        identity: differs between hosts, also between clones of one image.
+        clock_ahead: seconds by which its clock is ahead of this machine's.
+        free_bytes: on the file system of /var/lib/shoal; None if unknown.
+        shoal_version: of the `shoal` on root's PATH; empty if there is none.
+        package_version: of the Debian package `shoal`, if that is completely installed.
+        is_running: Shoal's socket accepts connections.
+        has_node_identity: its state directory has the certificate of a cluster's node.
+        is_in_docker_swarm: its Docker Engine is a node of a swarm.
+        addresses: the IP addresses of its interfaces.
+        listings: the output of `ss` and of the firewalls' tools, by the script's part names.
+    """
+
+    hostname: str
+    kernel: str = "Linux"
+    architecture: str = ""
+    os_id: str = ""
+    os_like: tuple[str, ...] = ()
+    os_version: str = ""
+    os_name: str = ""
+    has_apt: bool = False
+    has_systemd: bool = False
+    has_perl: bool = False
+    identity: str = ""
+    clock_ahead: float = 0
+    free_bytes: int | None = None
+    shoal_version: str = ""
+    package_version: str = ""
+    is_running: bool = False
+    has_node_identity: bool = False
+    is_in_docker_swarm: bool = False
+    addresses: tuple[str, ...] = ()
+    listings: Mapping[str, str] = {}
+
+
+async def read_facts(host: RemoteHost) -> HostFacts:
+    """Read the facts. Nothing on the host is changed."""
+    text = await host.run(("sh", "-c", _SCRIPT, "sh", host.endpoint.path), as_root=True)
+    return parse_facts(text, await _clock_ahead(host))
+
+
+def parse_facts(text: str, clock_ahead: float) -> HostFacts:
+    sections = (section.partition("\n") for section in text.split("\n@@"))
+    parts = {name: content.strip() for name, _, content in sections}
+
+    def line(name: str) -> str:
+        return printable(parts.get(name, ""))
+
+    system = dict(row.partition("=")[::2] for row in parts.get("os", "").splitlines())
+    status, _, package_version = line("package").partition(" ")
+    disk = parts.get("disk", "").rpartition("\n")[2].split()[3:4]
+    return HostFacts(
+        hostname=line("hostname"),
+        kernel=line("kernel"),
+        architecture=line("architecture")
+        or _ARCHITECTURES.get(line("machine"), line("machine")),
+        os_id=printable(system.get("id", "")),
+        os_like=tuple(system.get("like", "").split()),
+        os_version=printable(system.get("version", "")),
+        os_name=printable(system.get("name", "")),
+        has_apt=bool(line("apt")),
+        has_systemd=bool(line("systemd")),
+        has_perl=bool(line("perl")),
+        identity=line("identity"),
+        clock_ahead=clock_ahead,
+        free_bytes=int(disk[0]) << 10 if disk and disk[0].isdecimal() else None,
+        shoal_version=line("version").removeprefix("shoal "),
+        package_version=package_version if status == "installed" else "",
+        is_running=line("running").endswith("yes"),
+        has_node_identity=bool(line("node")),
+        is_in_docker_swarm=bool(line("swarm")),
+        addresses=_addresses(parts.get("addresses", "")),
+        listings={
+            name: parts.get(name, "")
+            for name in ("listeners", "ufw", "firewalld", "nftables", "iptables")
+        },
+    )
+
+
+def _addresses(listing: str) -> tuple[str, ...]:
+    found = []
+    for row in listing.splitlines():
+        with suppress(IndexError, ValueError):
+            found.append(str(ip_address(row.split()[3].partition("/")[0])))
+    return tuple(found)
+
+
+async def _clock_ahead(host: RemoteHost) -> float:
+    """Return the smallest difference that the measurement proves, so a slow link adds none."""
+    clock = SystemClock()
+    before = clock.now().timestamp()
+    answer = (await host.run(("date", "+%s"))).strip()
+    after = clock.now().timestamp()
+    if not answer.isdecimal():
+        return 0
+    return max(int(answer) - after, 0) + min(int(answer) + 1 - before, 0)

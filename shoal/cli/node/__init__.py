@@ -1,0 +1,1 @@
+"""`shoal node`: adds, lists, drains, promotes, repairs and removes nodes."""

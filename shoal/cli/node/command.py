@@ -1,0 +1,18 @@
+"""`shoal node`: collects its subcommands."""
+
+import argparse
+
+from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.node import availability
+from shoal.cli.subcommands import add_subcommands
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    commands = add_subcommands(parser)
+    availability.add_commands(commands)
+    add_connection_arguments(parser)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    status: int = arguments.action(arguments)
+    return status
