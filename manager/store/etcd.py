@@ -241,17 +241,26 @@ class EtcdKV:
 
     async def member_add_learner(self, peer_urls: tuple[str, ...]) -> kv.Member:
         request = rpc.MemberAddRequest(peerURLs=peer_urls, isLearner=True)
-        return messages.member_of((await self._mutate("Cluster/MemberAdd", request)).member)
+        return messages.member_of((await self._change_members("MemberAdd", request)).member)
 
     async def member_promote(self, member: int) -> None:
-        await self._mutate("Cluster/MemberPromote", rpc.MemberPromoteRequest(ID=member))
+        await self._change_members("MemberPromote", rpc.MemberPromoteRequest(ID=member))
 
     async def member_remove(self, member: int) -> None:
-        await self._mutate("Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=member))
+        await self._change_members("MemberRemove", rpc.MemberRemoveRequest(ID=member))
 
     async def member_update(self, member: int, peer_urls: tuple[str, ...]) -> None:
         request = rpc.MemberUpdateRequest(ID=member, peerURLs=peer_urls)
-        await self._mutate("Cluster/MemberUpdate", request)
+        await self._change_members("MemberUpdate", request)
+
+    async def _change_members(self, method: str, request: Any) -> Any:
+        """Change the member list, after a linearizable read.
+
+        etcd confirms a change before Raft has recorded it as applied. Until then Raft drops the
+        next change without a response. The read takes one more round of Raft's loop.
+        """
+        await self.range(b"member change", count_only=True)
+        return await self._mutate(f"Cluster/{method}", request)
 
     async def _call_repeatable(
         self,

@@ -331,6 +331,13 @@ async def test_status_and_member_list_describe_the_single_member(store: kv.KV) -
     await store.defragment()
 
 
+async def test_consecutive_member_changes_all_succeed(store: kv.KV) -> None:
+    (member,) = await store.member_list()
+    for _ in range(300):
+        await store.member_update(member.id, member.peer_urls)
+    assert await store.member_list() == (member,)
+
+
 async def test_read_barrier_waits_for_the_latest_revision(store: kv.KV, root: bytes) -> None:
     waited: list[int] = []
 
