@@ -14,7 +14,7 @@ from msgspec import field
 
 from shoal.model.defaults import has_one_pinned_replica
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
-from shoal.model.mesh import MeshSettings
+from shoal.model.mesh import MESH_SETTINGS, MeshSettings
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -165,6 +165,11 @@ def ingress_of(view: View) -> Network | None:
         if network.spec.ingress and not network.pending_delete
     )
     return next(there, None)
+
+
+def mesh_of(view: View) -> MeshSettings | None:
+    """Return the settings of the WireGuard mesh; None if the cluster has none."""
+    return view.keyed(MeshSettings, MESH_SETTINGS)
 
 
 def nodes_without_image_sharing(view: View) -> list[Node]:

@@ -230,6 +230,7 @@ class Register(_message.Message):
     ROUTES_FIELD_NUMBER: _builtins.int
     SHARES_IMAGES_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
+    MESH_FIELD_NUMBER: _builtins.int
     shares_images: _builtins.bool
     """The host gets images from other hosts. Earlier versions know registries only."""
     @_builtins.property
@@ -244,6 +245,10 @@ class Register(_message.Message):
 
     @_builtins.property
     def volumes(self) -> Global___VolumeReport: ...
+    @_builtins.property
+    def mesh(self) -> _types_pb2.MeshReport:
+        """Only from hosts of a WireGuard mesh."""
+
     def __init__(
         self,
         *,
@@ -252,10 +257,11 @@ class Register(_message.Message):
         routes: _abc.Iterable[_builtins.str] | None = ...,
         shares_images: _builtins.bool = ...,
         volumes: Global___VolumeReport | None = ...,
+        mesh: _types_pb2.MeshReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "mesh", b"mesh", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "report", b"report", "routes", b"routes", "shares_images", b"shares_images", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "mesh", b"mesh", "report", b"report", "routes", b"routes", "shares_images", b"shares_images", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -426,29 +432,33 @@ Global___HeartbeatAck: _TypeAlias = HeartbeatAck  # noqa: Y015
 
 @_typing.final
 class Described(_message.Message):
-    """The node's description, address, routes or volumes have changed."""
+    """The node's description, address, routes, volumes or mesh paths have changed."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     REPORT_FIELD_NUMBER: _builtins.int
     ROUTES_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
+    MESH_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def report(self) -> _types_pb2.NodeReport: ...
     @_builtins.property
     def routes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def volumes(self) -> Global___VolumeReport: ...
+    @_builtins.property
+    def mesh(self) -> _types_pb2.MeshReport: ...
     def __init__(
         self,
         *,
         report: _types_pb2.NodeReport | None = ...,
         routes: _abc.Iterable[_builtins.str] | None = ...,
         volumes: Global___VolumeReport | None = ...,
+        mesh: _types_pb2.MeshReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["report", b"report", "volumes", b"volumes"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["mesh", b"mesh", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["report", b"report", "routes", b"routes", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["mesh", b"mesh", "report", b"report", "routes", b"routes", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

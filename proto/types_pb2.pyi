@@ -1757,6 +1757,7 @@ class Difference(_message.Message):
     SERVICES_FIELD_NUMBER: _builtins.int
     REMOVED_SERVICES_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
+    MESH_TOPOLOGY_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     trust: _builtins.str
     @_builtins.property
@@ -1791,6 +1792,8 @@ class Difference(_message.Message):
     def removed_services(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def volumes(self) -> Global___AssignedVolumes: ...
+    @_builtins.property
+    def mesh_topology(self) -> Global___MeshTopology: ...
     def __init__(
         self,
         *,
@@ -1812,10 +1815,11 @@ class Difference(_message.Message):
         services: _abc.Iterable[Global___NetworkService] | None = ...,
         removed_services: _abc.Iterable[_builtins.str] | None = ...,
         volumes: Global___AssignedVolumes | None = ...,
+        mesh_topology: Global___MeshTopology | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "role", b"role", "trust", b"trust", "volumes", b"volumes"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "mesh_topology", b"mesh_topology", "role", b"role", "trust", b"trust", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "configs", b"configs", "endpoints", b"endpoints", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "networks", b"networks", "removed_configs", b"removed_configs", "removed_endpoints", b"removed_endpoints", "removed_networks", b"removed_networks", "removed_secrets", b"removed_secrets", "removed_services", b"removed_services", "removed_tasks", b"removed_tasks", "role", b"role", "secrets", b"secrets", "services", b"services", "tasks", b"tasks", "trust", b"trust", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "configs", b"configs", "endpoints", b"endpoints", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "mesh_topology", b"mesh_topology", "networks", b"networks", "removed_configs", b"removed_configs", "removed_endpoints", b"removed_endpoints", "removed_networks", b"removed_networks", "removed_secrets", b"removed_secrets", "removed_services", b"removed_services", "removed_tasks", b"removed_tasks", "role", b"role", "secrets", b"secrets", "services", b"services", "tasks", b"tasks", "trust", b"trust", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__role: _TypeAlias = _typing.Literal["role"]  # noqa: Y015
     _WhichOneofArgType__role: _TypeAlias = _typing.Literal["_role", b"_role"]  # noqa: Y015
@@ -1827,6 +1831,139 @@ class Difference(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__trust) -> _WhichOneofReturnType__trust | None: ...
 
 Global___Difference: _TypeAlias = Difference  # noqa: Y015
+
+@_typing.final
+class MeshPeer(_message.Message):
+    """One host of the WireGuard mesh."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    PUBLIC_KEY_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    IS_MANAGER_FIELD_NUMBER: _builtins.int
+    PORT_FIELD_NUMBER: _builtins.int
+    ALLOWS_RELAY_FIELD_NUMBER: _builtins.int
+    GIVEN_ENDPOINTS_FIELD_NUMBER: _builtins.int
+    OWN_ADDRESSES_FIELD_NUMBER: _builtins.int
+    SEEN_ENDPOINTS_FIELD_NUMBER: _builtins.int
+    DIRECT_PEERS_FIELD_NUMBER: _builtins.int
+    address: _builtins.str
+    public_key: _builtins.str
+    name: _builtins.str
+    node_id: _builtins.str
+    is_manager: _builtins.bool
+    port: _builtins.int
+    allows_relay: _builtins.bool
+    @_builtins.property
+    def given_endpoints(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def own_addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def seen_endpoints(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def direct_peers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        address: _builtins.str = ...,
+        public_key: _builtins.str = ...,
+        name: _builtins.str = ...,
+        node_id: _builtins.str = ...,
+        is_manager: _builtins.bool = ...,
+        port: _builtins.int = ...,
+        allows_relay: _builtins.bool = ...,
+        given_endpoints: _abc.Iterable[_builtins.str] | None = ...,
+        own_addresses: _abc.Iterable[_builtins.str] | None = ...,
+        seen_endpoints: _abc.Iterable[_builtins.str] | None = ...,
+        direct_peers: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "allows_relay", b"allows_relay", "direct_peers", b"direct_peers", "given_endpoints", b"given_endpoints", "is_manager", b"is_manager", "name", b"name", "node_id", b"node_id", "own_addresses", b"own_addresses", "port", b"port", "public_key", b"public_key", "seen_endpoints", b"seen_endpoints"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MeshPeer: _TypeAlias = MeshPeer  # noqa: Y015
+
+@_typing.final
+class MeshTopology(_message.Message):
+    """The whole WireGuard mesh. Only clusters that have one send it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SUBNET_FIELD_NUMBER: _builtins.int
+    PEERS_FIELD_NUMBER: _builtins.int
+    IS_JOIN_PORT_OPEN_FIELD_NUMBER: _builtins.int
+    subnet: _builtins.str
+    is_join_port_open: _builtins.bool
+    @_builtins.property
+    def peers(self) -> _containers.RepeatedCompositeFieldContainer[Global___MeshPeer]: ...
+    def __init__(
+        self,
+        *,
+        subnet: _builtins.str = ...,
+        peers: _abc.Iterable[Global___MeshPeer] | None = ...,
+        is_join_port_open: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_join_port_open", b"is_join_port_open", "peers", b"peers", "subnet", b"subnet"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MeshTopology: _TypeAlias = MeshTopology  # noqa: Y015
+
+@_typing.final
+class SeenEndpoint(_message.Message):
+    """A working direct path: the peer's mesh address, and where its packets come from."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PEER_FIELD_NUMBER: _builtins.int
+    ENDPOINT_FIELD_NUMBER: _builtins.int
+    peer: _builtins.str
+    endpoint: _builtins.str
+    def __init__(
+        self,
+        *,
+        peer: _builtins.str = ...,
+        endpoint: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["endpoint", b"endpoint", "peer", b"peer"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SeenEndpoint: _TypeAlias = SeenEndpoint  # noqa: Y015
+
+@_typing.final
+class MeshReport(_message.Message):
+    """A host's own IP addresses and its direct paths in the WireGuard mesh."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OWN_ADDRESSES_FIELD_NUMBER: _builtins.int
+    SEEN_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def own_addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def seen(self) -> _containers.RepeatedCompositeFieldContainer[Global___SeenEndpoint]: ...
+    def __init__(
+        self,
+        *,
+        own_addresses: _abc.Iterable[_builtins.str] | None = ...,
+        seen: _abc.Iterable[Global___SeenEndpoint] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["own_addresses", b"own_addresses", "seen", b"seen"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MeshReport: _TypeAlias = MeshReport  # noqa: Y015
 
 @_typing.final
 class ClaimedVolume(_message.Message):

@@ -40,6 +40,7 @@ def merge(before: Assignments, difference: Difference, *, complete: bool) -> Ass
         role=difference.role if difference.role is not None else base.role,
         trust=difference.trust if difference.trust is not None else base.trust,
         volumes=difference.volumes if difference.volumes is not None else base.volumes,
+        mesh_topology=difference.mesh_topology or base.mesh_topology,
         networks=_merged(
             base.networks,
             {network.id: network for network in difference.networks},

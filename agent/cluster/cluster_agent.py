@@ -26,6 +26,7 @@ from shoal.model.assignment import Assignments, ManagerAddress, ManagerSet, Stam
 from shoal.model.backup import HostState
 from shoal.model.errors import ClusterError, Internal, PermissionDenied, Unavailable
 from shoal.model.ids import ClusterID, NodeID
+from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport
 from shoal.model.volumes.locations import HostVolumes
 
@@ -108,6 +109,8 @@ class ClusterAgent:
         self.volumes: Callable[[], HostVolumes | None] = lambda: None
         self.routes: Callable[[], Sequence[str]] = tuple
         """Returns the host's own routes; called as often as `describe`."""
+        self.mesh_report: Callable[[], MeshReport | None] = lambda: None
+        """Called as often as `describe`; call `description_changed` after a change."""
         self.images: NodeImages | None = None
         """Gets images from other hosts."""
         self._session: Session | None = None
@@ -285,6 +288,7 @@ class ClusterAgent:
             self.routes,
         )
         self._session.volumes = self.volumes
+        self._session.mesh_report = self.mesh_report
         await self._session.run()
 
     async def _until_renewed(self, identity: Identity, stop: Callable[[], None]) -> None:

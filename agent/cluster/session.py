@@ -7,18 +7,19 @@ than its current ones. `agent.cluster.cluster_agent` chooses the manager and han
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import structlog
 
 from agent.cluster.assignments import NOTHING, merge
 from agent.cluster.status_report import Reports
-from proto import dispatcher_pb2
+from proto import dispatcher_pb2, types_pb2
 from proto.convert import from_message, to_message
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable, first_of
+from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport
 from shoal.model.releases import FIRST_VERSION
 from shoal.model.volumes.locations import HostVolumes
@@ -57,6 +58,15 @@ class Listener(Protocol):
         ...
 
 
+class _Description(NamedTuple):
+    """What a node reports when it registers, and again whenever it changes."""
+
+    report: NodeReport
+    routes: Sequence[str]
+    volumes: HostVolumes | None
+    mesh: MeshReport | None
+
+
 class Session:
     """One session with a manager; call `run` only once.
 
@@ -82,7 +92,8 @@ class Session:
         self._time_limit = time_limit
         self._routes = routes
         self.volumes: Callable[[], HostVolumes | None] = lambda: None
-        self._described: tuple[NodeReport, Sequence[str], HostVolumes | None] | None = None
+        self.mesh_report: Callable[[], MeshReport | None] = lambda: None
+        self._described: _Description | None = None
         self.manager_version = ""
         self._assignments = NOTHING
         self._sequence = 0
@@ -136,10 +147,12 @@ class Session:
 
     async def _register(self) -> None:
         """Register this node, and wait for the manager's welcome."""
-        self._described = (self._describe(), self._routes(), self.volumes())
-        report, routes, volumes = self._described
+        report, routes, volumes, mesh = self._described = self._description()
         register = dispatcher_pb2.Register(
-            routes=routes, shares_images=True, volumes=_volumes_message(volumes)
+            routes=routes,
+            shares_images=True,
+            volumes=_volumes_message(volumes),
+            mesh=_mesh_message(mesh),
         )
         to_message(report, register.report)
         to_message(self._listener.stamp, register.applied)
@@ -150,6 +163,11 @@ class Session:
         self._heartbeat = answer.welcome.heartbeat_ns / 1e9
         self.manager_version = answer.welcome.version or FIRST_VERSION
         self._opened(answer.welcome.session_id)
+
+    def _description(self) -> _Description:
+        return _Description(
+            self._describe(), self._routes(), self.volumes(), self.mesh_report()
+        )
 
     # -- receiving
 
@@ -241,13 +259,15 @@ class Session:
             messages.append(dispatcher_pb2.AgentMessage(applied=applied))
         # Before the statuses: a manager that sees a task running must already know its new
         # volume.
-        present = (self._describe(), self._routes(), self.volumes())
+        present = self._description()
         if present != self._described:
             self._described = present
             described = dispatcher_pb2.Described(
-                routes=present[1], volumes=_volumes_message(present[2])
+                routes=present.routes,
+                volumes=_volumes_message(present.volumes),
+                mesh=_mesh_message(present.mesh),
             )
-            to_message(present[0], described.report)
+            to_message(present.report, described.report)
             messages.append(dispatcher_pb2.AgentMessage(described=described))
         update_due = self._reports.take()
         if update_due is not None:
@@ -264,6 +284,10 @@ def _volumes_message(report: HostVolumes | None) -> dispatcher_pb2.VolumeReport 
     if report is None:
         return None
     return to_message(report, dispatcher_pb2.VolumeReport())
+
+
+def _mesh_message(report: MeshReport | None) -> types_pb2.MeshReport | None:
+    return to_message(report, types_pb2.MeshReport()) if report is not None else None
 
 
 def _translate_timeout(error: Exception) -> Exception:

@@ -17,6 +17,7 @@ from manager.dispatcher.assignments import (
     split_difference,
 )
 from manager.dispatcher.draining_updates import DrainingUpdates
+from manager.dispatcher.mesh_topology import TopologyAssignments
 from manager.dispatcher.messages import acknowledgement, welcome
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.sessions import AgentSession, Sessions
@@ -60,6 +61,7 @@ class AssignmentSender:
         self._draining = draining
         self._networks = networks
         self._volumes = VolumeAssignments()
+        self._topologies = TopologyAssignments()
         self._ingress = ingress
         self._turn = asyncio.Lock()
         memory.listen(self._on_events)
@@ -72,7 +74,8 @@ class AssignmentSender:
             affected.update(self._networks.note(event, self._memory))
             self._draining.note(event)
             self._volumes.note(event)
-            if self._ingress is not None and self._ingress.note(event):
+            ingress_changed = self._ingress is not None and self._ingress.note(event)
+            if self._topologies.note(event) or ingress_changed:
                 self._wake_all()
             match event.object:
                 case Task():
@@ -182,7 +185,11 @@ class AssignmentSender:
             self._draining.drained,
             session.tasks,
         )
-        current = replace(current, volumes=self._volumes.of(self._memory, session.node))
+        current = replace(
+            current,
+            volumes=self._volumes.of(self._memory, session.node),
+            mesh_topology=self._topologies.of(self._memory, session.node),
+        )
         if self._ingress is not None:
             current = self._ingress.added_to(current, session.node)
         _log_failures((*session.tasks.failures, *self._networks.failures))

@@ -415,6 +415,7 @@ def difference(old: Assignments, new: Assignments) -> Difference | None:
         services=_changed_values(old.services, new.services),
         removed_services=_removed_keys(old.services, new.services),
         volumes=new.volumes if new.volumes != old.volumes else None,
+        mesh_topology=new.mesh_topology if new.mesh_topology != old.mesh_topology else None,
     )
     return found if found != Difference() else None
 

@@ -4,6 +4,7 @@ from manager.dispatcher.sessions import AgentSession
 from proto import dispatcher_pb2
 from proto.convert import from_message
 from shoal import __version__
+from shoal.model.mesh import MeshReport
 from shoal.model.volumes.locations import HostVolumes
 
 
@@ -31,3 +32,9 @@ def volumes_in(
     message: dispatcher_pb2.Register | dispatcher_pb2.Described,
 ) -> HostVolumes | None:
     return from_message(message.volumes, HostVolumes) if message.HasField("volumes") else None
+
+
+def mesh_report_in(
+    message: dispatcher_pb2.Register | dispatcher_pb2.Described,
+) -> MeshReport | None:
+    return from_message(message.mesh, MeshReport) if message.HasField("mesh") else None

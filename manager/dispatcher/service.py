@@ -17,7 +17,7 @@ from manager.control.attachments import AttachmentRequest, Attachments
 from manager.control.wait_until import wait_until
 from manager.dispatcher.assignment_sender import AssignmentSender, Write
 from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.messages import volumes_in, welcome
+from manager.dispatcher.messages import mesh_report_in, volumes_in, welcome
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.status import Report, StatusWriter
 from manager.store.memory import Memory
@@ -157,6 +157,7 @@ class Dispatcher(DispatcherServicer):
                     first.register.routes,
                     shares_images=first.register.shares_images,
                     volumes=volumes_in(first.register),
+                    mesh=mesh_report_in(first.register),
                 )
         except StopAsyncIteration as error:
             raise InvalidArgument(
@@ -189,10 +190,7 @@ class Dispatcher(DispatcherServicer):
                             update = self._store_statuses(session, message.status)
                             group.create_task(update, name="status")
                         case "described":
-                            report = from_message(message.described.report, NodeReport)
-                            routes = message.described.routes
-                            volumes = volumes_in(message.described)
-                            await self._sessions.describe(session, report, routes, volumes)
+                            await self._describe(session, message.described)
                         case "applied":
                             session.progress.applied(message.applied.sequence)
                             self._draining.wake()
@@ -205,6 +203,12 @@ class Dispatcher(DispatcherServicer):
                             )
         finally:
             session.end()
+
+    async def _describe(self, session: AgentSession, message: dispatcher_pb2.Described) -> None:
+        report = from_message(message.report, NodeReport)
+        await self._sessions.describe(
+            session, report, message.routes, volumes_in(message), mesh_report_in(message)
+        )
 
     async def _store_statuses(
         self, session: AgentSession, update: dispatcher_pb2.StatusUpdate

@@ -23,6 +23,7 @@ from manager.store.codec import RoutesRecord, encode
 from manager.store.keys import (
     ROOT,
     describe_key,
+    mesh_report_key,
     routes_key,
     session_key,
     volume_details_key,
@@ -31,12 +32,15 @@ from manager.store.keys import (
 from manager.store.kv import KV, DeleteRange, ModRevisionIs, Op, Put, ValueIs
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
+from manager.view import mesh_of
 from shoal.common.clock import Clock, monotonic
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import PermissionDenied, Unavailable
 from shoal.model.formats.addresses import is_subnet
 from shoal.model.ids import IdSource, NodeID
+from shoal.model.mesh import MeshReport, NodeMeshReport
 from shoal.model.objects import NodeReport, NodeSession
+from shoal.model.validate.mesh import usable_report
 from shoal.model.volumes.locations import (
     HostVolumes,
     NodeVolumeDetails,
@@ -178,6 +182,7 @@ class Sessions:
         *,
         shares_images: bool = False,
         volumes: HostVolumes | None = None,
+        mesh: MeshReport | None = None,
     ) -> AgentSession:
         """Open a node's session, replacing any older one. `routes` are its host's routes.
 
@@ -199,6 +204,7 @@ class Sessions:
         self._opening[node] = self._opening.get(node, 0) + 1
         try:
             writes = _report_writes(node, report, routes, shares_images, volumes)
+            writes += self._mesh_writes(node, mesh)
             session = await self._open_session(node, writes, lease)
             session.reported = writes
             session.applied = applied
@@ -264,14 +270,24 @@ class Sessions:
         report: NodeReport,
         routes: Sequence[str],
         volumes: HostVolumes | None = None,
+        mesh: MeshReport | None = None,
     ) -> None:
         """Store a changed node description, unless the node has a newer session."""
         writes = _report_writes(session.node, report, routes, session.shares_images, volumes)
+        writes += self._mesh_writes(session.node, mesh)
         await self._kv.txn(
             (ModRevisionIs(session_key(session.node).encode(), session.revision),),
             tuple(put for put in writes if put not in session.reported),
         )
         session.reported = writes
+
+    def _mesh_writes(self, node: NodeID, report: MeshReport | None) -> list[Put]:
+        """Return the write of a node's own mesh report, validated and limited in size."""
+        if report is None or (settings := mesh_of(self._memory)) is None:
+            return []
+        usable = usable_report(report, settings.subnet)
+        record = NodeMeshReport(id=NodeMeshReport.id_for(node), report=usable)
+        return [Put(mesh_report_key(node).encode(), encode(record))]
 
     async def leave(self, node: NodeID) -> None:
         """Record that the node left the cluster, and close its session if it is here.

@@ -27,7 +27,7 @@ from shoal.model.ingress.certificates import (
     IngressCA,
 )
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
-from shoal.model.mesh import MeshMember, MeshSettings
+from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
@@ -85,4 +85,5 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     IngressCA,  # ingress-ca/root
     MeshSettings,  # mesh/settings
     MeshMember,  # mesh-member/<mesh address>
+    NodeMeshReport,  # mesh-report/<node>
 )

@@ -31,6 +31,7 @@ that is restarting. The logs have none either, and managers do not load them int
 from datetime import UTC, datetime, timedelta
 
 from shoal.model.defaults import ingress_ports
+from shoal.model.mesh import NodeMeshReport
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -100,6 +101,10 @@ def volumes_key(node: str) -> str:
 
 def volume_details_key(node: str) -> str:
     return ROOT + NodeVolumeDetails.id_for(node)
+
+
+def mesh_report_key(node: str) -> str:
+    return ROOT + NodeMeshReport.id_for(node)
 
 
 SESSIONS = f"{ROOT}session/"

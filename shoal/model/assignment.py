@@ -11,6 +11,7 @@ import msgspec
 from msgspec import field
 
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
+from shoal.model.mesh import MeshTopology
 from shoal.model.objects import TunnelKey
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ContainerSpec, LogDriver, ResourceRequirements
@@ -287,7 +288,8 @@ class Assignments(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """All assignments of one node. Endpoints and services are stored by their `key`.
 
     `trust` identifies the certificate and root CAs that the node should have; empty means that
-    nothing has to change.
+    nothing has to change. `mesh` is the routing mesh; `mesh_topology` is the WireGuard mesh, or
+    None in a cluster without one.
     """
 
     tasks: Mapping[TaskID, AssignedTask] = field(default_factory=dict)
@@ -302,12 +304,13 @@ class Assignments(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     endpoints: Mapping[str, NetworkEndpoint] = field(default_factory=dict)
     services: Mapping[str, NetworkService] = field(default_factory=dict)
     volumes: AssignedVolumes = AssignedVolumes()
+    mesh_topology: MeshTopology | None = None
 
 
 class Difference(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A diff between two sets of a node's assignments; a full set is a diff from nothing.
 
-    None in `mesh`, `ingress`, `managers`, `role`, `trust` and `volumes` means unchanged.
+    None in a field means that it is unchanged.
     """
 
     tasks: tuple[AssignedTask, ...] = ()
@@ -328,6 +331,7 @@ class Difference(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     services: tuple[NetworkService, ...] = ()
     removed_services: tuple[str, ...] = ()
     volumes: AssignedVolumes | None = None
+    mesh_topology: MeshTopology | None = None
 
 
 class Stamp(msgspec.Struct, frozen=True, kw_only=True, order=True):

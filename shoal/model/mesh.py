@@ -5,7 +5,6 @@ Managers store `MeshSettings` and one `MeshMember` for each host. Every host rec
 An endpoint is `IP:PORT`, `[IPv6]:PORT` or `NAME:PORT`. `docs/design/mesh.md` has the design.
 """
 
-from datetime import datetime
 from ipaddress import ip_address, ip_network
 
 from shoal.model.formats.json_names import FullJSON
@@ -16,6 +15,7 @@ MESH_MTU = 1360
 """The same on every host. Outer packets then have 1420 bytes, or 1440 over IPv6."""
 MESH_PREFIX_LENGTH = 22
 FIRST_RELAY_PORT = 52000
+MESH_SETTINGS = "settings"
 
 
 class MeshPeer(FullJSON, frozen=True, kw_only=True):
@@ -85,9 +85,9 @@ class MeshMember(KeyedObject, frozen=True, kw_only=True, gc=False):
     """A host of the mesh, keyed by its mesh address.
 
     Attributes:
-        seen: from its last `MeshReport`.
-        removed_at: when its node was removed. Managers keep its key a little longer, so that
-            they can still tell the host.
+        node_id: empty until the host has joined. If that node is gone, the host was removed;
+            managers keep its key a little longer, so that they can still tell it.
+        own_addresses: as of its admission; its node's `NodeMeshReport` replaces them.
     """
 
     table = "mesh-member"
@@ -100,8 +100,14 @@ class MeshMember(KeyedObject, frozen=True, kw_only=True, gc=False):
     allows_relay: bool = True
     given_endpoints: tuple[str, ...] = ()
     own_addresses: tuple[str, ...] = ()
-    seen: tuple[SeenEndpoint, ...] = ()
-    removed_at: datetime | None = None
+
+
+class NodeMeshReport(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """A node's last report, keyed by its id. Only its own session writes it."""
+
+    table = "mesh-report"
+
+    report: MeshReport
 
 
 def relay_port(subnet: str, address: str) -> int:

@@ -12,10 +12,12 @@ from hypothesis import strategies as st
 from proto import types_pb2
 from proto.convert import bare, from_message, message_field, to_message
 from shoal.model.assignment import Difference, Stamp
+from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport, TaskStatus
 
 ROOTS: list[tuple[type[msgspec.Struct], type[Message]]] = [
     (Difference, types_pb2.Difference),
+    (MeshReport, types_pb2.MeshReport),
     (Stamp, types_pb2.Stamp),
     (NodeReport, types_pb2.NodeReport),
     (TaskStatus, types_pb2.TaskStatus),

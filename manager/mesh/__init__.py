@@ -1,0 +1,1 @@
+"""The WireGuard mesh on managers: its members, their reports, and the topology for hosts."""
