@@ -57,6 +57,11 @@ class KernelNames(msgspec.Struct, frozen=True):
     def vxlan(self) -> str:
         return f"{self.prefix}-x"
 
+    @property
+    def mesh(self) -> str:
+        """Return the WireGuard device of `agent.mesh`; `owns` excludes it."""
+        return f"{self.prefix}-mesh"
+
     def tunnel(self, slot: int) -> str:
         """Return the name of a WireGuard device; there are two at most."""
         return f"{self.prefix}-w{slot}"

@@ -12,7 +12,7 @@ import msgspec
 from shoal.common.cluster.join_wire import DEFAULT_MANAGER_PORT, split_address
 from shoal.model.errors import InvalidArgument
 
-_CONTAINER_INTERFACES = ("docker", "br-", "veth", "virbr", "podman", "cni", "lxc")
+CONTAINER_INTERFACES = ("docker", "br-", "veth", "virbr", "podman", "cni", "lxc")
 
 
 class Interface(msgspec.Struct, frozen=True):
@@ -96,7 +96,7 @@ def parse_interfaces(listed: bytes, instance: str) -> list[Interface]:
     return [
         Interface(name, tuple(a for a in addresses if ":" not in a) or addresses)
         for name, addresses in _parse_addresses(listed).items()
-        if addresses and not name.startswith((instance, *_CONTAINER_INTERFACES))
+        if addresses and not name.startswith((instance, *CONTAINER_INTERFACES))
     ]
 
 
