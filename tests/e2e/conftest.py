@@ -4,12 +4,14 @@ import json
 import os
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 
 IMAGES = ("busybox-latest", "demo-sleep-1", "demo-web-1", "demo-web-2", "demo-fail-1")
 
@@ -72,24 +74,61 @@ def cluster(started_cluster: Cluster) -> Cluster:
     return started_cluster
 
 
+class SharedMesh:
+    """A cluster with a mesh that runs only while test files need it."""
+
+    def __init__(self) -> None:
+        self._cleanup = ExitStack()
+        self._running: MeshCluster | None = None
+
+    def start(self) -> MeshCluster:
+        if self._running is None:
+            self._running = self._cleanup.enter_context(running_mesh(1, 2, ("w1", "w2")))
+        return self._running
+
+    def stop(self) -> None:
+        self._running = None
+        self._cleanup.close()
+
+
+@pytest.fixture(scope="session")
+def shared_mesh() -> Iterator[SharedMesh]:
+    shared = SharedMesh()
+    yield shared
+    shared.stop()
+
+
+@pytest.fixture(scope="module")
+def mesh(shared_mesh: SharedMesh) -> MeshCluster:
+    """Return the shared mesh: manager m1 relays for w1 and w2, which are behind NAT."""
+    found = shared_mesh.start()
+    found.await_paths()
+    return found
+
+
 @pytest.fixture(scope="module", autouse=True)
-def _stop_unused_cluster(request: pytest.FixtureRequest, shared_cluster: SharedCluster) -> None:
+def _stop_unused_clusters(
+    request: pytest.FixtureRequest, shared_cluster: SharedCluster, shared_mesh: SharedMesh
+) -> None:
     if request.path not in _files_with("started_cluster", request.session.items):
         shared_cluster.stop()
+    if request.path not in _files_with("shared_mesh", request.session.items):
+        shared_mesh.stop()
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Order files: shared cluster first, then private hosts, then the shared host.
+    """Order files: shared cluster first, then the mesh, private hosts and the shared host.
 
     The last group is short, so parallel workers finish together.
     """
     places = [n for n, item in enumerate(items) if Path(__file__).parent in item.path.parents]
     ours = [items[place] for place in places]
     on_cluster, on_host = _files_with("started_cluster", ours), _files_with("shared_host", ours)
-    turns = dict.fromkeys(on_host, 2) | dict.fromkeys(on_cluster, 0)
+    turns = dict.fromkeys(on_host, 3) | dict.fromkeys(_files_with("shared_mesh", ours), 1)
+    turns |= dict.fromkeys(on_cluster, 0)
     sizes = Counter(item.path for item in ours)
-    ours.sort(key=lambda item: (turns.get(item.path, 1), -sizes[item.path]))
+    ours.sort(key=lambda item: (turns.get(item.path, 2), -sizes[item.path]))
     for place, item in zip(places, ours, strict=True):
         items[place] = item
 

@@ -43,7 +43,8 @@ def start_daemons(plan: SandboxPlan, host: HostPlan) -> int:
     command = [
         *(os.environ.get(PROGRAM_VARIABLE) or program("shoal"), "host"),
         *("--state", str(host.state), "--run", str(host.run)),
-        *("--address", host.address, "--hostname", host.name, "--instance", host.instance),
+        *(() if plan.mesh else ("--address", host.address)),  # a mesh assigns the address
+        *("--hostname", host.name, "--instance", host.instance),
     ]
     log = os.open(host.log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
     sys.stdout.flush()

@@ -13,7 +13,7 @@ from typing import Any, NoReturn
 
 from shoal.cli.sandbox import boot
 from shoal.cli.sandbox.lifecycle import Lifecycle
-from shoal.cli.sandbox.plan import HostPlan, SandboxPlan, check_name
+from shoal.cli.sandbox.plan import HostPlan, Layout, SandboxPlan, check_name
 from shoal.cli.sandbox.processes import DAEMONS
 from shoal.cli.sandbox.registry import DEFAULT_BASE, Registry
 from shoal.cli.tables import print_table
@@ -33,6 +33,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     up.add_argument(
         "--uplink", action="store_true", help="give the hosts this machine's network access"
+    )
+    up.add_argument(
+        "--mesh",
+        action="store_true",
+        help="connect the hosts with a WireGuard mesh, as `shoal cluster create` does",
+    )
+    up.add_argument(
+        "--behind-nat",
+        action="append",
+        default=[],
+        metavar="HOST",
+        help="put a host (m1, w2, ...) behind its own NAT router; repeatable; implies --mesh",
     )
     up.add_argument("--json", action="store_true", help="print the hosts as JSON")
     _verb(verbs, "down", "remove the sandbox and all its data")
@@ -133,13 +145,15 @@ def _say(sentence: str) -> None:
 
 
 def _up(lifecycle: Lifecycle, args: argparse.Namespace) -> int:
-    plan = lifecycle.up(
-        args.name,
+    names = {name.strip().lower() for given in args.behind_nat for name in given.split(",")}
+    layout = Layout(
         managers=args.managers,
         workers=args.workers,
-        bare=args.bare,
         uplink=args.uplink,
+        mesh=args.mesh or bool(names),
+        behind_nat=tuple(sorted(names)),
     )
+    plan = lifecycle.up(args.name, layout, bare=args.bare)
     if args.json:
         _print_json(lifecycle, plan.hosts)
     else:
@@ -167,7 +181,7 @@ def _row(
     lifecycle: Lifecycle, plan: SandboxPlan, host: HostPlan
 ) -> tuple[str, str, str, str, str, str]:
     state = lifecycle.state(plan, host)
-    return (plan.name, host.name, host.role, host.address, state, host.docker_host)
+    return (plan.name, host.name, host.role, host.shown_address, state, host.docker_host)
 
 
 def _exec(registry: Registry, args: argparse.Namespace) -> NoReturn:

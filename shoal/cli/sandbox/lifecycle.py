@@ -17,7 +17,9 @@ import msgspec
 from shoal.cli.sandbox import boot, cgroups, cluster, mounts, network, processes
 from shoal.cli.sandbox.plan import (
     HostPlan,
+    Layout,
     SandboxPlan,
+    check_behind_nat,
     check_name,
     check_path_length,
     check_size,
@@ -38,19 +40,18 @@ class Lifecycle:
         self._registry = registry
         self._say = say
 
-    def up(
-        self, name: str, *, managers: int, workers: int, bare: bool, uplink: bool
-    ) -> SandboxPlan:
+    def up(self, name: str, layout: Layout, *, bare: bool) -> SandboxPlan:
         """Create the sandbox unless it exists; roll back on failure."""
         check_name(name)
-        check_size(managers, workers)
+        check_size(layout.managers, layout.workers)
+        check_behind_nat(layout)
         check_path_length(self._registry.base, name)
         with sandbox_lock(name):
             plan = self._registry.find(name)
             if plan is not None:
-                self._check_same(plan, managers=managers, workers=workers, uplink=uplink)
+                self._check_same(plan, layout)
                 return plan
-            plan = self._reserve_subnet(name, managers=managers, workers=workers, uplink=uplink)
+            plan = self._reserve_subnet(name, layout)
             try:
                 self._start_hosts(plan, bare=bare)
             except BaseException:
@@ -176,18 +177,13 @@ class Lifecycle:
             words.append(f"{percent:g}% packet loss")
         return ", ".join(words)
 
-    def _check_same(
-        self, plan: SandboxPlan, *, managers: int, workers: int, uplink: bool
-    ) -> None:
-        present_size = (plan.managers, plan.workers, plan.uplink)
-        shape = f"{plan.managers} managers, {plan.workers} workers"
-        shape += ", with an uplink" if plan.uplink else ""
-        if present_size != (managers, workers, uplink):
+    def _check_same(self, plan: SandboxPlan, layout: Layout) -> None:
+        if plan.layout != layout:
             raise AlreadyExists(
-                f"sandbox {plan.name} is up with other settings ({shape}); `shoal sandbox"
+                f"sandbox {plan.name} is up with other settings ({plan.layout}); `shoal sandbox"
                 f" down --name {plan.name}` removes it"
             )
-        self._say(f"sandbox {plan.name} is already up ({shape})")
+        self._say(f"sandbox {plan.name} is already up ({plan.layout})")
         for host in plan.hosts:
             if processes.supervisor(host) is None:
                 self._say(
@@ -195,18 +191,14 @@ class Lifecycle:
                     f"`shoal sandbox start {host.name} --name {plan.name}` starts it"
                 )
 
-    def _reserve_subnet(
-        self, name: str, *, managers: int, workers: int, uplink: bool
-    ) -> SandboxPlan:
+    def _reserve_subnet(self, name: str, layout: Layout) -> SandboxPlan:
         """Choose a free subnet, and reserve it by creating the sandbox's bridge."""
         with machine_lock():
             plan = SandboxPlan(
                 name=name,
                 subnet=self._registry.free_subnet(),
-                managers=managers,
-                workers=workers,
-                uplink=uplink,
                 base=self._registry.base,
+                **msgspec.structs.asdict(layout),
             )
             if network.netns_exists(plan.link_netns):
                 raise AlreadyExists(
@@ -237,8 +229,14 @@ class Lifecycle:
             boot.start_daemons(plan, host)
         for host in plan.hosts:
             boot.wait_until_up(host, BOOT_SECONDS)
-            self._say(f"{host.name}: up at {host.address}")
-        if not bare:
+            self._say(f"{host.name}: up at {host.shown_address}")
+        if bare:
+            return
+        if plan.mesh:
+            from shoal.cli.sandbox import mesh_cluster  # the API client is slow to import
+
+            mesh_cluster.form(plan.hosts, self._say)
+        else:
             cluster.form(plan.hosts, self._say)
 
     def _kill_orphans(self, host: HostPlan) -> None:

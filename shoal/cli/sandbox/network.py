@@ -1,8 +1,9 @@
 """The network of a sandbox: a bridge, with a veth pair to each host and one to the machine.
 
 The bridge has a namespace of its own, because a Docker on the machine may drop bridged packets
-in the machine's namespace. Everything is done with `ip` and `nft`, so users can repeat each
-step by hand. Called by `lifecycle`.
+in the machine's namespace. For a host behind NAT, a router namespace takes the host's place on
+the bridge. Everything is done with `ip` and `nft`, so users can repeat each step by hand.
+Called by `lifecycle`.
 """
 
 import json
@@ -11,7 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
+from shoal.cli.sandbox.plan import HOME_NETWORK, HOME_ROUTER_ADDRESS, HostPlan, SandboxPlan
 from shoal.model.errors import Internal
 
 NETNS_DIRECTORY = Path("/run/netns")
@@ -92,11 +93,21 @@ def create_host_network(plan: SandboxPlan, host: HostPlan) -> None:
     Without --uplink there is no default route. So the kernel refuses packets to other networks
     at once, and DNS queries for external names fail within milliseconds.
     """
+    if host.is_behind_nat:
+        remove_host_network(plan, host)  # the router of an interrupted command
+        _connect_to_bridge(plan, host, host.router_netns)
+        _create_home(plan, host)
+    else:
+        _connect_to_bridge(plan, host, host.netns)
+
+
+def _connect_to_bridge(plan: SandboxPlan, host: HostPlan, netns: str) -> None:
+    """Create the namespace that has the host's public address and its port on the bridge."""
     link = plan.link_netns
-    _batch([f"netns add {host.netns}"])
+    _batch([f"netns add {netns}"])
     _batch(
         [
-            f"link add {host.name} type veth peer name eth0 netns {host.netns}",
+            f"link add {host.name} type veth peer name eth0 netns {netns}",
             f"link set {host.name} master shoal up",
         ],
         netns=link,
@@ -104,19 +115,67 @@ def create_host_network(plan: SandboxPlan, host: HostPlan) -> None:
     inside = [
         "link set lo up",
         f"link set eth0 address {host.mac}",
-        f"address add {host.address}/24 dev eth0",
+        f"address add {host.public_address}/24 dev eth0",
         "link set eth0 up",
     ]
     if plan.uplink:
         inside.append(f"route add default via {plan.machine_address}")
-    _batch(inside, netns=host.netns)
+    _batch(inside, netns=netns)
+
+
+def _create_home(plan: SandboxPlan, host: HostPlan) -> None:
+    """Create the host's namespace behind its router, which lets only responses in."""
+    router = host.router_netns
+    _batch([f"netns add {host.netns}"])
+    _batch(
+        [
+            f"link add lan type veth peer name eth0 netns {host.netns}",
+            f"address add {HOME_ROUTER_ADDRESS}/24 dev lan",
+            "link set lan up",
+        ],
+        netns=router,
+    )
+    _batch(
+        [
+            "link set lo up",
+            f"address add {host.address}/24 dev eth0",
+            "link set eth0 up",
+            f"route add default via {HOME_ROUTER_ADDRESS}",
+        ],
+        netns=host.netns,
+    )
+    _run("ip", "netns", "exec", router, "nft", "-f", "-", stdin=_router_table(plan))
+    _run("ip", "netns", "exec", router, "tee", str(_FORWARDING), stdin="1\n")
+
+
+def _router_table(plan: SandboxPlan) -> str:
+    """Return a router's rules. Without an uplink, it rejects other networks at once.
+
+    Source ports are random (symmetric NAT), so two homes never find a direct path by chance.
+    """
+    known = f"{{ {plan.network}, {HOME_NETWORK} }}"
+    no_uplink = f'iifname "lan" ip daddr != {known} reject with icmp type admin-prohibited'
+    return f"""table ip router {{
+      chain prerouting {{
+        type filter hook prerouting priority 0; policy accept;
+        iifname "eth0" ct state != {{ established, related }} ct status ! dnat drop
+        {"" if plan.uplink else no_uplink}
+      }}
+      chain postrouting {{
+        type nat hook postrouting priority 100; policy accept;
+        oifname "eth0" masquerade fully-random
+      }}
+    }}
+    """
 
 
 def remove_host_network(plan: SandboxPlan, host: HostPlan) -> None:
-    """Remove the host's network namespace and everything in it."""
+    """Remove the host's network namespace and everything in it, and its router."""
     if netns_exists(plan.link_netns):
         _remove_interface(host.name, netns=plan.link_netns)
     remove_netns(host.netns)
+    if host.is_behind_nat:
+        remove_netns(host.router_netns)
 
 
 def set_cable(plan: SandboxPlan, host: HostPlan, state: str) -> None:

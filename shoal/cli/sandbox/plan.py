@@ -18,6 +18,10 @@ Role = Literal["manager", "worker"]
 
 MAX_MANAGERS = 89
 MAX_WORKERS = 99
+HOME_NETWORK = "192.168.77.0/24"
+"""The LAN behind every router. As in real homes, they all use the same private addresses."""
+HOME_ROUTER_ADDRESS = "192.168.77.1"
+_HOME_ADDRESS = "192.168.77.2"
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,22}[a-z0-9])?")
 _MAX_SOCKET_PATH = 107
 
@@ -31,10 +35,22 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
     subnet: int
     number: int
     directory: Path
+    is_behind_nat: bool = False
 
     @property
     def address(self) -> str:
+        """The IP address of the host's `eth0`."""
+        return _HOME_ADDRESS if self.is_behind_nat else self.public_address
+
+    @property
+    def public_address(self) -> str:
+        """The IP address on the sandbox's bridge: the host's own, or its router's."""
         return f"10.77.{self.subnet}.{self.number}"
+
+    @property
+    def shown_address(self) -> str:
+        nat = f" (NAT {self.public_address})" if self.is_behind_nat else ""
+        return self.address + nat
 
     @property
     def mac(self) -> str:
@@ -44,6 +60,10 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def netns(self) -> str:
         return f"shoal-{self.sandbox}-{self.name}"
+
+    @property
+    def router_netns(self) -> str:
+        return f"{self.netns}-router"
 
     @property
     def instance(self) -> str:
@@ -80,6 +100,23 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
         return f"shoal/{self.instance}"
 
 
+class Layout(msgspec.Struct, frozen=True, kw_only=True):
+    """The settings of `shoal sandbox up` that last for the life of a sandbox."""
+
+    managers: int
+    workers: int
+    uplink: bool
+    mesh: bool = False
+    behind_nat: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        parts = [f"{self.managers} managers", f"{self.workers} workers"]
+        parts += ["with an uplink"] if self.uplink else []
+        parts += ["with a mesh"] if self.mesh else []
+        parts += [f"{' and '.join(self.behind_nat)} behind NAT"] if self.behind_nat else []
+        return ", ".join(parts)
+
+
 class SandboxPlan(msgspec.Struct, frozen=True, kw_only=True):
     """A sandbox, as stored in `sandbox.json`."""
 
@@ -90,6 +127,12 @@ class SandboxPlan(msgspec.Struct, frozen=True, kw_only=True):
     uplink: bool
     base: Path
     forwarding_was: str = ""  # the machine's ip_forward before --uplink enabled it
+    mesh: bool = False
+    behind_nat: tuple[str, ...] = ()
+
+    @property
+    def layout(self) -> Layout:
+        return Layout(**{name: getattr(self, name) for name in Layout.__struct_fields__})
 
     @property
     def directory(self) -> Path:
@@ -137,6 +180,7 @@ class SandboxPlan(msgspec.Struct, frozen=True, kw_only=True):
             subnet=self.subnet,
             number=first + index,
             directory=self.directory / f"{letter}{index}",
+            is_behind_nat=f"{letter}{index}" in self.behind_nat,
         )
 
 
@@ -170,4 +214,21 @@ def check_size(managers: int, workers: int) -> None:
     if not 0 <= workers <= MAX_WORKERS:
         raise InvalidArgument(
             f"--workers must be from 0 to {MAX_WORKERS}, not {workers}", field="workers"
+        )
+
+
+def check_behind_nat(layout: Layout) -> None:
+    """Require that the names are hosts of the sandbox, and that one host stays reachable."""
+    names = [f"m{index}" for index in range(1, layout.managers + 1)]
+    names += [f"w{index}" for index in range(1, layout.workers + 1)]
+    for name in layout.behind_nat:
+        if name not in names:
+            raise InvalidArgument(
+                f"--behind-nat: there is no host {name!r}; the hosts are {', '.join(names)}",
+                field="behind_nat",
+            )
+    if set(layout.behind_nat) == set(names):
+        raise InvalidArgument(
+            "--behind-nat names every host: leave at least one that the others can reach",
+            field="behind_nat",
         )

@@ -66,7 +66,8 @@ def main() -> None:
     parser.add_argument("verb", choices=["host"])
     for flag in ("--state", "--run"):
         parser.add_argument(flag, type=Path, required=True)
-    for flag in ("--address", "--hostname", "--instance"):
+    parser.add_argument("--address")
+    for flag in ("--hostname", "--instance"):
         parser.add_argument(flag, required=True)
     args = parser.parse_args()
     if (args.state.parent.parent / "refuse").exists():

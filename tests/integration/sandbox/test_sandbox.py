@@ -200,6 +200,35 @@ def test_link_loss_drops_the_given_share_of_packets(sandbox: Sandbox) -> None:
         assert "takes 0 to 100" in sandbox.call("link", "m1", "loss", *wrong).stderr
 
 
+def test_hosts_behind_nat_reach_out_and_cannot_be_reached(sandbox: Sandbox) -> None:
+    up = ("up", "--bare", "--managers=1", "--behind-nat=w2", "--behind-nat= W1")
+    sandbox.run(*up)
+    hosts = sandbox.hosts()
+    m1 = hosts["m1"]["address"]
+    router = f"{m1.rpartition('.')[0]}.101"
+    assert hosts["w1"].keys() == hosts["m1"].keys()
+    assert hosts["w1"]["address"] == hosts["w2"]["address"] == "192.168.77.2"
+    assert f"192.168.77.2 (NAT {router})" in sandbox.run("ls")
+    assert sandbox.reaches("w1", m1)
+    assert not sandbox.reaches("w2", router)
+    sandbox.run("exec", "m1", "--", "ip", "route", "add", "192.168.77.0/24", "via", router)
+    assert not sandbox.reaches("m1", "192.168.77.2")
+    connect = "import socket; socket.create_connection(('192.0.2.1', 53), 30)"
+    no_uplink = sandbox.call("exec", "w1", "--", sys.executable, "-c", connect)
+    assert "No route to host" in no_uplink.stderr
+
+    sandbox.run("link", "w1", "drop", "m1")
+    assert not sandbox.reaches("w1", m1)
+    sandbox.run("link", "w1", "up")
+    sandbox.run("kill", "w1")
+    assert not [trace for trace in traces(sandbox) if f"{sandbox.name}-w1" in trace]
+    sandbox.run("start", "w1")
+    assert sandbox.reaches("w1", m1)
+    assert "already up" in sandbox.call(*up, "--mesh").stderr
+    other = sandbox.call("up", "--bare", "--managers=1", "--mesh")
+    assert "with a mesh, w1 and w2 behind NAT" in other.stderr
+
+
 def test_failed_host_start_is_cleaned_up(sandbox: Sandbox) -> None:
     sandbox.base.mkdir()
     (sandbox.base / sandbox.name).mkdir()

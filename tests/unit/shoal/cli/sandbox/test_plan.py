@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.sandbox.plan import SandboxPlan, check_name, check_size
+from shoal.cli.sandbox.plan import Layout, SandboxPlan, check_behind_nat, check_name, check_size
 from shoal.model.errors import InvalidArgument, NotFound
 
 
@@ -73,3 +73,12 @@ def test_valid_names_are_accepted(name: str) -> None:
 def test_out_of_range_sizes_are_rejected(managers: int, workers: int) -> None:
     with pytest.raises(InvalidArgument):
         check_size(managers, workers)
+
+
+@pytest.mark.parametrize(
+    ("names", "error"),
+    [(("w2",), "no host 'w2'; the hosts are m1, w1"), (("m1", "w1"), "leave at least one")],
+)
+def test_unusable_behind_nat_is_rejected(names: tuple[str, ...], error: str) -> None:
+    with pytest.raises(InvalidArgument, match=error):
+        check_behind_nat(Layout(managers=1, workers=1, uplink=False, behind_nat=names))

@@ -38,3 +38,12 @@ def test_corrupt_record_error_names_its_path(tmp_path: Path) -> None:
     (tmp_path / "a" / "sandbox.json").write_text("{")
     with pytest.raises(Internal, match=r"sandbox\.json cannot be read"):
         Registry(tmp_path).find("a")
+
+
+def test_sandbox_of_version_0_2_has_no_mesh(tmp_path: Path) -> None:
+    (tmp_path / "a").mkdir()
+    (tmp_path / "a" / "sandbox.json").write_text(
+        '{"name":"a","subnet":3,"managers":1,"workers":0,"uplink":false,"base":"/b",'
+        '"forwarding_was":""}'
+    )
+    assert Registry(tmp_path).get("a") == plan(tmp_path, "a")
