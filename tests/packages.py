@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 from zipfile import ZipFile
 
-from scripts.distribution.debian_package import build_package
+from shoal.cli.distribution.debian_package import build_package
 from shoal import __version__
 from tests.e2e.cluster import ROOT, build_images
 

@@ -22,6 +22,7 @@ from agent.api.networks.connect import NetworkConnectHandlers
 from agent.api.networks.handlers import NetworkHandlers
 from agent.api.networks.local_networks import LocalNetworks
 from agent.api.not_implemented import NotImplementedHandlers
+from agent.api.packages import PackageHandlers
 from agent.api.plugin_handlers import PluginHandlers
 from agent.api.release import ReleaseHandlers
 from agent.api.remote_containers import ContainerRouter
@@ -57,6 +58,7 @@ def build(
     router.bind_all(
         SystemHandlers(engine, images, caches, gateway, host, clock),
         ReleaseHandlers(host.root, gateway.manager_version),
+        PackageHandlers(),
         EventHandlers(engine.events, gateway, clock),
         ContainerHandlers(engine, images.trust, images.names),
         StreamHandlers(engine, clock),

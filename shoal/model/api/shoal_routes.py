@@ -8,6 +8,8 @@ from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route
 # Versions and upgrades
 API_VERSIONS = Route("GET", "/shoal/versions", VIEWER)
 HOST_RELEASE = Route("GET", "/shoal/release", VIEWER)
+HOST_PACKAGE_LIST = Route("GET", "/shoal/v1/packages", ADMIN)
+HOST_PACKAGE_DOWNLOAD = Route("GET", "/shoal/v1/packages/{kind}", ADMIN, stream=True)
 UPGRADE_STATUS = Route("GET", "/shoal/v1/upgrade", VIEWER)
 UPGRADE_FINISH = Route("POST", "/shoal/v1/upgrade/finish", ADMIN)
 

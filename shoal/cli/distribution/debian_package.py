@@ -11,9 +11,11 @@ from email.utils import parseaddr
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from scripts.distribution.debian_programs import ETCD, PACKAGES, unpack_programs
-from scripts.distribution.manual_page import manual_page
-from scripts.distribution.wheel import GLIBC, PYTHON_MINORS, ROOT, install_wheel
+from shoal.cli.distribution.debian_programs import ETCD, PACKAGES, unpack_programs
+from shoal.cli.distribution.manual_page import manual_page
+from shoal.cli.distribution.libraries import GLIBC, PYTHON_MINORS, install_wheel, wheel_metadata
+from shoal.common.host.own_files import ROOT, is_checkout, source_digest
+from shoal.model.api.packages import package_name
 from shoal.cli.install.completion import completion_script
 from shoal.cli.install.layout import PACKAGE_COMMAND, PACKAGE_HOME
 from shoal.cli.install.packages import HOST_PACKAGES
@@ -23,13 +25,12 @@ from shoal.model.releases import STATE_FORMAT
 
 _ENVIRONMENT = PACKAGE_HOME / "environment"
 _DOCS = Path("/usr/share/doc/shoal")
-_RECOMMENDS = ("wireguard-go",)  # only for kernels without WireGuard
 _DEPENDS = (
     f"python3 (>= 3.{PYTHON_MINORS[0]})",
     f"python3 (<< 3.{PYTHON_MINORS[-1] + 1})",
     f"libc6 (>= {GLIBC})",
     "libstdc++6",
-    *(name for name in HOST_PACKAGES if name not in _RECOMMENDS),
+    *HOST_PACKAGES,
 )
 _COMPLETIONS = {
     "bash": "/usr/share/bash-completion/completions/shoal",
@@ -52,13 +53,13 @@ _TEMPLATES = {
 def build_package(wheel: Path, architecture: str, compression: str) -> Path:
     """Build the Debian package from a wheel, in the wheel's directory."""
     version = wheel.name.split("-")[1]
-    package = wheel.with_name(f"shoal_{version}_{architecture}.deb")
+    package = wheel.with_name(package_name(version, architecture))
     with TemporaryDirectory() as scratch:
         tree = Path(scratch)
         _add_environment(tree, wheel, architecture)
         digest = hashlib.sha256(_checksums(tree).encode()).hexdigest()[:8]
         _add_programs(tree, architecture)
-        _add_manuals(tree, version)
+        _add_manuals(tree, wheel, version)
         shutil.copy(TEMPLATE, _place(tree, PACKAGE_UNIT))
         values = {
             # Debian sorts 1.0~rc1 before 1.0.
@@ -67,7 +68,7 @@ def build_package(wheel: Path, architecture: str, compression: str) -> Path:
             "ARCHITECTURE": architecture,
             "MAINTAINER": _maintainer(),
             "DEPENDS": ", ".join(_DEPENDS),
-            "RECOMMENDS": ", ".join(_RECOMMENDS),
+            "SOURCE": source_digest(_place(tree, _ENVIRONMENT / "site-packages")),
             "SIZE": sum(file.stat().st_size // 1024 + 1 for file in _files(tree)),
             "FORMAT": STATE_FORMAT,
             "ETCD": ETCD,
@@ -76,8 +77,9 @@ def build_package(wheel: Path, architecture: str, compression: str) -> Path:
         _add_templates(tree, values)
         _place(tree, "/DEBIAN/md5sums").write_text(_checksums(tree))
         subprocess.check_call(["chmod", "-R", "u=rwX,go=rX,a-s", tree])
-        build = ("dpkg-deb", "--root-owner-group", f"-Z{compression}", "--build")
-        subprocess.check_output([*build, tree, package])
+        # The control file is then in a gzip archive, which Python can read without dpkg.
+        flags = ("--root-owner-group", "--no-uniform-compression", f"-Z{compression}")
+        subprocess.check_output(["dpkg-deb", *flags, "--build", tree, package])
     return package
 
 
@@ -89,7 +91,7 @@ def _maintainer() -> str:
 
 
 def _git(*words: str) -> str:
-    if shutil.which("git") is None:
+    if not is_checkout() or shutil.which("git") is None:
         return ""
     done = subprocess.run(
         ["git", *words], cwd=ROOT, capture_output=True, text=True, check=False
@@ -122,18 +124,20 @@ def _add_programs(tree: Path, architecture: str) -> None:
             notice.rename(_place(tree, _DOCS / f"{name}.copyright"))
 
 
-def _add_manuals(tree: Path, version: str) -> None:
+def _add_manuals(tree: Path, wheel: Path, version: str) -> None:
     page = gzip.compress(manual_page(version).encode(), mtime=0)
     _place(tree, "/usr/share/man/man1/shoal.1.gz").write_bytes(page)
     for shell, path in _COMPLETIONS.items():
         _place(tree, path).write_text(completion_script(shell))
-    shutil.copy(ROOT / "README.md", _place(tree, _DOCS / "README.md"))
-    shutil.copytree(ROOT / "docs", _place(tree, _DOCS / "docs"))
+    readme = str(wheel_metadata(wheel).get_payload())
+    _place(tree, _DOCS / "README.md").write_text(readme, "utf-8")
+    if is_checkout():
+        shutil.copytree(ROOT / "docs", _place(tree, _DOCS / "docs"))
 
 
 def _add_templates(tree: Path, values: Mapping[str, object]) -> None:
     for name, path in _TEMPLATES.items():
-        text = (ROOT / "deploy" / "debian" / name).read_text()
+        text = (Path(__file__).with_name("debian") / name).read_text()
         file = _place(tree, path)
         file.write_text(re.sub(r"@([A-Z]+)@", lambda found: str(values[found[1]]), text))
         file.chmod(0o755 if text.startswith("#!") else 0o644)

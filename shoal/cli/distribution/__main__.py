@@ -1,4 +1,4 @@
-"""The command line of `scripts/dist`."""
+"""The command line of `scripts/dist`. `shoal cluster create` runs it on a host, with a wheel."""
 
 import argparse
 import os
@@ -7,9 +7,11 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
-from scripts.distribution.debian_package import build_package
-from scripts.distribution.wheel import ARCHITECTURES, ROOT, build_wheel
+from shoal.cli.distribution.debian_package import build_package
+from shoal.common.host.own_files import ROOT
+from shoal.model.api.packages import ARCHITECTURES
 
 
 def main() -> None:
@@ -24,17 +26,35 @@ def main() -> None:
     )
     parser.add_argument("--output", type=Path, default=ROOT / "dist", metavar="DIR")
     parser.add_argument("--compression", choices=("xz", "zstd", "none"), default="zstd")
+    parser.add_argument(
+        "--wheel",
+        type=Path,
+        metavar="FILE",
+        help="use this wheel instead of building one; the packages are written next to it",
+    )
     arguments = parser.parse_args()
     if not (shutil.which("dpkg-deb") and shutil.which("apt-get")):
         sys.exit("dist: this needs dpkg-deb and apt-get, as on Debian and Ubuntu")
     os.umask(0o022)
     try:
-        wheel = build_wheel(arguments.output.resolve())
+        wheel = arguments.wheel or _build_wheel(arguments.output.resolve())
         print(wheel, flush=True)
         for architecture in arguments.arch or ARCHITECTURES:
             print(build_package(wheel, architecture, arguments.compression), flush=True)
     except subprocess.CalledProcessError as error:
         sys.exit(f"dist: command failed: {shlex.join(map(str, error.cmd))}")
+
+
+def _build_wheel(output: Path) -> Path:
+    """Build the wheel of this checkout into a directory."""
+    # it may contain modules that were deleted
+    shutil.rmtree(ROOT / "build" / "lib", ignore_errors=True)
+    output.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory() as scratch:
+        pip = (sys.executable, "-m", "pip", "wheel", "-q", "--disable-pip-version-check")
+        subprocess.check_call([*pip, "--no-deps", "--no-build-isolation", "-w", scratch, ROOT])
+        (wheel,) = Path(scratch).glob("*.whl")
+        return Path(shutil.copy(wheel, output))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Shoal's wheel, and one directory with it and its libraries for all supported Pythons.
+"""One directory with Shoal's wheel and its libraries, for all supported Pythons.
 
 uv installs them, because pip evaluates environment markers for the Python that runs it, not for
 the target Python.
@@ -8,26 +8,23 @@ import os
 import shutil
 import subprocess
 import sys
+from email import message_from_string
+from email.message import Message
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from zipfile import ZipFile
 
-ROOT = Path(__file__).resolve().parents[2]
-ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
+from shoal.model.api.packages import ARCHITECTURES
+
 PYTHON_MINORS = (11, 12, 13, 14)
 GLIBC = "2.34"
 
 
-def build_wheel(output: Path) -> Path:
-    """Build the wheel of this checkout into a directory."""
-    # it may contain modules that were deleted
-    shutil.rmtree(ROOT / "build" / "lib", ignore_errors=True)
-    output.mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory() as scratch:
-        pip = (sys.executable, "-m", "pip", "wheel", "-q", "--disable-pip-version-check")
-        subprocess.check_call([*pip, "--no-deps", "--no-build-isolation", "-w", scratch, ROOT])
-        (wheel,) = Path(scratch).glob("*.whl")
-        return Path(shutil.copy(wheel, output))
+def wheel_metadata(wheel: Path) -> Message:
+    """Return the wheel's METADATA; its body is the README."""
+    with ZipFile(wheel) as archive:
+        (name,) = (name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
+        return message_from_string(archive.read(name).decode())
 
 
 def install_wheel(wheel: Path, architecture: str, target: Path) -> str:
@@ -36,12 +33,14 @@ def install_wheel(wheel: Path, architecture: str, target: Path) -> str:
     Compiled modules have their Python's version in their names, so all fit into one directory.
     """
     platform = f"{ARCHITECTURES[architecture]}-manylinux_{GLIBC.replace('.', '_')}"
-    project = str(ROOT / "pyproject.toml")
-    pins = _uv(platform, PYTHON_MINORS[0], "compile", "--no-header", "--no-annotate", project)
+    required = wheel_metadata(wheel).get_all("Requires-Dist", [])
+    libraries = [library for library in required if "extra ==" not in library]
+    resolve = ("compile", "--no-header", "--no-annotate", "-")
+    pins = _uv(platform, PYTHON_MINORS[0], *resolve, stdin="\n".join(libraries))
     # For equal file names the oldest Python's file wins: it works with the newer ones.
     for minor in reversed(PYTHON_MINORS):
         with TemporaryDirectory(dir=target.parent) as scratch:
-            words = ("install", "--link-mode=copy", "--target", scratch, "-r", project)
+            words = ("install", "--link-mode=copy", "--target", scratch, *libraries)
             _uv(platform, minor, *words, "-c", "-", stdin=pins)
             shutil.copytree(scratch, target, copy_function=os.replace, dirs_exist_ok=True)
     # their shebangs point to the builder's Python

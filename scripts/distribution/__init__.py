@@ -1,1 +1,0 @@
-"""Builds what is released: the wheel, and the Debian packages; run by `scripts/dist`."""

@@ -1,0 +1,1 @@
+"""Builds the Debian packages: for `scripts/dist`, and on a host from a wheel."""

@@ -1,0 +1,29 @@
+"""The packages that a host offers, so that new nodes install the cluster's version."""
+
+from shoal.model.formats.json_names import FullJSON
+
+ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
+"""Debian's names of the supported architectures, with the kernel's."""
+WHEEL = "wheel"
+"""Requests the wheel instead of an architecture's Debian package."""
+
+
+class HostPackages(FullJSON, frozen=True, kw_only=True):
+    """The Shoal that a host runs.
+
+    Attributes:
+        source: a digest of its code, which tells builds of one version apart.
+        architectures: those for which the host has a Debian package of this code.
+    """
+
+    version: str
+    source: str
+    architectures: tuple[str, ...] = ()
+
+
+def package_name(version: str, architecture: str) -> str:
+    return f"shoal_{version}_{architecture}.deb"
+
+
+def wheel_name(version: str) -> str:
+    return f"shoal-{version}-py3-none-any.whl"
