@@ -10,8 +10,8 @@ import subprocess
 from pathlib import Path
 from zipfile import ZipFile
 
-from shoal.cli.distribution.debian_package import build_package
 from shoal import __version__
+from shoal.cli.distribution.debian_package import build_package
 from tests.e2e.cluster import ROOT, build_images
 
 GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT))

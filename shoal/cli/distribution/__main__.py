@@ -1,4 +1,4 @@
-"""The command line of `scripts/dist`. `shoal cluster create` runs it on a host, with a wheel."""
+"""The command line of `scripts/dist`. `shoal cluster create` runs it on a host."""
 
 import argparse
 import os

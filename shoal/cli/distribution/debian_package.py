@@ -12,15 +12,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from shoal.cli.distribution.debian_programs import ETCD, PACKAGES, unpack_programs
-from shoal.cli.distribution.manual_page import manual_page
 from shoal.cli.distribution.libraries import GLIBC, PYTHON_MINORS, install_wheel, wheel_metadata
-from shoal.common.host.own_files import ROOT, is_checkout, source_digest
-from shoal.model.api.packages import package_name
+from shoal.cli.distribution.manual_page import manual_page
 from shoal.cli.install.completion import completion_script
 from shoal.cli.install.layout import PACKAGE_COMMAND, PACKAGE_HOME
 from shoal.cli.install.packages import HOST_PACKAGES
 from shoal.cli.install.unit_files import PACKAGE_UNIT, TEMPLATE
+from shoal.common.host.own_files import ROOT, is_checkout, source_digest
 from shoal.common.host.release_files import REFUSED_STATUS
+from shoal.model.api.packages import package_name
 from shoal.model.releases import STATE_FORMAT
 
 _ENVIRONMENT = PACKAGE_HOME / "environment"

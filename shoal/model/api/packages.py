@@ -1,5 +1,7 @@
 """The packages that a host offers, so that new nodes install the cluster's version."""
 
+import re
+
 from shoal.model.formats.json_names import FullJSON
 
 ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
@@ -19,6 +21,12 @@ class HostPackages(FullJSON, frozen=True, kw_only=True):
     version: str
     source: str
     architectures: tuple[str, ...] = ()
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether version and digest are well-formed; they become parts of file names."""
+        pattern = r"\d+\.\d[\w.+]* [0-9a-f]{16}"
+        return bool(re.fullmatch(pattern, f"{self.version} {self.source}", re.ASCII))
 
 
 def package_name(version: str, architecture: str) -> str:

@@ -1,0 +1,241 @@
+"""Installs Shoal's Debian package on hosts over ssh; docs/design/packaging.md has the design.
+
+Each step first looks at what the host already has, so a failed command can be repeated.
+"""
+
+import argparse
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from msgspec import Struct
+
+from shoal.cli.client.api import Client
+from shoal.cli.cluster.host_facts import HostFacts
+from shoal.cli.cluster.package_source import PackageSource, choose_source
+from shoal.cli.cluster.progress import HostProgress
+from shoal.cli.cluster.remote_apt import RemoteApt
+from shoal.cli.cluster.remote_host import RemoteHost
+from shoal.common.host.own_files import PACKAGE_CACHE
+from shoal.model.api.packages import ARCHITECTURES, package_name, wheel_name
+from shoal.model.errors import FailedPrecondition
+
+_CHUNK = 1 << 18
+_SURVEY = r"""
+dpkg-query -W -f '${db:Status-Status} ${Shoal-Source}' shoal 2>/dev/null; echo
+ls "$1" 2>/dev/null; exit 0
+"""
+_BUILD_TOOLS = ("python3-venv", "debian-archive-keyring", "ca-certificates")
+# $1: the cache's directory, $2: the wheel's name, then the flags. The wheel is standard input.
+# The work is done there because /tmp may be small, or mounted with noexec.
+_BUILD = """
+set -e; umask 022; target=$1; work=$1/build; wheel=$work/$2; shift 2
+rm -rf "$work"; mkdir -p "$work/tmp"; trap 'rm -rf "$work"' EXIT; trap 'exit 1' HUP PIPE TERM
+cat >"$wheel"
+export TMPDIR="$work/tmp" UV_CACHE_DIR="$work/cache"
+/usr/bin/python3 -m venv "$work/venv"; python=$work/venv/bin/python
+"$python" -m pip install -q --no-input --no-cache-dir --no-compile --only-binary=:all: \
+    --disable-pip-version-check "$wheel[package]"
+if index=$("$python" -m pip config get global.index-url 2>/dev/null); then
+    export UV_DEFAULT_INDEX="${UV_DEFAULT_INDEX:-$index}"
+fi
+"$python" -I -m shoal.cli.distribution --wheel "$wheel" "$@"
+sync "$work"/*.deb; mv "$work"/*.deb "$target"
+"""
+_PRUNE = 'find "$1" -mindepth 1 -maxdepth 1 ! -name "$2" -exec rm -rf {} +'
+_START = "systemctl -q is-active shoal.service || shoal install --yes"
+
+
+class Target(Struct, kw_only=True):
+    """A host, and what it has of the build that is being installed.
+
+    Attributes:
+        status: dpkg's status of that build, such as `installed`; empty if it has another.
+        is_packaged: dpkg has any build.
+        cached: the architectures whose packages are in its cache.
+    """
+
+    host: RemoteHost
+    facts: HostFacts
+    status: str
+    is_packaged: bool
+    cached: set[str]
+
+    @property
+    def name(self) -> str:
+        return self.host.name
+
+
+def add_package_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--package",
+        dest="packages",
+        action="append",
+        default=[],
+        type=Path,
+        metavar="FILE",
+        help="install this .deb instead of building one; repeat it for each architecture",
+    )
+
+
+async def install_hosts(
+    hosts: Sequence[RemoteHost],
+    facts: Sequence[HostFacts],
+    arguments: argparse.Namespace,
+    progress: HostProgress,
+    cluster: Client | None,
+) -> None:
+    """Make all hosts run one Shoal: that of `--package`, else the cluster's, else this one.
+
+    In a new cluster, the first host keeps the packages of all the hosts' architectures.
+    """
+    source = await choose_source(arguments.packages, cluster)
+    facts_of = dict(zip(hosts, facts, strict=True))
+    with TemporaryDirectory(prefix="shoal-packages-") as scratch:
+        installer = Installer(source, progress, Path(scratch))
+        targets = await progress.on_each(
+            hosts, lambda host: installer.survey(host, facts_of[host])
+        )
+        outdated = [target for target in targets if not installer.is_installed(target)]
+        await installer.deliver(outdated, keepers=[] if cluster else targets[:1])
+        await progress.on_each(targets, installer.install)
+
+
+class Installer:
+    """Brings one build to hosts. `scratch` is a local directory for downloaded packages."""
+
+    def __init__(self, source: PackageSource, progress: HostProgress, scratch: Path) -> None:
+        self._source = source
+        self._progress = progress
+        self._scratch = scratch
+        self._cache = PACKAGE_CACHE / source.digest
+
+    async def survey(self, host: RemoteHost, facts: HostFacts) -> Target:
+        """Find out what the host has. Nothing is changed."""
+        said = await host.run(("sh", "-c", _SURVEY, "sh", str(self._cache)), as_root=True)
+        package, *files = said.splitlines()
+        status, _, digest = package.partition(" ")
+        is_packaged = status not in ("", "not-installed", "config-files")
+        return Target(
+            host=host,
+            facts=facts,
+            status=status if is_packaged and digest == self._source.digest else "",
+            is_packaged=is_packaged,
+            cached={name for name in ARCHITECTURES if self._path(name).name in files},
+        )
+
+    def is_installed(self, target: Target) -> bool:
+        """Whether the host has this build, or this version from pip or a checkout."""
+        if target.is_packaged:
+            return target.status == "installed"
+        return target.facts.shoal_version == self._source.version
+
+    async def deliver(self, targets: Sequence[Target], keepers: Sequence[Target]) -> None:
+        """Put each target's package into its cache. Keepers get all of these packages."""
+        wanted = {target.name: {target.facts.architecture} for target in targets}
+        architectures = {target.facts.architecture for target in targets}
+        if not architectures:
+            return
+        wanted |= {keeper.name: architectures for keeper in keepers}
+        everyone = list({target.name: target for target in (*keepers, *targets)}.values())
+
+        def missing(target: Target) -> list[str]:
+            return sorted(wanted[target.name] - target.cached)
+
+        async def upload(target: Target) -> None:
+            for architecture in missing(target):
+                await self._upload(target, architecture)
+
+        needed = sorted({name for target in everyone for name in missing(target)})
+        if needed:
+            self._source.use_built_packages(self._progress.display.note)
+            await self._build_unavailable(needed, everyone, targets[0])
+        for architecture in sorted({name for target in everyone for name in missing(target)}):
+            await self._fetch(architecture, everyone)
+        await self._progress.on_each(everyone, upload)
+
+    async def install(self, target: Target) -> None:
+        """Install the delivered package unless the host has it, and start Shoal."""
+        host, what = target.host, f"Shoal {self._source.version}"
+        if not self.is_installed(target):
+            apt = RemoteApt(host, self._progress, what)
+            if target.status in ("unpacked", "half-configured"):
+                await apt.configure("shoal")
+            else:
+                path = self._path(target.facts.architecture)
+                await apt.install("--reinstall", "--allow-downgrades", str(path))
+            prune = ("sh", "-c", _PRUNE, "sh", str(PACKAGE_CACHE), self._cache.name)
+            await host.run(prune, as_root=True)
+        elif target.facts.is_running:
+            return
+        if not target.facts.has_systemd:
+            raise FailedPrecondition(
+                f"{what} is installed, but systemd is not running to start it"
+            )
+        await host.run(("sh", "-c", _START), as_root=True)
+        self._progress.step(host.name, "Installed", what)
+
+    def _path(self, architecture: str) -> Path:
+        return self._cache / package_name(self._source.version, architecture)
+
+    async def _build_unavailable(
+        self, needed: Sequence[str], everyone: Sequence[Target], builder: Target
+    ) -> None:
+        source = self._source
+        available = {*source.files, *source.in_cluster}.union(*(t.cached for t in everyone))
+        if not (architectures := [name for name in needed if name not in available]):
+            return
+        names = " and ".join(architectures)
+        if not source.has_wheel:
+            raise FailedPrecondition(
+                f"there is no package of this Shoal {source.version} for {names}: add it with"
+                " another --package"
+            )
+        with self._progress.about(builder.name):
+            apt = RemoteApt(builder.host, self._progress, "the tools that build the package")
+            await apt.install("--no-upgrade", *_BUILD_TOOLS)
+            self._progress.step(builder.name, "Building", f"Shoal {source.version} for {names}")
+            flags = [f"--arch={name}" for name in architectures]
+            build = ("sh", "-c", _BUILD, "sh", str(self._cache), wheel_name(source.version))
+            wheel = await source.wheel()
+            try:
+                await builder.host.run((*build, *flags), stdin=wheel, as_root=True)
+            except FailedPrecondition as error:
+                raise FailedPrecondition(
+                    f"{error}\n  Building the package needs PyPI and deb.debian.org. Or run"
+                    " `make dist` on a Debian or Ubuntu machine, and give --package."
+                ) from error
+        builder.cached.update(architectures)
+
+    async def _fetch(self, architecture: str, everyone: Sequence[Target]) -> None:
+        """Get a package onto this machine, from a host's cache or from the cluster."""
+        if architecture in self._source.files:
+            return
+        file = self._scratch / f"{architecture}.deb"
+        holder = next((target for target in everyone if architecture in target.cached), None)
+        if holder is None:
+            self._progress.step(everyone[0].name, "Fetching", "the cluster's package")
+            await self._source.download(architecture, file)
+            return
+        self._progress.step(holder.name, "Fetching", f"the package for {architecture}")
+        with self._progress.about(holder.name):
+            await holder.host.download(str(self._path(architecture)), file, as_root=True)
+        self._source.files[architecture] = file
+
+    async def _upload(self, target: Target, architecture: str) -> None:
+        file, path = self._source.files[architecture], self._path(architecture)
+        size = file.stat().st_size
+
+        async def chunks() -> AsyncIterator[bytes]:
+            with file.open("rb") as source:
+                while chunk := await asyncio.to_thread(source.read, _CHUNK):
+                    quarter = (source.tell() - len(chunk)) * 4 // size
+                    detail = f"{path.name}: {25 * quarter} % of {size / 1e6:.0f} MB"
+                    self._progress.step(target.name, "Uploading", detail)
+                    yield chunk
+
+        make = ("sh", "-c", 'umask 022; mkdir -p "$1"', "sh", str(self._cache))
+        await target.host.run(make, as_root=True)
+        await target.host.upload(chunks(), str(path), as_root=True)
+        target.cached.add(architecture)
