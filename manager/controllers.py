@@ -27,19 +27,21 @@ from manager.membership.own_certificates import OwnCertificates
 from manager.membership.restart_grace import RestartGrace
 from manager.membership.upgrade.snapshot_interval import SnapshotInterval
 from manager.membership.upgrade.store_format import follow_format
+from manager.mesh.expiry import MemberExpiry
 from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.notifier import LeaderAlerts, LeaderlessAlerts, StartupAlerts
 from manager.monitoring.startup_problems import startup_problems
 from manager.plugins.distribution import PluginDistribution
 from manager.store import maintenance, raft_log
 from manager.store.encryption import Sealer
-from manager.view import View
+from manager.view import View, has_mesh
 from manager.wiring import Host, ManagerParts
 from shoal.common.aio.backoff import Backoff
 from shoal.model.alerts import AlertChannel
 from shoal.model.backup import BackupSchedule
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.settings import IngressSettings
+from shoal.model.mesh import MeshMember
 from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.releases import ClusterFormat
 
@@ -138,6 +140,13 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         Scope.LEADER,
         lambda m, c: ReturningManagers(m.memory, c.commit, m.env.agents, m.clock).reconcile,
         woken_by=(Node,),
+    ),
+    Controller(
+        "mesh member expiry",
+        Scope.LEADER,
+        lambda m, c: MemberExpiry(m.memory, c.commit).reconcile,
+        woken_by=(MeshMember, Node),
+        needed_if=has_mesh,
     ),
     Controller(
         "CA rotation",

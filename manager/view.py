@@ -193,7 +193,7 @@ def managers_in(view: View) -> dict[NodeID, str]:
 
 
 def has_mesh(view: View) -> bool:
-    return bool(view.all_keyed(MeshSettings))
+    return mesh_of(view) is not None
 
 
 def public_addresses_of(view: View, node: Node) -> tuple[str, ...]:

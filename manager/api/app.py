@@ -19,6 +19,7 @@ from manager.api.ingress import IngressHandlers
 from manager.api.live.hosts import HostHandlers
 from manager.api.live.state import StateHandlers
 from manager.api.logs import LogHandlers
+from manager.api.mesh import MeshHandlers
 from manager.api.networks import NetworkHandlers
 from manager.api.nodes import NodeHandlers
 from manager.api.observability.routes import ObservabilityHandlers
@@ -44,6 +45,7 @@ def cluster_api(backend: Backend) -> Router:
         TaskHandlers(backend),
         AccessHandlers(backend),
         NodeHandlers(backend),
+        MeshHandlers(backend),
         SwarmHandlers(backend),
         UpgradeHandlers(backend),
         PayloadHandlers(backend),

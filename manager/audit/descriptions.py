@@ -1,7 +1,7 @@
 """Describes a group of changes for the audit log. Pure.
 
 Changed fields are listed without values, except these, which cannot be secret: images, replica
-counts, roles, availability and a silence's expiry.
+counts, roles, availability, a silence's expiry, and a mesh member's address and public key.
 """
 
 from collections.abc import Iterator
@@ -22,6 +22,7 @@ from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.certificates import Certificate
+from shoal.model.mesh import MeshMember
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -95,6 +96,8 @@ def _subject(
             return "service", stored.spec.name
         case Certificate():
             return stored.table, ", ".join(stored.names)
+        case MeshMember():
+            return stored.table, stored.name
         case KeyedObject():
             return stored.table, stored.id.partition("/")[2]
         case _:
@@ -132,6 +135,8 @@ def _differences(before: StoredObject, after: StoredObject) -> str:
 def _public_values(stored: StoredObject) -> dict[str, str]:
     if isinstance(stored, Node):
         return {"role": stored.spec.role, "availability": stored.spec.availability}
+    if isinstance(stored, MeshMember):
+        return {"address": stored.address, "public key": stored.public_key}
     if isinstance(stored, User):
         return {"role": stored.role}
     if isinstance(stored, AlertSilence):

@@ -14,7 +14,7 @@ from manager.control.lookup import find_network, visible_networks
 from manager.control.store_writer import StoreWriter
 from manager.control.wait_until import wait_until
 from manager.orchestration.allocator import vni
-from manager.orchestration.allocator.pools import held_by_networks, held_by_nodes
+from manager.orchestration.allocator.pools import held_by_mesh, held_by_networks, held_by_nodes
 from manager.store.memory import Memory
 from manager.view import View, ingress_of
 from shoal.common.clock import Clock
@@ -137,8 +137,9 @@ def ingress_network(network_id: NetworkID, cluster: Cluster, now: datetime) -> N
 
 
 def check_subnets(view: View, spec: NetworkSpec) -> None:
-    """Refuse subnets that overlap with those of other networks or of the nodes."""
+    """Refuse subnets that overlap with those of other networks, the nodes or the mesh."""
     taken = dict(held_by_networks(visible_networks(view)))
+    taken.update(held_by_mesh(view))
     if not spec.ingress:  # a new ingress network gives new subnets to the nodes
         taken.update(held_by_nodes(view.nodes()))
     for position, config in enumerate(spec.ipam.config):

@@ -7,6 +7,7 @@ from manager.ca.tokens import RandomBytes
 from manager.control.certificates import Certificates
 from manager.control.cluster import ClusterSettings
 from manager.control.ingress import IngressSwitch
+from manager.control.mesh_members import MeshMembers
 from manager.control.networks import Networks
 from manager.control.nodes import Nodes
 from manager.control.secrets_and_configs import Payloads
@@ -64,6 +65,7 @@ class Operations:
         self.certificates = Certificates(writer, memory, sealer, clock)
         self.ingress = IngressSwitch(writer, memory, self.services)
         self.nodes = Nodes(writer, memory, clock)
+        self.mesh = MeshMembers(writer, memory, clock)
         self.settings = ClusterSettings(
             writer, memory, sealer, clock, random_sources.random_bytes
         )

@@ -17,6 +17,7 @@ from manager.ca.tokens import new_tokens
 from manager.control.networks import ingress_network
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
+from manager.mesh.admission import initial_records
 from manager.orchestration.allocator.pools import pool_of_nodes
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer, new_data_key
@@ -25,6 +26,7 @@ from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_known_bugs import find_version, known_bugs_of, version_text
+from shoal.common.host.mesh_file import load_membership
 from shoal.common.host.restore_request import unfinished_restore_path
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity, IdentityStore, identity_of
@@ -34,7 +36,7 @@ from shoal.model.changes import Create, Group
 from shoal.model.defaults import spec_of_init, with_cluster_defaults
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import ClusterID, IdSource, NetworkID, NodeID
-from shoal.model.objects import Cluster, Network, Node
+from shoal.model.objects import Cluster, Node, StoredObject
 from shoal.model.spec.cluster import InitRequest
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import NodeRole
@@ -88,7 +90,7 @@ class ClusterInitializer:
         )
         node = self._node(request, node_id, status.member)
         ingress = ingress_network(NetworkID(self._ids.new()), cluster, now)
-        await _write(kv, self._ids, (cluster, node, ingress))
+        await _write(kv, self._ids, (cluster, node, ingress, *self._mesh_records(node_id)))
         key = new_key_pem()
         identity = identity_of(
             key_pem=key,
@@ -99,6 +101,13 @@ class ClusterInitializer:
         store.save(identity)
         _log.info("cluster created", cluster=cluster_id, node=node_id)
         return identity
+
+    def _mesh_records(self, node: NodeID) -> Sequence[StoredObject]:
+        """Return the records of a mesh, if this host advertises its mesh address."""
+        membership = load_membership(self._config)
+        if membership is None or membership.address != self._config.address:
+            return ()
+        return initial_records(membership, node, self._clock.now())
 
     def _cluster(
         self,
@@ -146,7 +155,7 @@ class ClusterInitializer:
         )
 
 
-async def _write(kv: KV, ids: IdSource, objects: Sequence[Cluster | Node | Network]) -> None:
+async def _write(kv: KV, ids: IdSource, objects: Sequence[StoredObject]) -> None:
     group = Group(tuple(Create(thing) for thing in objects), "cluster created")
     outcome = await Commit(kv, Memory(), ids).commit([group])
     if outcome.conflicts:

@@ -57,13 +57,17 @@ _log = structlog.get_logger(__name__)
 
 
 class JoiningHost(Struct, frozen=True, kw_only=True):
-    """A host with a valid token. `key_digest` (SHA-256, hex) identifies a repeated request."""
+    """A host with a valid token. `key_digest` (SHA-256, hex) identifies a repeated request.
+
+    `address` is the one that it advertises, `source` the one that its request came from.
+    """
 
     role: Role
     hostname: str
     address: str
     key_digest: str
     availability: str = "active"
+    source: str = ""
 
 
 class SignedCertificate(Struct, frozen=True, kw_only=True):
@@ -276,6 +280,7 @@ class JoiningListener:
             address=_address(body.address or _source(request)),
             key_digest=_key_digest(csr_pem),
             availability=_availability(body.availability),
+            source=_source(request).removeprefix("::ffff:"),
         )
         node_id = await self._backend.register(host)
         signed = await self._backend.sign(csr_pem, node_id)

@@ -6,6 +6,7 @@ from manager.ca.authorities import Authorities
 from manager.ca.authority import requested_key
 from manager.ca.tokens import role_of_token
 from manager.membership.join_listener import JoiningHost, SignedCertificate
+from manager.mesh.admission import bind
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
@@ -55,7 +56,10 @@ class NodeRegistrar:
                 if node.key_digest == host.key_digest:
                     return node.id
             node = self._new_node(host)
-            outcome = await self._commit.commit([Group((Create(node),), "node joins")])
+            bound = bind(
+                self._memory, host.hostname, host.address, host.source, node.id, node.created_at
+            )
+            outcome = await self._commit.commit([Group((Create(node), *bound), "node joins")])
             await self._memory.wait_for(outcome.revision)
             if not outcome.conflicts:
                 _log.info("node joined", node=node.id, role=host.role.value)

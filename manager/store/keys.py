@@ -16,6 +16,7 @@
     port/<protocol>/<port>         guard: the service that publishes this port
     subnet/<subnet>                guard: the node with this subnet
     joined/<key digest>            guard: the node that joined with this key
+    mesh-key/<public key>          guard: the mesh member with this WireGuard key
     ref/<kind>/<id>/<service>      guard: a service (or attached task) refers to this object
     mutation/<id>                  whether a write happened; kept for 10 to 20 minutes
 
@@ -31,7 +32,7 @@ that is restarting. The logs have none either, and managers do not load them int
 from datetime import UTC, datetime, timedelta
 
 from shoal.model.defaults import ingress_ports
-from shoal.model.mesh import NodeMeshReport
+from shoal.model.mesh import MeshMember, NodeMeshReport
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -167,6 +168,8 @@ def guard_keys(obj: StoredObject) -> frozenset[str]:
             if obj.key_digest:
                 held.add(f"{ROOT}joined/{obj.key_digest}")
             return frozenset(held)
+        case MeshMember():
+            return frozenset({f"{ROOT}mesh-key/{obj.public_key}"})
         case _:
             return frozenset()
 

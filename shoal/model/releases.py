@@ -129,6 +129,15 @@ def check_peer(present: str, wanted: str, peer: str, peer_version: str) -> None:
         )
 
 
+def check_has_mesh(version: str) -> None:
+    """Raise FailedPrecondition if a version cannot run a host of a WireGuard mesh."""
+    if series(version) < (0, 3):
+        raise FailedPrecondition(
+            f"this host reaches its cluster through a WireGuard mesh, which Shoal {version}"
+            " does not support: keep 0.3 or later, or run `docker swarm leave` here first"
+        )
+
+
 def check_format(version: str, newest: Format, stored: Format) -> None:
     """Raise FailedPrecondition if a version cannot open the store."""
     if not newest.reads(stored):

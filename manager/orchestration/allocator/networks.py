@@ -15,6 +15,7 @@ from manager.orchestration.allocator import vni
 from manager.orchestration.allocator.network_growth import ipv4_capacity, prefix_lengths
 from manager.orchestration.allocator.pools import (
     first_free,
+    held_by_mesh,
     held_by_networks,
     held_by_nodes,
     routes_of,
@@ -147,7 +148,8 @@ def _pool(
         return _choose_subnet(view, network, cluster, family)
     requested = network_of(config.subnet)
     others = (other for other in view.networks() if other.id != network.id and other.allocated)
-    for subnet, holder in (*held_by_networks(others), *held_by_nodes(view.nodes())):
+    held = (*held_by_networks(others), *held_by_nodes(view.nodes()), *held_by_mesh(view))
+    for subnet, holder in held:
         if network_of(subnet).overlaps(requested):
             return (
                 f"network {network.name}: subnet {config.subnet} overlaps with {subnet} of"

@@ -20,6 +20,7 @@ from manager.orchestration.allocator.addresses import ingress_service_range
 from manager.orchestration.allocator.pools import (
     Span,
     free_subnets,
+    held_by_mesh,
     held_by_networks,
     held_by_nodes,
     routes_of,
@@ -84,7 +85,7 @@ def _free_subnets(view: View, pool: str, count: int) -> list[str]:
     if not isinstance(pool_network, IPv4Network) or pool_network.prefixlen > SMALL_PREFIX:
         return []
     others = (network for network in view.networks() if not network.spec.ingress)
-    held = (*held_by_networks(others), *held_by_nodes(view.nodes()))
+    held = (*held_by_networks(others), *held_by_nodes(view.nodes()), *held_by_mesh(view))
     taken = [
         span_of(network_of(subnet)) for subnet in (ingress_service_range(pool), *dict(held))
     ]

@@ -1,8 +1,8 @@
 """Tracks used subnets and picks free ones for networks without a user-defined one. Pure.
 
 IPv4: the first free subnet of the cluster's address pools. It must not overlap another network,
-a node's IP address or the node pool. IPv6: a unique local /64 derived from the network's ID.
-Where possible, both avoid host routes outside of Shoal (`shoal.model.subnet_conflicts`).
+a node's IP address, the node pool or the mesh. IPv6: a unique local /64 derived from the
+network's ID. Where possible, both avoid the hosts' routes (`shoal.model.subnet_conflicts`).
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -10,7 +10,7 @@ from hashlib import blake2b
 from ipaddress import IPv4Network, IPv6Network
 
 from manager.orchestration.allocator.addresses import ingress_service_range
-from manager.view import View
+from manager.view import View, mesh_of
 from shoal.model.formats.addresses import AnyNetwork, address_to_int, network_of
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Cluster, Network, Node
@@ -109,6 +109,12 @@ def held_by_nodes(nodes: Iterable[Node]) -> Iterator[tuple[str, str]]:
             yield node.subnet, f"the containers of host {node.hostname or node.id}"
 
 
+def held_by_mesh(view: View) -> Iterator[tuple[str, str]]:
+    """Yield (subnet, owner description) for the WireGuard mesh, if the cluster has one."""
+    if (mesh := mesh_of(view)) is not None:
+        yield mesh.subnet, "the mesh between the hosts"
+
+
 def taken_by_others(view: View, network: NetworkID, cluster: Cluster) -> list[Span]:
     """Return the addresses that an automatically chosen subnet must not overlap."""
     spans = [
@@ -118,6 +124,7 @@ def taken_by_others(view: View, network: NetworkID, cluster: Cluster) -> list[Sp
         for subnet in subnets_of(other)
     ]
     spans.append(span_of(network_of(cluster.node_pool)))
+    spans.extend(span_of(network_of(subnet)) for subnet, _ in held_by_mesh(view))
     spans.extend(_addresses_of(view.nodes()))
     return spans
 

@@ -14,9 +14,17 @@ import msgspec
 from shoal import __version__
 from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_programs import choose_etcd, is_etcd_configured
+from shoal.common.host.mesh_file import is_in_a_mesh
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.errors import FailedPrecondition
-from shoal.model.releases import STATE_FORMAT, Format, MemberFormat, check_format, check_step
+from shoal.model.releases import (
+    STATE_FORMAT,
+    Format,
+    MemberFormat,
+    check_format,
+    check_has_mesh,
+    check_step,
+)
 
 T = TypeVar("T")
 
@@ -69,6 +77,8 @@ def check_release(
         )
     if last := load_last_start(config):
         check_step(last.version, version)
+    if is_in_a_mesh(config):
+        check_has_mesh(version)
     if member := load_member_format(config.state):
         newest = newest or newest_format(config)
         known = Format(newest.state) if is_etcd_configured(config) else newest

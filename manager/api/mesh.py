@@ -1,0 +1,92 @@
+"""`/shoal/v1/mesh`: the mesh's members, and the paths between them.
+
+Reads also work without a quorum, because a broken mesh may be the reason for its loss.
+"""
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+
+from aiohttp import web
+
+from manager.agents import agent_http
+from manager.agents.node_queries import NodeQueries
+from manager.api.backend import Backend
+from manager.mesh.admission import NO_MESH
+from manager.mesh.topology import topology_of
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.mesh import HostMesh, MemberStatus, MeshCandidate, MeshStatus
+from shoal.model.errors import ClusterError, NotFound
+from shoal.model.ids import NodeID
+from shoal.model.mesh import MeshPeer, MeshTopology
+from shoal.model.states import NodeState
+
+_CATCH_UP_SECONDS = 1.5
+_ANSWER_SECONDS = 4.0
+_MTU_ANSWER_SECONDS = 25.0
+
+
+class MeshHandlers:
+    """The mesh handlers of a manager."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        ask = partial(agent_http.get, backend.agents)
+        self._queries = NodeQueries(ask, _ANSWER_SECONDS)
+        self._mtu_queries = NodeQueries(ask, _MTU_ANSWER_SECONDS)
+
+    @handles(shoal_routes.MESH_STATUS)
+    async def status(self, call: Call) -> web.StreamResponse:
+        measure_mtu = call.flag("mtu")
+        topology = await self._topology(call)
+        if topology is None:
+            return call.json(MeshStatus())
+        async with asyncio.TaskGroup() as group:
+            answers = [
+                group.create_task(self._member(peer, measure_mtu=measure_mtu), name="paths")
+                for peer in topology.peers
+            ]
+        members = tuple(answer.result() for answer in answers)
+        return call.json(MeshStatus(subnet=topology.subnet, members=members))
+
+    @handles(shoal_routes.MESH_TOPOLOGY)
+    async def topology(self, call: Call) -> web.StreamResponse:
+        topology = await self._topology(call)
+        if topology is None:
+            raise NotFound(NO_MESH)
+        return call.json(topology)
+
+    @handles(shoal_routes.MESH_MEMBER_ADD)
+    async def add_member(self, call: Call) -> web.StreamResponse:
+        candidate = await call.body(MeshCandidate)
+        return call.json(await self._backend.operations.mesh.admit(candidate))
+
+    @handles(shoal_routes.MESH_MEMBER_REMOVE)
+    async def remove_member(self, call: Call) -> web.StreamResponse:
+        await self._backend.operations.mesh.withdraw(call.parts["address"])
+        return call.empty()
+
+    async def _topology(self, call: Call) -> MeshTopology | None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_CATCH_UP_SECONDS):
+                await self._backend.catch_up(call)
+        return topology_of(self._backend.operations.memory)
+
+    async def _member(self, peer: MeshPeer, *, measure_mtu: bool) -> MemberStatus:
+        """Ask a host for its paths. A node that is down is not asked, to avoid the timeout."""
+        node = self._backend.operations.memory.node(NodeID(peer.node_id))
+        if node is None:
+            return MemberStatus(peer=peer, is_silent=True, error="it has not joined yet")
+        if node.state is NodeState.DOWN:
+            return MemberStatus(peer=peer, is_silent=True, error="the node is down")
+        target = shoal_routes.MESH_HOST_STATUS.path() + ("?mtu=1" if measure_mtu else "")
+        queries = self._mtu_queries if measure_mtu else self._queries
+        try:
+            host = await queries.read(node.id, target, HostMesh)
+        except ClusterError as error:
+            return MemberStatus(peer=peer, is_silent=True, error=str(error))
+        return MemberStatus(
+            peer=peer, paths=host.paths, is_userspace=host.is_userspace, error=host.error
+        )

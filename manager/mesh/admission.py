@@ -1,0 +1,143 @@
+"""Decides which hosts become members of the mesh, and binds them to their nodes. Pure."""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.mesh.topology import is_removed
+from manager.view import View, mesh_of
+from shoal.model.api.mesh import MeshCandidate, MeshMembership
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound, ResourceExhausted
+from shoal.model.ids import NodeID
+from shoal.model.mesh import MESH_SETTINGS, MeshMember, MeshPeer, MeshSettings
+from shoal.model.mesh_addresses import free_address, overlapping_route
+
+NO_MESH = (
+    "this cluster has no mesh, because it was created with `docker swarm init`: add hosts with"
+    " the command that `docker swarm join-token worker` prints"
+)
+
+
+def initial_records(
+    membership: MeshMembership, node: NodeID, now: datetime
+) -> tuple[MeshSettings, MeshMember]:
+    """Return the mesh records of a new cluster, whose only node is this host."""
+    topology = membership.topology
+    settings = MeshSettings(
+        id=MeshSettings.id_for(MESH_SETTINGS),
+        created_at=now,
+        updated_at=now,
+        subnet=topology.subnet,
+        is_join_port_open=topology.is_join_port_open,
+    )
+    own = next(peer for peer in topology.peers if peer.address == membership.address)
+    return settings, member_of(own, node, now)
+
+
+def member_of(peer: MeshPeer, node: str, now: datetime) -> MeshMember:
+    """Return the record of a host that is known as a peer."""
+    return MeshMember(
+        id=MeshMember.id_for(peer.address),
+        created_at=now,
+        updated_at=now,
+        address=peer.address,
+        public_key=peer.public_key,
+        name=peer.name,
+        node_id=node,
+        port=peer.port,
+        allows_relay=peer.allows_relay,
+        given_endpoints=peer.given_endpoints,
+        own_addresses=peer.own_addresses,
+    )
+
+
+def admit(
+    view: View, candidate: MeshCandidate, now: datetime
+) -> tuple[tuple[Change, ...], str]:
+    """Return the changes that make a validated candidate a member, and its mesh address.
+
+    A known key keeps its address. Until its host has joined, it gets the new options.
+    """
+    settings = mesh_of(view)
+    if settings is None:
+        raise FailedPrecondition(NO_MESH)
+    members = view.all_keyed(MeshMember)
+    known = next((m for m in members if m.public_key == candidate.public_key), None)
+    if known is not None and _has_connected(view, known):
+        return (), known.address
+    address = known.address if known is not None else _new_address(view, settings, candidate)
+    peer = MeshPeer(
+        address=address,
+        public_key=candidate.public_key,
+        name=candidate.name,
+        port=candidate.options.port,
+        allows_relay=candidate.options.allows_relay,
+        given_endpoints=candidate.options.given_endpoints,
+        own_addresses=candidate.own_addresses,
+    )
+    member = member_of(peer, "", now)
+    if known is None:
+        return (Create(member),), address
+    return (Update(replace(member, guard=known.guard, created_at=known.created_at)),), address
+
+
+def _new_address(view: View, settings: MeshSettings, candidate: MeshCandidate) -> str:
+    if route := overlapping_route(settings.subnet, candidate.routes):
+        raise FailedPrecondition(
+            f"{candidate.name} has a route to {route}, which overlaps the mesh's subnet"
+            f" {settings.subnet}: remove or narrow that route (see `ip route` there), or move"
+            " that network to other addresses"
+        )
+    taken = {member.address for member in view.all_keyed(MeshMember)}
+    taken.update(address for node in view.nodes() for address in (node.addr, node.joined_from))
+    address = free_address(settings.subnet, taken)
+    if address is None:
+        raise ResourceExhausted(
+            f"the mesh's subnet {settings.subnet} has no free address for {candidate.name}:"
+            " remove nodes that are no longer used with `shoal node rm`"
+        )
+    return address
+
+
+def withdraw(view: View, address: str) -> Change:
+    """Return the deletion of a member that is not a node of the cluster."""
+    member = view.keyed(MeshMember, address)
+    if member is None:
+        raise NotFound(f"mesh member {address} not found")
+    if member.node_id and not is_removed(view, member):
+        raise Conflict(
+            f"{address} is the mesh address of node {member.node_id}: remove that node with"
+            " `shoal node rm`"
+        )
+    return Delete(member)
+
+
+def bind(
+    view: View, hostname: str, address: str, source: str, node: NodeID, now: datetime
+) -> tuple[Change, ...]:
+    """Return the changes that bind a joining host's member to its new node.
+
+    The request must come from the advertised address: inside the mesh, WireGuard guarantees
+    that only the member's key can send from it. A cluster without a mesh needs no change.
+    """
+    if mesh_of(view) is None:
+        return ()
+    member = view.keyed(MeshMember, address)
+    if member is None or source != address or is_removed(view, member):
+        raise FailedPrecondition(
+            f"this cluster has a mesh, and {hostname} ({source}) is not in it: add the host"
+            " with `shoal node add USER@HOST`, which also installs the cluster's version"
+        )
+    if _has_connected(view, member):
+        raise Conflict(
+            f"the mesh address {address} of {hostname} belongs to node {member.node_id}: remove"
+            " that node with `shoal node rm`, then run `shoal node add` again"
+        )
+    return (Update(replace(member, node_id=node, updated_at=now)),)
+
+
+def _has_connected(view: View, member: MeshMember) -> bool:
+    """Whether the member is a node whose agent has had a session. If not, it may join anew."""
+    node = view.node(NodeID(member.node_id))
+    return node is not None and node.description is not None and not node.left
