@@ -29,7 +29,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     arguments.passphrase = files.ask_passphrase(is_new=False)
-    return run_with_client(arguments, _restore, needs_manager=False)
+    return run_with_client(arguments, _restore, needs_manager=False, uses_default_cluster=False)
 
 
 def describe(contents: Contents) -> str:

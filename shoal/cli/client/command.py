@@ -6,14 +6,27 @@ import io
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+    aclosing,
+    asynccontextmanager,
+    contextmanager,
+)
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.dial_stdio import open_socket
-from shoal.cli.client.endpoint import Endpoint, SshEndpoint, UnixEndpoint, find_endpoint
+from shoal.cli.client.endpoint import (
+    Endpoint,
+    SshEndpoint,
+    UnixEndpoint,
+    find_default_cluster,
+    find_endpoint,
+)
+from shoal.cli.client.failover import connect_to_manager
 from shoal.cli.client.relay import relay
 from shoal.cli.client.ssh import ssh_dialer
 from shoal.cli.client.version_check import check_version
@@ -29,7 +42,7 @@ def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="ADDRESS",
         default=argparse.SUPPRESS,
         help="a manager: ssh://USER@HOST, tcp://HOST or unix:///PATH (default: DOCKER_HOST,"
-        " the current docker context, this host)",
+        " the default cluster, the current docker context, this host)",
     )
     group.add_argument(
         "--context",
@@ -45,15 +58,12 @@ def run_with_client(
     verb: Callable[[Client, argparse.Namespace], Awaitable[int]],
     *,
     needs_manager: bool = True,
+    uses_default_cluster: bool = True,
 ) -> int:
     """Connect, check the version, and run the command. Ctrl-C and SIGTERM cancel it."""
-    flags = vars(arguments)
-    endpoint = find_endpoint(
-        flags.get("docker_host", ""), flags.get("docker_context", ""), os.environ
-    )
 
     async def main() -> int:
-        async with connect(endpoint) as client:
+        async with connect_as_asked(arguments, uses_default=uses_default_cluster) as client:
             if needs_manager:
                 await check_version(client)
             return await verb(client, arguments)
@@ -78,6 +88,20 @@ def run_command(command: Callable[[], Awaitable[int]]) -> int:
         return 128 + signal.SIGINT
     except asyncio.CancelledError:
         return 128 + signal.SIGTERM
+
+
+def connect_as_asked(
+    arguments: argparse.Namespace, *, uses_default: bool = True, avoid: Container[str] = ()
+) -> AbstractAsyncContextManager[Client]:
+    """Connect to the host that flags or variables name, or else to the default cluster.
+
+    Of that cluster's managers, those whose node IDs are in `avoid` are not used.
+    """
+    flags = vars(arguments)
+    named = flags.get("docker_host", ""), flags.get("docker_context", ""), os.environ
+    if uses_default and (cluster := find_default_cluster(*named)):
+        return connect_to_manager(cluster, connect, avoid)
+    return connect(find_endpoint(*named))
 
 
 @asynccontextmanager

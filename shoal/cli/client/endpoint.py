@@ -1,4 +1,4 @@
-"""Selects the host to connect to: flags, then environment, then the docker context."""
+"""Selects the host to connect to: flags, environment, default cluster, docker context."""
 
 import re
 from collections.abc import Mapping
@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.docker_config import DockerConfig
+from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters
 from shoal.common.host.tcp_hosts import DEFAULT_PORT
 from shoal.model.errors import InvalidArgument
 
@@ -34,6 +35,7 @@ class SshEndpoint(Struct, frozen=True, kw_only=True):
     path: str
     is_docker: bool = False
     """Connect to the host's Docker Engine instead of Shoal."""
+    connect_seconds: int = 30
 
 
 class TlsEndpoint(Struct, frozen=True, kw_only=True):
@@ -47,6 +49,15 @@ class TlsEndpoint(Struct, frozen=True, kw_only=True):
 
 
 Endpoint = UnixEndpoint | SshEndpoint | TlsEndpoint
+
+
+def find_default_cluster(
+    url: str, context: str, environment: Mapping[str, str]
+) -> SavedCluster | None:
+    """Return the default cluster, unless a flag or a variable names a host."""
+    if url or context or environment.get("DOCKER_HOST") or environment.get("DOCKER_CONTEXT"):
+        return None
+    return SavedClusters.load(environment).default_cluster
 
 
 def find_endpoint(url: str, context: str, environment: Mapping[str, str]) -> Endpoint:

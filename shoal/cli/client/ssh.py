@@ -27,7 +27,6 @@ from shoal.model.errors import FailedPrecondition, Unavailable
 _OPTIONS = (
     "ControlMaster=auto",
     "ControlPersist=1h",  # ends the login of a command that was killed
-    "ConnectTimeout=30",
     "ServerAliveInterval=15",
     "RequestTTY=no",
     "RemoteCommand=none",
@@ -69,6 +68,7 @@ class SshLogin:
         self.address = ""
         self._host = endpoint.host
         self._ssh = ["ssh", "-S", str(directory / "ssh"), *(f"-o{name}" for name in _OPTIONS)]
+        self._ssh += [f"-oConnectTimeout={endpoint.connect_seconds}"]
         self._ssh += ["-l", endpoint.user] if endpoint.user else []
         self._ssh += ["-p", str(endpoint.port)] if endpoint.port else []
 

@@ -1,0 +1,94 @@
+"""Connects to a saved cluster through the first of its managers that responds."""
+
+import sys
+from collections.abc import AsyncIterator, Callable, Container
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+    asynccontextmanager,
+    suppress,
+)
+
+from msgspec.structs import replace
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.endpoint import Endpoint, ssh_endpoint
+from shoal.cli.client.host_info import SwarmState, host_info
+from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
+from shoal.common.error_text import printable
+from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+
+_CONNECT_SECONDS = 10
+"""How long ssh waits for a manager while there is another one to try."""
+
+Connect = Callable[[Endpoint], AbstractAsyncContextManager[Client]]
+
+
+@asynccontextmanager
+async def connect_to_manager(
+    cluster: SavedCluster, connect: Connect, avoid: Container[str] = ()
+) -> AsyncIterator[Client]:
+    """Yield a client of a manager, if possible of one that has a quorum.
+
+    Workers are tried last, because `docker node promote` does not update the saved roles.
+    """
+    nodes = [node for node in cluster.nodes if node.node_id not in avoid]
+    nodes.sort(key=lambda node: not node.is_manager)
+    failures: list[str] = []
+    chosen: tuple[SavedNode, Client] | None = None
+    async with AsyncExitStack() as stack:
+        for index, node in enumerate(nodes):
+            if chosen and not node.is_manager:
+                break
+            endpoint = ssh_endpoint(node.url)
+            if any(later.is_manager for later in nodes[index + 1 :]):
+                endpoint = replace(endpoint, connect_seconds=_CONNECT_SECONDS)
+            try:
+                client = await stack.enter_async_context(connect(endpoint))
+                state = (await host_info(client)).swarm
+                _check_manager(cluster, node, state)
+            except ClusterError as error:
+                failures.append(printable(str(error)))
+                continue
+            if state.cluster.id or chosen is None:
+                chosen = node, client
+            if state.cluster.id:
+                break
+        if chosen is None:
+            raise _no_manager(cluster, failures)
+        if chosen[0] is not nodes[0]:
+            for failure in failures:
+                print(f"warning: {failure}; using {printable(chosen[0].url)}", file=sys.stderr)
+            _prefer(cluster, chosen[0])
+        yield chosen[1]
+
+
+def _check_manager(cluster: SavedCluster, node: SavedNode, state: SwarmState) -> None:
+    """A host that was set up anew may be in another cluster, which must not get the command."""
+    if state.cluster.id != cluster.id if state.cluster.id else state.node_id != node.node_id:
+        raise FailedPrecondition(f"{node.url} is no longer in the cluster")
+    if not state.control_available:
+        raise FailedPrecondition(f"{node.url}: {state.error or 'it is not a manager'}")
+
+
+def _prefer(cluster: SavedCluster, manager: SavedNode) -> None:
+    def move_first(saved: SavedCluster) -> None:
+        if node := saved.node(manager.node_id):
+            node.is_manager = True
+            saved.nodes.sort(key=lambda other: other is not node)
+
+    with suppress(FailedPrecondition):  # with a read-only file, the next command searches again
+        update_cluster(cluster.id, move_first)
+
+
+def _no_manager(cluster: SavedCluster, failures: list[str]) -> Unavailable:
+    return Unavailable(
+        "\n  ".join(
+            [
+                f"no manager of the default cluster {printable(cluster.name)} is available:",
+                *failures,
+                "Name a manager with `shoal cluster connect USER@HOST`, or stop using this"
+                " cluster with `shoal cluster use --none`.",
+            ]
+        )
+    )

@@ -1,0 +1,130 @@
+"""The clusters that this user has created or connected to, and which one is the default.
+
+They are in `~/.config/shoal/clusters.json`, which holds no secret and which `docker` ignores.
+"""
+
+import fcntl
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Self
+
+import msgspec
+from msgspec import Struct
+
+from shoal.common.linux.synced_files import replace_file
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.formats.text_encoding import decode_text
+
+
+class SavedNode(Struct, kw_only=True):
+    """A node, and the `ssh://` URL of its host."""
+
+    node_id: str
+    name: str = ""
+    url: str
+    is_manager: bool = False
+
+
+class SavedCluster(Struct, kw_only=True):
+    """A cluster as it was last seen. Commands try its managers in the order of `nodes`.
+
+    Attributes:
+        id: the cluster's ID; empty until it has been created.
+        first_key: while `cluster create` is unfinished, the first host's public WireGuard key.
+        removed: the IDs of nodes that `node rm` removed; their hosts may join again.
+    """
+
+    name: str
+    id: str = ""
+    nodes: list[SavedNode] = []
+    first_key: str = ""
+    removed: list[str] = []
+
+    def node(self, node_id: str) -> SavedNode | None:
+        return next((node for node in self.nodes if node.node_id == node_id), None)
+
+    def put(self, node: SavedNode) -> None:
+        """Add a node, or replace the entry that has its ID or URL."""
+        self.nodes = [n for n in self.nodes if n.node_id != node.node_id and n.url != node.url]
+        self.nodes.append(node)
+
+
+class SavedClusters(Struct, kw_only=True):
+    """The content of the file. `default` is a cluster's name, or empty."""
+
+    default: str = ""
+    clusters: list[SavedCluster] = []
+
+    @classmethod
+    def load(cls, environment: Mapping[str, str]) -> Self:
+        path = clusters_file(environment)
+        try:
+            text = decode_text(path.read_bytes(), str(path))
+            return msgspec.json.decode(text.strip() or "{}", type=cls)
+        except (FileNotFoundError, NotADirectoryError):
+            return cls()
+        except OSError as error:
+            if not os.path.exists(path):
+                return cls()
+            raise InvalidArgument(f"cannot read {path}: {error.strerror}") from error
+        except (msgspec.MsgspecError, RecursionError) as error:
+            raise InvalidArgument(
+                f"{path}: {error}. Correct the file, or delete it and run `shoal cluster"
+                " connect USER@MANAGER`"
+            ) from error
+
+    @property
+    def default_cluster(self) -> SavedCluster | None:
+        return self.find(self.default)
+
+    def find(self, name: str) -> SavedCluster | None:
+        return next((c for c in self.clusters if c.name.lower() == name.lower()), None)
+
+    def named(self, name: str) -> SavedCluster:
+        if cluster := self.find(name.strip()):
+            return cluster
+        raise NotFound(f"no saved cluster is named {name!r}: `shoal cluster ls` lists them")
+
+    def of_cluster_id(self, cluster_id: str) -> SavedCluster | None:
+        return next((c for c in self.clusters if cluster_id and c.id == cluster_id), None)
+
+    def free_name(self, wanted: str) -> str:
+        """Return `wanted`, with a number if a cluster has that name."""
+        names = (wanted, *(f"{wanted}-{n}" for n in range(2, len(self.clusters) + 2)))
+        return next(name for name in names if self.find(name) is None)
+
+
+def clusters_file(environment: Mapping[str, str]) -> Path:
+    base = environment.get("XDG_CONFIG_HOME", "")
+    home = environment.get("HOME") or os.path.expanduser("~")
+    return Path(base if base.startswith("/") else f"{home}/.config", "shoal", "clusters.json")
+
+
+@contextmanager
+def edit_clusters(environment: Mapping[str, str] = os.environ) -> Iterator[SavedClusters]:
+    """Yield the saved clusters, and write the changes. Other commands wait meanwhile."""
+    path = clusters_file(environment)
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with path.with_suffix(".lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            saved = SavedClusters.load(environment)
+            yield saved
+            replace_file(
+                path.resolve(), msgspec.json.format(msgspec.json.encode(saved)) + b"\n"
+            )
+    except OSError as error:
+        raise FailedPrecondition(
+            f"cannot write {path}: {error.strerror}. Set XDG_CONFIG_HOME to a directory that"
+            " you can write to"
+        ) from error
+
+
+def update_cluster(cluster_id: str, change: Callable[[SavedCluster], None]) -> None:
+    """Change the entry of a cluster, if it is saved."""
+    if SavedClusters.load(os.environ).of_cluster_id(cluster_id):
+        with edit_clusters() as saved:
+            if cluster := saved.of_cluster_id(cluster_id):
+                change(cluster)
