@@ -18,7 +18,7 @@ from manager.serving import (
     is_wanted_and_running,
     is_wanted_and_starting,
 )
-from manager.view import View
+from manager.view import View, has_mesh
 from shoal.model import shoal_labels
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.versions import AppVersion, app_of
@@ -189,7 +189,7 @@ class NetworkAssignments:
                 built[task.id] = built_endpoint
         self._built[identity] = built
         return NetworkAssignment(
-            network=assigned_network(network),
+            network=assigned_network(network, is_on_mesh=has_mesh(view)),
             endpoints=distinct_endpoints(
                 view, ((entry.task, entry.endpoint) for entry in built.values())
             ),
@@ -310,8 +310,11 @@ def networks_of_node(view: View, node: NodeID) -> list[NetworkID]:
     )
 
 
-def assigned_network(network: Network) -> AssignedNetwork:
-    """Convert a network to the form sent to its nodes."""
+def assigned_network(network: Network, *, is_on_mesh: bool = False) -> AssignedNetwork:
+    """Convert a network to the form sent to its nodes.
+
+    A mesh encrypts every network from host to host, so none gets a second tunnel there.
+    """
     spec = network.spec
     return AssignedNetwork(
         id=network.id,
@@ -322,7 +325,7 @@ def assigned_network(network: Network) -> AssignedNetwork:
         mtu=mtu_of(spec),
         internal=spec.internal,
         attachable=spec.attachable,
-        encrypted=is_encrypted(spec),
+        encrypted=is_encrypted(spec) and not is_on_mesh,
         labels=spec.labels,
         options=spec.options,
     )

@@ -118,8 +118,8 @@ class Subnet(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class AssignedNetwork(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A cluster network assigned to this node: `ingress`, or one that its tasks use.
 
-    `mtu` 0 means the underlay's maximum. `encrypted`: its packets must not leave a host
-    unencrypted.
+    `mtu` 0 means the underlay's maximum. `encrypted`: its packets need a WireGuard tunnel of
+    their own; never set in a cluster with a mesh.
     """
 
     id: NetworkID
