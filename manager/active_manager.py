@@ -23,6 +23,7 @@ from manager.membership.members_service import ACCESS as MEMBERS_ACCESS
 from manager.membership.members_service import MembersService
 from manager.membership.node_registrar import NodeRegistrar
 from manager.membership.port_probe import is_host_up, is_listening
+from manager.mesh.reachability import ask_ingress
 from manager.monitoring.alerts.delivery import deliver
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
@@ -66,6 +67,7 @@ class ActiveManager:
             deliver_alert=partial(deliver, sealer),
             alert_copy=host.alert_copy,
             challenge_check=ChallengeCheck(memory),
+            ask_ingress=ask_ingress,
             free_disk=lambda: shutil.disk_usage(config.state).free,
             host=host,
         )

@@ -27,6 +27,7 @@ from manager.membership.own_certificates import OwnCertificates
 from manager.membership.restart_grace import RestartGrace
 from manager.membership.upgrade.snapshot_interval import SnapshotInterval
 from manager.membership.upgrade.store_format import follow_format
+from manager.mesh import reachability
 from manager.mesh.expiry import MemberExpiry
 from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.notifier import LeaderAlerts, LeaderlessAlerts, StartupAlerts
@@ -41,7 +42,7 @@ from shoal.model.alerts import AlertChannel
 from shoal.model.backup import BackupSchedule
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.settings import IngressSettings
-from shoal.model.mesh import MeshMember
+from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.releases import ClusterFormat
 
@@ -189,6 +190,17 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Service, Task),
         only_if=affects_exposed_ports,
         batch_seconds=0.05,
+    ),
+    Controller(
+        "public addresses",
+        Scope.LEADER,
+        lambda m, c: (
+            reachability.Reachability(m.memory, c.commit, m.node, m.env.ask_ingress).reconcile
+        ),
+        woken_by=(MeshSettings, MeshMember, NodeMeshReport, Node, Service, Task),
+        only_if=reachability.affects_reachability,
+        batch_seconds=0.1,
+        needed_if=reachability.is_needed,
     ),
     Controller(
         "image copies",

@@ -209,6 +209,20 @@ def contact_address_of(view: View, node: Node) -> str:
     return record.contact if record else node.addr or node.joined_from
 
 
+def manager_contacts(view: View, me: NodeID, *, prefer_public: bool) -> list[str]:
+    """Return the addresses at which users reach the managers, that of `me` first.
+
+    With `prefer_public`, managers behind NAT come last.
+    """
+    found = []
+    for node, address in managers_in(view).items():
+        record = view.keyed(NodeAddresses, node)
+        is_last = prefer_public and record is not None and not record.public
+        contact = record.contact if record else address.rpartition(":")[0].strip("[]")
+        found.append((is_last, node != me, node, contact))
+    return [contact for *_, contact in sorted(found)]
+
+
 def is_returning(node: Node) -> bool:
     """Whether the node was a manager before a restore, and has not yet rejoined."""
     return node.role is NodeRole.MANAGER and node.assigned_role is NodeRole.WORKER

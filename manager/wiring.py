@@ -37,6 +37,7 @@ from manager.membership.members_service import ManagerList
 from manager.membership.port_probe import Probe
 from manager.membership.secret_files import ManagerFiles
 from manager.membership.upgrade.store_format import require_known_format
+from manager.mesh.reachability import AskIngress
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.outbox import Deliver
 from manager.monitoring.problem_watch import ProblemWatch
@@ -85,6 +86,7 @@ class Environment(Struct, frozen=True, kw_only=True):
         is_listening: probes the gRPC address of a manager.
         is_host_up: probes the IP address of a node.
         alert_copy: reads the local copy of the alert channels.
+        ask_ingress: requests port 80 at an IP address of a node.
         free_disk: returns the free bytes on etcd's disk.
         host: None in the simulation.
     """
@@ -100,6 +102,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     deliver_alert: Deliver
     alert_copy: Callable[[], LocalCopy]
     challenge_check: ChallengeCheck
+    ask_ingress: AskIngress
     free_disk: Callable[[], int]
     host: Host | None = None
 

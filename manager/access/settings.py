@@ -1,6 +1,6 @@
 """The settings of the managers' user API port, with its CA and certificate."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import timedelta
 
 from cryptography.hazmat.primitives import hashes
@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.ca.authority import AccessAuthority
 from manager.control.operations import Operations
-from manager.view import managers_in
+from manager.view import manager_contacts, managers_in
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import load_chain, new_key_pem
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings, User
@@ -16,6 +16,7 @@ from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.domain_label import parse_domain
+from shoal.model.public_addresses import NodeAddresses
 
 # Apple's systems reject more than 825 days, even from a private CA
 _LIFETIME = timedelta(days=820)
@@ -50,11 +51,16 @@ class Settings:
         settings = self.get()
         return settings.port if settings.dashboard or self.has_client_certificates() else None
 
-    def addresses(self) -> tuple[str, ...]:
-        """Return the managers' IP addresses, this one's first."""
-        managers = managers_in(self._memory)
-        ordered = sorted(managers, key=lambda node: (node != self._operations.me, node))
-        return tuple(managers[node].rpartition(":")[0].strip("[]") for node in ordered)
+    def addresses(self, *, prefer_public: bool = False) -> tuple[str, ...]:
+        """Return the addresses at which users reach the managers, this one's first."""
+        me = self._operations.me
+        return tuple(manager_contacts(self._memory, me, prefer_public=prefer_public))
+
+    def _names_on_mesh(self) -> Iterator[str]:
+        """Yield the managers' public addresses, and their mesh addresses for other nodes."""
+        for node, address in managers_in(self._memory).items():
+            if record := self._memory.keyed(NodeAddresses, node):
+                yield from (*record.public, address.rpartition(":")[0])
 
     def authority(self, settings: AccessSettings) -> AccessAuthority:
         key = self._sealer.open(settings.sealed_ca_key, settings.id)
@@ -93,6 +99,7 @@ class Settings:
                 sealed_ca_key=self._sealer.seal(authority.key_pem, settings.id),
             )
         names = {*_TUNNEL_NAMES, *self.addresses(), *self._hostnames(), *settings.extra_names}
+        names.update(self._names_on_mesh())
         if names.issubset(settings.names) and now < settings.renew_at:
             return settings
         addresses = set(filter(is_ip_address, names))

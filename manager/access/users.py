@@ -129,7 +129,7 @@ class Users:
                 role=user.role,
                 certificate=certificate,
                 ca=settings.ca,
-                addresses=self._settings.addresses(),
+                addresses=self._settings.addresses(prefer_public=True),
                 port=settings.port,
             )
 

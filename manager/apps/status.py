@@ -14,7 +14,8 @@ from manager.apps.versions import current_number, stored_versions
 from manager.control.list_filters import count_tasks
 from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.slots import creation_order, name_of
-from manager.view import View
+from manager.serving import is_down
+from manager.view import View, contact_address_of, has_mesh, public_addresses_of
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.apps.versions import VersionState, app_of, short_name
 from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
@@ -95,17 +96,30 @@ def _has_failed_update(view: View, service: Service) -> bool:
 
 
 def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iterator[str]:
-    published = [(host, port) for port in ingress_ports(service.endpoint.ports)]
+    published = [
+        (_entry_node(view, host), port) for port in ingress_ports(service.endpoint.ports)
+    ]
     for task in tasks.running:
         published += [(task.node_id or host, port) for port in task.status.ports]
     for identity, port in published:
         if (node := view.node(identity)) is not None and node.addr:
-            yield _address(node.addr, port.published_port, protocol_of(port))
+            yield _address(
+                contact_address_of(view, node), port.published_port, protocol_of(port)
+            )
     nodes = (view.node(task.node_id or host) for task in tasks.running)
     names = " and ".join(sorted({name_of(node) for node in nodes if node is not None}))
     for binding in address_ports(service.spec.labels) if names else ():
         if binding.published:  # only the node knows a dynamically assigned port
             yield f"{_address(binding.address, binding.published, binding.protocol)} on {names}"
+
+
+def _entry_node(view: View, host: NodeID) -> NodeID:
+    """Return `host`, or if it is behind NAT, a node that visitors reach."""
+    own = view.node(host)
+    if own is None or not has_mesh(view) or public_addresses_of(view, own):
+        return host
+    public = (n.id for n in view.nodes() if not is_down(n) and public_addresses_of(view, n))
+    return next(public, host)
 
 
 def _address(ip: str, port: int, protocol: str) -> str:

@@ -23,6 +23,7 @@ from shoal.model.access.records import AccessSettings, DeployerImages, DeployerS
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
+from shoal.model.public_addresses import NodeAddresses
 from shoal.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger(__name__)
@@ -95,7 +96,9 @@ async def _listen(backend: Backend, config: HostConfig, port: int) -> None:
 
 async def _keep_certificate_current(access: AccessControl, port: int) -> None:
     """Renew the certificate as needed; return when the port is no longer wanted."""
-    with access.operations.memory.woken_by(AccessSettings, User, Node) as changed:
+    with access.operations.memory.woken_by(
+        AccessSettings, User, Node, NodeAddresses
+    ) as changed:
         while access.settings.wanted_port() == port:
             changed.clear()
             pause = _RENEWAL_CHECK_SECONDS

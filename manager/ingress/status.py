@@ -3,16 +3,22 @@
 from collections.abc import Sequence
 
 from manager.ingress.routing_table import routing_table
-from manager.ingress.traefik_service import is_capable, proxy_service, proxy_tasks
+from manager.ingress.traefik_service import (
+    ingress_nodes,
+    is_capable,
+    proxy_service,
+    proxy_tasks,
+)
 from manager.orchestration.orchestrator.global_mode import constraints_of
 from manager.orchestration.orchestrator.slots import creation_order
 from manager.serving import is_down, is_wanted_and_running
-from manager.view import View
+from manager.view import View, has_mesh, public_addresses_of
 from shoal.model.constraints import first_unmet
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
 from shoal.model.ingress.domain_label import INGRESS_PORTS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Node, Service, Task
+from shoal.model.public_addresses import NodeAddresses
 from shoal.model.states import Availability, TaskState
 
 _LEAVING = "a stopping Traefik still serves open connections"
@@ -39,9 +45,7 @@ def ingress_status(view: View) -> IngressStatus:
         state, message = _state(service, node, [t for t in current if t.node_id == node.id])
         if node.id in leaving and not is_down(node):
             message = "; ".join(filter(None, (message, _LEAVING)))
-        hosts.append(
-            IngressHost(name=node.hostname, address=node.addr, state=state, message=message)
-        )
+        hosts.append(_host(view, node, state, message))
     table = routing_table(view)
     return IngressStatus(
         on=True,
@@ -50,6 +54,25 @@ def ingress_status(view: View) -> IngressStatus:
         hosts=tuple(hosts),
         routes=table.routes,
         problems=table.problems,
+        has_mesh=has_mesh(view),
+    )
+
+
+def _host(view: View, node: Node, state: str, message: str) -> IngressHost:
+    public, record = public_addresses_of(view, node), view.keyed(NodeAddresses, node.id)
+    is_serving = state in ("running", "forwarding")
+    is_unchecked = not record.is_checked if record else has_mesh(view)
+    if record and record.is_checked and is_serving and not public:
+        closed = ", ".join(ip for ip, responds in record.checks.items() if not responds)
+        reason = f"port 80 is not reachable at {closed}" if closed else "it is behind NAT"
+        message = "; ".join(filter(None, (message, f"not for the DNS: {reason}")))
+    return IngressHost(
+        name=node.hostname,
+        address=next(iter(public), ""),
+        state=state,
+        message=message,
+        public_addresses=public,
+        is_checking=is_unchecked and is_serving and bool(ingress_nodes(view)),
     )
 
 

@@ -57,6 +57,7 @@ class Manager(ManagerParts):
             deliver_alert=outside.deliver_alert,
             alert_copy=partial(outside.alert_copy, node),
             challenge_check=ClosedPort80(memory),
+            ask_ingress=outside.ask_ingress,
             free_disk=lambda: 1 << 40,
         )
         blueprint = replace(components, deciders=table)

@@ -48,6 +48,11 @@ class OutsideServices:
         if message is not None:
             self.alerts.append(message)
 
+    async def ask_ingress(self, _address: str) -> str:
+        """Simulated hosts have no port 80."""
+        await asyncio.sleep(0.1)
+        return ""
+
     def alert_copy(self, manager: NodeID) -> LocalCopy:
         files = self._alert_files
         return LocalCopy(files.get(manager, b""), partial(files.__setitem__, manager))

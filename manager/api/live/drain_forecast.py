@@ -12,7 +12,7 @@ from manager.monitoring.problems.quorum import quorum_of
 from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import gets_requests
 from manager.store.tables import Tables
-from manager.view import View
+from manager.view import View, public_addresses_of
 from shoal.model.api.hosts import HostForecast, ServiceForecast
 from shoal.model.changes import Update
 from shoal.model.defaults import ingress_ports, is_job, moves_start_first
@@ -59,8 +59,9 @@ def _loss_notices(view: View, node: Node) -> Iterator[str]:
     if node.manager is not None:
         quorum = quorum_of(view, {node.id})
         yield f"{quorum.sentence}." if quorum.managers > 1 else "It is the only manager."
-    if any(ingress_ports(service.endpoint.ports) for service in view.services()):
-        yield f"Published ports are no longer reachable at {node.addr}."
+    addresses = " and ".join(public_addresses_of(view, node))
+    if addresses and any(ingress_ports(service.endpoint.ports) for service in view.services()):
+        yield f"Published ports are no longer reachable at {addresses}."
 
 
 def _services(today: View, later: View, node: Node) -> tuple[ServiceForecast, ...]:

@@ -2,7 +2,8 @@
 
 Failed validations count against a rate limit, so the nodes that the domain resolves to must
 respond first. Behind NAT or a load balancer, any node may get the request: then one must
-respond, and the others are awaited only until a timeout.
+respond, and the others are awaited only until a timeout. On a mesh, nodes are asked at their
+mesh addresses, and recognized in the DNS by their public ones.
 """
 
 import asyncio
@@ -16,12 +17,13 @@ from yarl import URL
 
 from manager.ingress.traefik_service import ingress_nodes, is_chosen
 from manager.serving import is_down
-from manager.view import View
+from manager.view import View, has_mesh, public_addresses_of
 from shoal.common.clock import monotonic
 from shoal.common.outbound.http_client import failure_reason, read_small_body
 from shoal.model.errors import ResourceExhausted
 from shoal.model.ingress.certificates import CHALLENGE_PATH
 from shoal.model.objects import Node
+from shoal.model.public_addresses import NodeAddresses
 
 _TIMEOUT = aiohttp.ClientTimeout(total=5)
 _POLL_SECONDS = 0.2
@@ -107,10 +109,20 @@ class ChallengeCheck:
 
     def _nodes_to_ask(self, addresses: set[str]) -> list[Node]:
         up = [node for node in self._view.nodes() if node.addr and not is_down(node)]
-        in_dns = [node for node in up if node.addr in addresses]
-        if in_dns and addresses <= {node.addr for node in self._view.nodes()}:
+        in_dns = [node for node in up if self._addresses_of(node) & addresses]
+        of_nodes = {ip for node in self._view.nodes() for ip in self._addresses_of(node)}
+        if in_dns and addresses <= of_nodes:
             return in_dns
-        return [node for node in up if node in in_dns or self._may_serve(node)]
+        asked = [node for node in up if node in in_dns or self._may_serve(node)]
+        if not addresses and has_mesh(self._view):  # the CA reaches no node behind NAT
+            return [node for node in asked if public_addresses_of(self._view, node)] or asked
+        return asked
+
+    def _addresses_of(self, node: Node) -> set[str]:
+        """Return the IP addresses that stand for the node in a DNS record."""
+        record = self._view.keyed(NodeAddresses, node.id)
+        confirmed = (ip for ip, responds in record.checks.items() if responds) if record else ()
+        return {node.addr, *public_addresses_of(self._view, node), *confirmed}
 
     def _may_serve(self, node: Node) -> bool:
         """Whether the node's HTTP port may be served by the ingress."""
@@ -131,7 +143,7 @@ class ChallengeCheck:
         failed = [(node, failure) for node, failure in answers if failure is not None]
 
         def blocks(node: Node, failure: _Failure) -> bool:
-            if node.addr in addresses or len(failed) == len(answers):
+            if self._addresses_of(node) & addresses or len(failed) == len(answers):
                 return True
             if failure.is_closed:
                 return needs_all and is_chosen(self._view, node)

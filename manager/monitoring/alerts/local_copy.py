@@ -18,6 +18,7 @@ from shoal.model.access.records import AccessSettings
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 from shoal.model.api.problems import ProblemKind
 from shoal.model.objects import Cluster, Node
+from shoal.model.public_addresses import NodeAddresses
 
 _log = structlog.get_logger(__name__)
 
@@ -34,6 +35,7 @@ class LastKnown(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int = 0
     clusters: Sequence[Cluster] = ()
     managers: Sequence[Node] = ()
+    addresses: Sequence[NodeAddresses] = ()
     access: Sequence[AccessSettings] = ()
     settings: Sequence[AlertSettings] = ()
     channels: Sequence[AlertChannel] = ()
@@ -48,6 +50,7 @@ class LastKnown(msgspec.Struct, frozen=True, kw_only=True):
         for kind in (
             self.clusters,
             self.managers,
+            self.addresses,
             self.access,
             self.settings,
             self.channels,
@@ -79,10 +82,13 @@ class LocalCopy:
         self, memory: Memory, told: Iterable[Alert], waiting_since: datetime | None = None
     ) -> None:
         """Rewrite the file if changed. Only logs errors: a full disk must not block alerts."""
+        managers = [replace(node, applied=None) for node in memory.nodes() if node.manager]
+        addresses = (memory.keyed(NodeAddresses, node.id) for node in managers)
         known = LastKnown(
             epoch=memory.epoch,
             clusters=list(filter(None, [memory.cluster()])),
-            managers=[replace(node, applied=None) for node in memory.nodes() if node.manager],
+            managers=managers,
+            addresses=list(filter(None, addresses)),
             access=memory.all_keyed(AccessSettings),
             settings=memory.all_keyed(AlertSettings),
             channels=memory.all_keyed(AlertChannel),

@@ -5,8 +5,9 @@ from datetime import datetime
 from msgspec import Struct
 
 from manager.monitoring.alerts.rules import RESOLVED, settings_of
-from manager.view import View, managers_in
+from manager.view import View, manager_contacts
 from shoal.common.error_text import printable
+from shoal.common.host.config import host_and_port
 from shoal.model.access.api import DEFAULT_PORT
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings
 from shoal.model.alerts import Alert
@@ -98,7 +99,6 @@ def message_of(view: View, me: NodeID, alert: Alert, problem: Problem | None) ->
 
 def _dashboard(view: View, me: NodeID) -> str:
     access = view.keyed(AccessSettings, SETTINGS_NAME)
-    address = managers_in(view).get(me, "").rpartition(":")[0]
-    return (
-        settings_of(view).link or f"https://{address}:{access.port if access else DEFAULT_PORT}"
-    )
+    host = next(iter(manager_contacts(view, me, prefer_public=True)), "")
+    address = host_and_port(host, access.port if access else DEFAULT_PORT)
+    return settings_of(view).link or f"https://{address}"

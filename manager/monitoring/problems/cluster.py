@@ -60,7 +60,7 @@ def _lost_quorum(view: View, facts: Facts) -> Problem:
         ),
         since=facts.now,
         hosts=tuple(names),
-        actions=(bring_back(lost[0]), anew) if lost else (check,),
+        actions=(bring_back(view, lost[0]), anew) if lost else (check,),
     )
 
 

@@ -47,7 +47,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             if facts.quorum or node.manager is None or by_host[node.id]
         ),
         *(
-            hosts.filling_disk(node, usage, by_host[node.id])
+            hosts.filling_disk(view, node, usage, by_host[node.id])
             for node, usage in filling.values()
         ),
         *unreachable_nodes(view, facts),

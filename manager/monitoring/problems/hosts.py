@@ -12,7 +12,7 @@ from manager.monitoring.problems.volumes import volume_actions
 from manager.monitoring.problems.wording import listed, sentences, size
 from manager.orchestration.orchestrator.node_health import MASS_SILENCE_MESSAGE
 from manager.orchestration.orchestrator.slots import name_of
-from manager.view import View
+from manager.view import View, contact_address_of
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import NODE_PRUNE, NODE_REMOVE
@@ -23,13 +23,13 @@ from shoal.model.states import Availability, NodeState
 DISK_WARNING = 0.9
 
 
-def on_host(node: Node, command: str) -> str:
+def on_host(view: View, node: Node, command: str) -> str:
     """Return a command line that runs a command on the node."""
-    return f"ssh {quote(f'root@{node.addr or node.joined_from}')} {command}"
+    return f"ssh {quote(f'root@{contact_address_of(view, node)}')} {command}"
 
 
-def bring_back(node: Node) -> Action:
-    command = on_host(node, "systemctl restart shoal")
+def bring_back(view: View, node: Node) -> Action:
+    command = on_host(view, node, "systemctl restart shoal")
     return Action(label=f"Power on {name_of(node)}, or restart Shoal there", command=command)
 
 
@@ -68,7 +68,7 @@ def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble
         since=node.lost_since or node.down_since,
         services=tuple(trouble.name for trouble in troubles),
         hosts=(name,),
-        actions=(*restores, remove) if node.left else (bring_back(node), *restores, remove),
+        actions=(*(() if node.left else (bring_back(view, node),)), *restores, remove),
     )
 
 
@@ -86,7 +86,9 @@ def disk_fullness(usage: HostUsage) -> float:
     return max(inodes, _used(usage.free_disk_bytes, usage.disk_bytes))
 
 
-def filling_disk(node: Node, usage: HostUsage, troubles: Sequence[Trouble]) -> Problem:
+def filling_disk(
+    view: View, node: Node, usage: HostUsage, troubles: Sequence[Trouble]
+) -> Problem:
     """Return the problem for a nearly full disk, including the services it affects."""
     name, fullness = name_of(node), disk_fullness(usage)
     left = f"{size(usage.free_disk_bytes)} of {size(usage.disk_bytes)}"
@@ -95,13 +97,13 @@ def filling_disk(node: Node, usage: HostUsage, troubles: Sequence[Trouble]) -> P
     own = Severity.ERROR if usage.is_disk_full else Severity.WARNING
     prune = Action(
         label="Remove unused images",
-        command=on_host(node, "'docker image prune -af && docker builder prune -af'"),
+        command=on_host(view, node, "'docker image prune -af && docker builder prune -af'"),
         request=Request(path=NODE_PRUNE.path(id=node.id)),
         confirm=f"This removes the build cache and unused images of {name}. Images that are"
         " not in a registry would have to be rebuilt.",
     )
     disk = f'"$(stat -c %m {quote(usage.directory)})"'
-    look = on_host(node, quote(f"du -xah {disk} | sort -h | tail -30"))
+    look = on_host(view, node, quote(f"du -xah {disk} | sort -h | tail -30"))
     return Problem(
         id=f"disk/{node.id}",
         kind=ProblemKind.DISK_FILLING,
@@ -137,7 +139,7 @@ def taken_ports(view: View) -> Iterator[Problem]:
             if not (holders := taken.get((number, protocol))):
                 continue
             hosts, (node, why) = sorted(name_of(node) for node, _ in holders), holders[0]
-            find = on_host(node, f"ss -lnp --{protocol} sport = :{number}")
+            find = on_host(view, node, f"ss -lnp --{protocol} sport = :{number}")
             stop = Action(label="Find the other program and stop it", command=find)
             is_fixed = service is proxy_service(view)
             yield Problem(

@@ -37,7 +37,7 @@ def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
             broken[peer].discard(node.id)
         suspects = {s for s in suspects - {node.id} if broken[s] or s in facts.long_silent}
         names = sorted(name_of(nodes[peer]) for peer in peers)
-        yield _problem(node, names, is_silent=node.id in facts.silent)
+        yield _problem(view, node, names, is_silent=node.id in facts.silent)
 
 
 def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> dict[NodeID, set[NodeID]]:
@@ -60,7 +60,7 @@ def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> dict[NodeID, se
     return broken
 
 
-def _problem(node: Node, peers: Sequence[str], *, is_silent: bool) -> Problem:
+def _problem(view: View, node: Node, peers: Sequence[str], *, is_silent: bool) -> Problem:
     name = name_of(node)
     no_api = f"Managers cannot connect to its agent at {node.addr}, so logs and exec fail there"
     no_vxlan = (
@@ -83,7 +83,7 @@ def _problem(node: Node, peers: Sequence[str], *, is_silent: bool) -> Problem:
         actions=(
             Action(
                 label="Check its firewall and connectivity",
-                command=on_host(node, "shoal doctor"),
+                command=on_host(view, node, "shoal doctor"),
             ),
             Action(
                 label="Until then, move its tasks away; those with local volumes stop",

@@ -9,6 +9,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.ingress.certificates import add_commands, read_pem_files
 from shoal.cli.tables import print_table
+from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.deploy_checks.ingress_switch import switch_on
 from shoal.model.api.shoal_routes import INGRESS_DISABLE, INGRESS_STATUS
 from shoal.model.ingress.api import IngressSpec, IngressStatus
@@ -68,9 +69,9 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     if file := given.get("acme_ca"):
         given["acme_ca"] = read_pem_files([file])
     before = await client.get(INGRESS_STATUS.path(), IngressStatus)
-    _print(
-        await switch_on(RemoteCluster(client), msgspec.structs.replace(before.spec, **given))
-    )
+    cluster = RemoteCluster(client)
+    status = await switch_on(cluster, msgspec.structs.replace(before.spec, **given))
+    _print(await await_address_checks(cluster, status))
     return 0
 
 
@@ -103,7 +104,10 @@ def _print(status: IngressStatus) -> None:
     for argument in status.spec.traefik_arguments:
         print(f"  --traefik-arg {argument[2:]}")
     print()
-    hosts = [(host.name, host.address, host.state, host.message) for host in status.hosts]
+    hosts = [
+        (host.name, ", ".join(host.public_addresses) or host.address, host.state, host.message)
+        for host in status.hosts
+    ]
     print_table(("NODE", "ADDRESS", "STATE", "NOTE"), hosts)
     print()
     if status.routes:

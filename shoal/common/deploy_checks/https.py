@@ -7,6 +7,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from shoal.common.clock import monotonic
+from shoal.common.deploy_checks.dns_advice import await_address_checks, dns_advice
 from shoal.common.deploy_checks.ingress_switch import switch_on
 from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import Progress
@@ -35,6 +36,8 @@ async def ensure_ingress(
         return None
     status = await cluster.ingress()
     if status.on:
+        if status.has_mesh:  # no Docker command shows the addresses for the DNS there
+            await _advise_on_dns(cluster, status, display)
         if email and not status.spec.email:
             return await switch_on(cluster, replace(status.spec, email=email))
         if email not in ("", status.spec.email):
@@ -54,11 +57,13 @@ async def ensure_ingress(
     display.update(Progress(kind="ingress", name="", state="Starting"))
     status = await switch_on(cluster, IngressSpec(email=email))
     display.update(Progress(kind="ingress", name="", state="Running", done=True))
-    addresses = ", ".join(host.address for host in status.hosts[:10])
-    display.note(
-        f"Create DNS A records that point your domains to one or more nodes ({addresses})."
-    )
+    await _advise_on_dns(cluster, status, display)
     return status
+
+
+async def _advise_on_dns(cluster: Cluster, status: IngressStatus, display: Display) -> None:
+    for sentence in dns_advice(await await_address_checks(cluster, status)):
+        display.note(sentence)
 
 
 async def await_certificates(

@@ -34,12 +34,19 @@ class IngressSpec(
 
 
 class IngressHost(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
-    """A node; `state` is `running`, `starting`, `failed`, `down`, or `forwarding` to others."""
+    """A node; `state` is `running`, `starting`, `failed`, `down`, or `forwarding` to others.
+
+    Attributes:
+        address: the first of `public_addresses`; empty if visitors cannot reach the node.
+        is_checking: on a mesh, `public_addresses` are an estimate that is about to be checked.
+    """
 
     name: str
     address: str
     state: str
     message: str = ""
+    public_addresses: tuple[str, ...] = ()
+    is_checking: bool = False
 
 
 class RouteStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
@@ -69,3 +76,4 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     hosts: tuple[IngressHost, ...] = ()
     routes: tuple[RouteStatus, ...] = ()
     problems: tuple[RouteProblem, ...] = ()
+    has_mesh: bool = False

@@ -92,7 +92,8 @@ def test_check_overrules_the_estimate(host, checks, expected):
 
 
 def test_strangers_and_neighbours_are_not_checked():
-    assert addresses_to_check(HOME, SERVER) == ("203.0.113.9", "2001:db8:5::5")
+    assert addresses_to_check(HOME, peer("2001:db8::1")) == ("203.0.113.9", "2001:db8:5::5")
+    assert addresses_to_check(HOME, SERVER) == ("203.0.113.9",)
     assert addresses_to_check(HOME, peer("2001:db8:5::6")) == ("203.0.113.9",)
     assert addresses_to_check(SERVER, SERVER) == ()
 

@@ -1,0 +1,50 @@
+"""Says which IP addresses belong in the DNS records of a domain."""
+
+import asyncio
+from collections.abc import Iterator
+
+from shoal.common.clock import monotonic
+from shoal.common.deploy_checks.interfaces import Cluster
+from shoal.model.formats.addresses import family_of
+from shoal.model.ingress.api import IngressStatus
+from shoal.model.public_addresses import is_private
+
+_POLL_SECONDS, _WAIT_SECONDS = 0.2, 15.0
+_MAX_NAMED = 10
+
+
+async def await_address_checks(cluster: Cluster, status: IngressStatus) -> IngressStatus:
+    """Wait until the leader has checked the nodes' public addresses, or until a timeout."""
+    deadline = monotonic() + _WAIT_SECONDS
+    while any(host.is_checking for host in status.hosts) and monotonic() < deadline:
+        await asyncio.sleep(_POLL_SECONDS)
+        status = await cluster.ingress()
+    return status
+
+
+def dns_advice(status: IngressStatus) -> Iterator[str]:
+    """Yield the sentences that tell a user which DNS records to create."""
+    if not status.has_mesh:
+        yield _records("A", [host.address for host in status.hosts])
+        return
+    serving = [host for host in status.hosts if host.state not in ("down", "failed")]
+    addresses = list(dict.fromkeys(ip for host in serving for ip in host.public_addresses))
+    if not addresses:
+        yield (
+            "Visitors can reach no node. Open or forward ports 80 and 443 to at least one;"
+            " `shoal ingress status` then shows its address for the DNS."
+        )
+        return
+    for kind, family in (("A", 4), ("AAAA", 6)):
+        if found := [address for address in addresses if family_of(address) == family]:
+            yield _records(kind, found)
+    if all(map(is_private, addresses)):
+        yield "These are private IP addresses: only visitors on that network reach them."
+    if hidden := [host.name for host in serving if not host.public_addresses]:
+        names = ", ".join(hidden[:_MAX_NAMED]) + (", …" if hidden[_MAX_NAMED:] else "")
+        yield f"Visitors cannot reach {names} directly; the other nodes forward requests there."
+
+
+def _records(kind: str, addresses: list[str]) -> str:
+    listed = ", ".join(addresses[:_MAX_NAMED])
+    return f"Create DNS {kind} records that point your domains to one or more nodes ({listed})."
