@@ -20,6 +20,7 @@ from shoal.common.engine_http.blocking_client import try_get
 from shoal.common.linux import libc
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK
 from shoal.model.errors import FailedPrecondition, Internal, NotFound, Unavailable
+from shoal.model.mesh_addresses import MESH_POOLS
 
 PROGRAM_VARIABLE = "SHOAL_SANDBOX_PROGRAM"  # runs this program instead of `shoal`
 _KEPT_VARIABLES = ("PATH", "HOME", "LANG", "LC_ALL", "TZ", "SSL_CERT_FILE")
@@ -110,7 +111,8 @@ def _environment(plan: SandboxPlan) -> dict[str, str]:
     }
     if plan.uplink:
         variables |= {name: os.environ[name] for name in _PROXIES if name in os.environ}
-        variables |= {"no_proxy": plan.network, "NO_PROXY": plan.network}
+        direct = ",".join((plan.network, *(MESH_POOLS if plan.mesh else ())))
+        variables |= {"no_proxy": direct, "NO_PROXY": direct}
     else:
         variables[NO_UPLINK] = "1"
     return variables

@@ -14,6 +14,7 @@ from typing import Any
 
 from shoal.cli.sandbox.plan import HOME_NETWORK, HOME_ROUTER_ADDRESS, HostPlan, SandboxPlan
 from shoal.model.errors import Internal
+from shoal.model.mesh_addresses import MESH_POOLS
 
 NETNS_DIRECTORY = Path("/run/netns")
 _WIREGUARD_SOCKETS = Path("/run/wireguard")
@@ -291,20 +292,32 @@ def _loss_table(percents: Mapping[str, float]) -> str:
 def open_uplink(plan: SandboxPlan) -> str:
     """Enable NAT for the hosts. Return the previous value of ip_forward."""
     before = _FORWARDING.read_text().strip()
+    _run("nft", "-f", "-", stdin=_uplink_table(plan))
     _FORWARDING.write_text("1\n")
-    _run(
-        "nft",
-        "-f",
-        "-",
-        stdin=f"""table ip {plan.nft_table} {{
-          chain postrouting {{
-            type nat hook postrouting priority 100; policy accept;
-            ip saddr {plan.network} oifname != "{plan.machine_link}" masquerade
-          }}
-        }}
-        """,
-    )
     return before
+
+
+def _uplink_table(plan: SandboxPlan) -> str:
+    """Return the machine's rules for an uplink.
+
+    The hosts of a mesh try each other's private addresses. Those packets must stay on the
+    machine, because its real network may use the same ranges.
+    """
+    link = f'"{plan.machine_link}"'
+    private = ", ".join((HOME_NETWORK, *MESH_POOLS))
+    keep_inside = f"""chain forward {{
+        type filter hook forward priority 0; policy accept;
+        iifname {link} ip saddr != {plan.network} drop
+        iifname {link} ip daddr {{ {private} }} reject with icmp type admin-prohibited
+      }}"""
+    return f"""table ip {plan.nft_table} {{
+      {keep_inside if plan.mesh else ""}
+      chain postrouting {{
+        type nat hook postrouting priority 100; policy accept;
+        ip saddr {plan.network} oifname != {link} masquerade
+      }}
+    }}
+    """
 
 
 def close_uplink(plan: SandboxPlan, *, others: bool) -> None:

@@ -6,16 +6,20 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
+
+from tests.e2e.mesh_network import ip
 
 pytestmark = [
     pytest.mark.root,
     pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root"),
 ]
 STAND_IN = Path(__file__).with_name("stand_in.py")
+PRIVATE_ADDRESSES = ("192.168.77.2", "10.31.192.2")
 
 
 class Sandbox:
@@ -27,6 +31,7 @@ class Sandbox:
         program.chmod(0o755)
         self.base = directory / "base"
         self.name = name
+        self.launcher: list[str] = []
         self.environment = {
             **os.environ,
             "SHOAL_SANDBOX_DIR": str(self.base),
@@ -36,6 +41,7 @@ class Sandbox:
     def call(self, verb: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [
+                *self.launcher,
                 sys.executable,
                 "-m",
                 "shoal.cli",
@@ -227,6 +233,37 @@ def test_hosts_behind_nat_reach_out_and_cannot_be_reached(sandbox: Sandbox) -> N
     assert "already up" in sandbox.call(*up, "--mesh").stderr
     other = sandbox.call("up", "--bare", "--managers=1", "--mesh")
     assert "with a mesh, w1 and w2 behind NAT" in other.stderr
+
+
+@pytest.fixture
+def isolated(directory: Path) -> Iterator[Sandbox]:
+    """A sandbox whose machine is a namespace. Its default route ends in a second one."""
+    made = Sandbox(directory, f"u{os.getpid()}")
+    machine, outside = f"{made.name}-machine", f"{made.name}-outside"
+    made.launcher = ["nsenter", f"--net=/run/netns/{machine}"]
+    with ExitStack() as cleanup:
+        for netns in (machine, outside):
+            subprocess.run(["ip", "netns", "add", netns], check=True)
+            cleanup.callback(subprocess.run, ["ip", "netns", "delete", netns], check=True)
+        ip(machine, f"link add out up type veth peer name in netns {outside}")
+        ip(machine, "address add 192.0.2.2/24 dev out", "route add default via 192.0.2.1")
+        addresses = ("192.0.2.1", *PRIVATE_ADDRESSES)
+        ip(outside, "link set in up", *(f"address add {a}/24 dev in" for a in addresses))
+        cleanup.callback(made.run, "down")
+        yield made
+
+
+def test_uplink_does_not_forward_to_home_or_mesh_addresses(isolated: Sandbox) -> None:
+    up = ("up", "--bare", "--uplink", "--managers=1")
+    isolated.run(*up, "--workers=0")
+    assert all(isolated.reaches("m1", address) for address in PRIVATE_ADDRESSES)
+    isolated.run("down")
+
+    isolated.run(*up, "--workers=1", "--behind-nat=w1")
+    assert isolated.reaches("m1", "192.0.2.1")
+    assert isolated.reaches("w1", "192.0.2.1")
+    assert not any(isolated.reaches("m1", address) for address in PRIVATE_ADDRESSES)
+    assert not isolated.reaches("w1", PRIVATE_ADDRESSES[1])
 
 
 def test_failed_host_start_is_cleaned_up(sandbox: Sandbox) -> None:
