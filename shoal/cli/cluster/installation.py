@@ -44,7 +44,10 @@ fi
 sync "$work"/*.deb; mv "$work"/*.deb "$target"
 """
 _PRUNE = 'find "$1" -mindepth 1 -maxdepth 1 ! -name "$2" -exec rm -rf {} +'
-_START = "systemctl -q is-active shoal.service || shoal install --yes"
+# The package starts Shoal itself, unless a policy-rc.d forbids that or the unit was disabled.
+_START_UNLESS_DONE = """
+[ ! -x /usr/sbin/policy-rc.d ] && systemctl -q is-active shoal.service || shoal install --yes
+"""
 
 
 class Target(Struct, kw_only=True):
@@ -99,7 +102,10 @@ async def install_hosts(
         )
         outdated = [target for target in targets if not installer.is_installed(target)]
         await installer.deliver(outdated, keepers=[] if cluster else targets[:1])
-        await progress.on_each(targets, installer.install)
+        await progress.on_each(
+            [t for t in targets if not (installer.is_installed(t) and t.facts.is_running)],
+            installer.install,
+        )
 
 
 class Installer:
@@ -156,8 +162,11 @@ class Installer:
         await self._progress.on_each(everyone, upload)
 
     async def install(self, target: Target) -> None:
-        """Install the delivered package unless the host has it, and start Shoal."""
+        """Install the delivered package unless the host has it, and make Shoal run from it."""
         host, what = target.host, f"Shoal {self._source.version}"
+        if not target.facts.has_systemd:
+            raise FailedPrecondition(f"systemd is not running, so {what} cannot be started")
+        start: tuple[str, ...] = ("shoal", "install", "--yes")
         if not self.is_installed(target):
             apt = RemoteApt(host, self._progress, what)
             if target.status in ("unpacked", "half-configured"):
@@ -165,15 +174,11 @@ class Installer:
             else:
                 path = self._path(target.facts.architecture)
                 await apt.install("--reinstall", "--allow-downgrades", str(path))
+            target.status, target.is_packaged = "installed", True
             prune = ("sh", "-c", _PRUNE, "sh", str(PACKAGE_CACHE), self._cache.name)
             await host.run(prune, as_root=True)
-        elif target.facts.is_running:
-            return
-        if not target.facts.has_systemd:
-            raise FailedPrecondition(
-                f"{what} is installed, but systemd is not running to start it"
-            )
-        await host.run(("sh", "-c", _START), as_root=True)
+            start = ("sh", "-c", _START_UNLESS_DONE)
+        await host.run(start, as_root=True)
         self._progress.step(host.name, "Installed", what)
 
     def _path(self, architecture: str) -> Path:

@@ -114,6 +114,12 @@ def _row(node: NodeRelease) -> tuple[str, ...]:
 
 
 async def _finish(client: Client, _: argparse.Namespace) -> int:
+    await finish_upgrade(client)
+    return 0
+
+
+async def finish_upgrade(client: Client) -> None:
+    """Raise the store's format, and wait until all managers use it."""
     status = await client.call("POST", UPGRADE_FINISH.path(), UpgradeStatus)
     deadline = monotonic() + _FINISH_SECONDS
     reported = ""
@@ -128,7 +134,6 @@ async def _finish(client: Client, _: argparse.Namespace) -> int:
         except Unavailable:
             continue  # this manager's etcd member is restarting
     print(f"The cluster has format {status.format.text}, the newest that all managers support.")
-    return 0
 
 
 def _managers_behind(status: UpgradeStatus) -> str:
