@@ -1,5 +1,6 @@
 """The connections of an import, and the cluster state that it reads for planning."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct, field
@@ -7,8 +8,11 @@ from msgspec import Struct, field
 from shoal.cli.client.api import Client
 from shoal.cli.migrate.inventory import Inventory, Labelled, Node, read, read_inventory
 from shoal.cli.migrate.progress import with_job_labels
-from shoal.model.errors import InvalidArgument
+from shoal.model.api.shoal_routes import MESH_TOPOLOGY
+from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.mesh import MeshPeer, MeshTopology
+from shoal.model.public_addresses import known_addresses
 
 
 class Volume(Labelled, frozen=True, kw_only=True):
@@ -98,8 +102,14 @@ class Clusters(Struct, frozen=True, kw_only=True):
             swarm=with_job_labels(swarm),
             shoal=shoal,
             engines={node: await read_engine(client) for node, client in self.engines.items()},
-            successors=successors(swarm, shoal, self.renamed),
+            successors=successors(swarm, shoal, self.renamed, await self._mesh_peers()),
         )
+
+    async def _mesh_peers(self) -> Sequence[MeshPeer]:
+        try:
+            return (await self.shoal.get(MESH_TOPOLOGY.path(), MeshTopology)).peers
+        except NotFound:  # the cluster has no mesh
+            return ()
 
 
 async def read_engine(client: Client) -> Engine:
@@ -112,13 +122,16 @@ async def read_engine(client: Client) -> Engine:
 
 
 def successors(
-    swarm: Inventory, shoal: Inventory, renamed: Mapping[str, str]
+    swarm: Inventory,
+    shoal: Inventory,
+    renamed: Mapping[str, str],
+    peers: Sequence[MeshPeer] = (),
 ) -> dict[str, Node]:
     """Map Swarm nodes to Shoal nodes by `--node`, name, IP address, or as the only nodes."""
     new = sorted(shoal.nodes.values(), key=lambda node: node.is_ready)
     by_name, by_address = (
         {node.name: node for node in new},
-        {node.status.addr: node for node in new},
+        {node.status.addr: node for node in new} | _by_host_address(shoal, peers),
     )
     for cluster, known, given in (
         ("the Swarm", {node.name for node in swarm.nodes.values()}, set(renamed)),
@@ -135,3 +148,14 @@ def successors(
         for old in swarm.nodes.values()
     }
     return {old: node for old, node in found.items() if node is not None}
+
+
+def _by_host_address(shoal: Inventory, peers: Sequence[MeshPeer]) -> dict[str, Node]:
+    """Map the addresses of a mesh's hosts to their nodes, except those that hosts share."""
+    owners = Counter(address for peer in peers for address in known_addresses(peer))
+    return {
+        address: shoal.nodes[peer.node_id]
+        for peer in peers
+        for address in known_addresses(peer)
+        if owners[address] == 1 and peer.node_id in shoal.nodes
+    }

@@ -35,7 +35,9 @@ from shoal.common.random_values import SystemIds
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict
 from shoal.model.ingress.certificates import Certificate, CertificateRenewal, Source
+from shoal.model.mesh import MESH_SETTINGS, MeshSettings
 from shoal.model.objects import TakenPort
+from shoal.model.public_addresses import NodeAddresses
 from shoal.model.states import NodeState
 from tests.acme_server import ACCOUNTS, ISSUED, ORDERS, Pebble
 from tests.builders import make_node
@@ -221,6 +223,36 @@ async def test_forwarding_only_nodes_are_checked_too(
         if problem:
             stack.enter_context(pytest.raises(NotAnswered, match=rf"{SILENT}\): {problem}"))
         check = ChallengeCheck(view, HTTP_PORT, 0, resolving_to())
+        await check.wait_until_answered(NAME, "token", "response")
+
+
+@pytest.mark.parametrize(
+    ("dns", "problem"),
+    [((), ""), (("203.0.113.1",), ""), (("203.0.113.1", "203.0.113.9"), "dial tcp")],
+)
+async def test_node_behind_nat_blocks_an_order_only_if_the_domain_points_to_it(
+    dns: tuple[str, ...], problem: str
+) -> None:
+    async def answer(_: web.BaseRequest) -> web.Response:
+        return web.Response(text="response")
+
+    view = tables_of(
+        [
+            MeshSettings(id=MeshSettings.id_for(MESH_SETTINGS), subnet="127.0.0.0/22"),
+            make_node("n1", addr=ADDRESS),
+            make_node("n2", addr=SILENT),
+            NodeAddresses(id=NodeAddresses.id_for("n1"), node_id="n1", public=("203.0.113.1",)),
+            NodeAddresses(
+                id=NodeAddresses.id_for("n2"), node_id="n2", checks={"203.0.113.9": True}
+            ),
+            *ingress_on("n1", "n2"),
+        ]
+    )
+    async with contextlib.AsyncExitStack() as stack:
+        await stack.enter_async_context(RawTestServer(answer, host=ADDRESS, port=HTTP_PORT))
+        if problem:
+            stack.enter_context(pytest.raises(NotAnswered, match=rf"{SILENT}\): {problem}"))
+        check = ChallengeCheck(view, HTTP_PORT, 0, resolving_to(*dns))
         await check.wait_until_answered(NAME, "token", "response")
 
 

@@ -20,6 +20,7 @@ from shoal.cli.migrate.progress import LABEL, NOWHERE, Phase, Progress, started,
 from shoal.cli.migrate.rollback import data_constraints, extra_copies
 from shoal.cli.migrate.survey import Container, Engine, MountPoint, Survey, Volume, successors
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.mesh import MeshPeer
 from shoal.model.spec.service import (
     EndpointSpec,
     PortConfig,
@@ -134,6 +135,16 @@ def test_constraints_and_volume_names_use_the_new_node(rule: str, new: str) -> N
     group = only_group(survey_of(service("db", volume="v{{.Node.Hostname}}", rule=rule)))
     assert placement_of(group.members[0].spec).constraints == (new,)
     assert [(volume.name, volume.new_name) for volume in group.uncopied] == [("va", "vx")]
+
+
+def test_host_of_a_mesh_is_matched_by_an_address_that_only_it_has() -> None:
+    swarm, shoal = nodes("203.0.113.1", "192.168.1.5"), nodes("x", "y")
+    peers = [
+        MeshPeer(address=name, public_key=name, node_id=f"id-{name}", own_addresses=own)
+        for name, own in (("x", ("192.168.1.5",)), ("y", ("192.168.1.5", "203.0.113.1")))
+    ]
+    found = successors(Inventory(nodes=swarm), Inventory(nodes=shoal), {}, peers)
+    assert found == {"id-203.0.113.1": shoal["id-y"]}
 
 
 def test_unknown_target_node_is_rejected() -> None:
