@@ -17,11 +17,15 @@ def addresses(host: CheckedHost) -> Iterable[Finding]:
         listed = host.run(("ip", "-j", family, "route", "show", "table", "all"))
         routes += json.loads(listed.output or "[]") if listed.status == 0 else []
     networks = ask_agent(host, "/networks") or []
-    yield from judge_routes(routes, networks, host.config.link_prefix)
+    mesh_subnet = mesh.topology.subnet if (mesh := host.mesh()) else ""
+    yield from judge_routes(routes, networks, host.config.link_prefix, mesh_subnet)
 
 
 def judge_routes(
-    routes: Sequence[Mapping[str, Any]], networks: Sequence[Mapping[str, Any]], prefix: str
+    routes: Sequence[Mapping[str, Any]],
+    networks: Sequence[Mapping[str, Any]],
+    prefix: str,
+    mesh_subnet: str = "",
 ) -> Iterator[Finding]:
     """Evaluate `routes` from `ip -j` against `networks` from the Engine API."""
     subnets = {
@@ -29,11 +33,12 @@ def judge_routes(
         for network in networks
         if network["Driver"] == "overlay" and not network["Ingress"]
         for pool in network["IPAM"].get("Config") or ()
-    }
+    } | ({mesh_subnet: "the WireGuard mesh"} if mesh_subnet else {})
     others = []
     for route in routes:
         device, subnet = route.get("dev", ""), route.get("dst", "default")
-        if subnet == "default" or route.get("table") == "local":
+        is_mesh_guard = subnet == mesh_subnet and route.get("type") == "unreachable"
+        if subnet == "default" or route.get("table") == "local" or is_mesh_guard:
             continue
         if device == f"{prefix}-c":
             subnets[subnet] = "this host's containers"
@@ -51,7 +56,10 @@ def judge_routes(
             sentence,
             "networks: recreate them, without --subnet or with another one; hosts'"
             " containers: recreate the network `ingress` with an unused --subnet;"
-            " containers on `bridge`: put them on a network of their own",
+            " containers on `bridge`: put them on a network of their own"
+            + (
+                "; the mesh keeps its subnet: renumber the other network" if mesh_subnet else ""
+            ),
         )
     if not conflicts:
         yield ok("no cluster network overlaps with this host's other routes")

@@ -39,7 +39,9 @@ def skew(host: CheckedHost) -> Iterable[Finding]:
         except (OSError, ValueError) as error:
             yield warning(
                 f"cannot read the time of manager {manager}: {error}",
-                f"check that {address} is up and {port}/tcp is reachable from here",
+                "check that this manager is up, and see the findings about the mesh"
+                if host.mesh()
+                else f"check that {address} is up and {port}/tcp is reachable from here",
             )
         else:
             yield judge_skew(manager, ahead)

@@ -6,7 +6,10 @@ from enum import StrEnum
 import msgspec
 
 from shoal.common.host.config import HostConfig
+from shoal.common.host.mesh_file import load_membership
 from shoal.common.linux.programs import ProgramResult, run_program
+from shoal.model.api.mesh import MeshMembership
+from shoal.model.errors import FailedPrecondition
 
 
 class Level(StrEnum):
@@ -41,6 +44,13 @@ class CheckedHost(msgspec.Struct, frozen=True, kw_only=True):
     """The host that is checked, with its configuration. Its daemons may be running or not."""
 
     config: HostConfig
+
+    def mesh(self) -> MeshMembership | None:
+        """Return its mesh membership. The check `mesh` reports a file that is unreadable."""
+        try:
+            return load_membership(self.config)
+        except (FailedPrecondition, OSError):
+            return None
 
     def run(self, command: Sequence[str], stdin: str = "") -> ProgramResult:
         """Run a command and return its output. A missing program has the status 127."""

@@ -13,6 +13,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.new_host import is_new_host
 
 _DROPPING = ("drop", "reject")
+_INSTALL_WIREGUARD = "`apt-get install wireguard-go`, or a kernel with CONFIG_WIREGUARD"
 
 
 class BaseChain(msgspec.Struct, frozen=True):
@@ -42,7 +43,8 @@ def firewalls(host: CheckedHost, *, opened_by_agent: bool = False) -> Iterable[F
     objects = json.loads(answer.output).get("nftables", []) if answer.output else []
     if opened_by_agent:
         objects = _without_opened_tables(objects)
-    found = list(judge_rules(objects, host.config.link_prefix, host.config.vxlan_port))
+    vxlan_port = None if host.mesh() else host.config.vxlan_port
+    found = list(judge_rules(objects, host.config.link_prefix, vxlan_port))
     for program in ("iptables-legacy", "ip6tables-legacy"):
         listed = host.run((program, "-S"))
         if listed.status == 0 and not (opened_by_agent and "DOCKER-USER" in listed.output):
@@ -66,12 +68,15 @@ def _without_opened_tables(objects: Sequence[Mapping[str, Any]]) -> list[Mapping
 
 
 def judge_rules(
-    objects: Sequence[Mapping[str, Any]], instance: str, vxlan_port: int
+    objects: Sequence[Mapping[str, Any]], instance: str, vxlan_port: int | None
 ) -> Iterator[Finding]:
-    """Report other nftables tables that block Shoal, given `nft -j` output."""
+    """Report other nftables tables that block Shoal, given `nft -j` output.
+
+    `vxlan_port` is None on a mesh, whose incoming traffic `mesh_firewall` checks.
+    """
     ours = f"shoal_{instance}"
     rules = [entry["rule"] for entry in objects if "rule" in entry]
-    for chain in _dropping_chains(objects, ours):
+    for chain in dropping_chains(objects, ours):
         own = [r for r in rules if _chain_of(r) == (chain.family, chain.table, chain.name)]
         of_ufw = _ufw_rules(chain, own, rules)
         own += of_ufw or ()
@@ -81,7 +86,7 @@ def judge_rules(
                 " no network access, and their published ports are unreachable from outside",
                 _how_to_accept(chain, instance) if of_ufw is None else _ufw_routes(instance),
             )
-        elif chain.hook == "input" and not _accepts(own, vxlan_port):
+        elif chain.hook == "input" and vxlan_port and not accepts(own, vxlan_port):
             yield warning(
                 f"the nftables chain `{chain.path}` drops incoming packets, and no rule in it"
                 f" names UDP port {vxlan_port}: hosts may not reach each other's containers",
@@ -96,7 +101,7 @@ def _ufw_rules(
     chain: BaseChain, own: Sequence[Mapping[str, Any]], rules: Sequence[Mapping[str, Any]]
 ) -> list[Mapping[str, Any]] | None:
     """Return the user's ufw rules for a chain; None if ufw does not manage it."""
-    if not _accepts(own, "ufw"):
+    if not accepts(own, "ufw"):
         return None
     names = (f"ufw-user-{chain.hook}", f"ufw6-user-{chain.hook}")
     return [rule for rule in rules if rule["chain"] in names]
@@ -115,9 +120,9 @@ def judge_dashboard_port(
 ) -> Iterator[Finding]:
     """Warn about nftables tables that drop input with no rule for the port."""
     rules = [entry["rule"] for entry in objects if "rule" in entry]
-    for chain in _dropping_chains(objects, f"shoal_{instance}"):
+    for chain in dropping_chains(objects, f"shoal_{instance}"):
         of_table = (rule for rule in rules if rule["table"] == chain.table)
-        if chain.hook == "input" and not _accepts(of_table, port):
+        if chain.hook == "input" and not accepts(of_table, port):
             yield warning(
                 f"the nftables chain `{chain.path}` drops incoming packets, and no rule names"
                 f" TCP port {port}: the dashboard may be reached only through ssh://",
@@ -138,7 +143,8 @@ def judge_legacy(program: str, listing: str, instance: str) -> Iterator[Finding]
     )
 
 
-def _dropping_chains(objects: Sequence[Mapping[str, Any]], ours: str) -> Iterator[BaseChain]:
+def dropping_chains(objects: Sequence[Mapping[str, Any]], ours: str) -> Iterator[BaseChain]:
+    """Yield the input and forward chains of other tables that drop packets by default."""
     last: dict[tuple[str, str, str], Any] = {}
     for each in objects:
         if "rule" in each:
@@ -174,10 +180,10 @@ def _accepts_our_bridges(
         and rule["chain"] == "DOCKER-USER"
     ]
     trusting = [r for r in rules if r["table"] == chain.table == "firewalld"]
-    return _accepts((*own, *called, *trusting), f"{instance}-")
+    return accepts((*own, *called, *trusting), f"{instance}-")
 
 
-def _accepts(rules: Iterable[Mapping[str, Any]], what: str | int) -> bool:
+def accepts(rules: Iterable[Mapping[str, Any]], what: str | int) -> bool:
     """Whether a non-dropping rule matches this port or interface prefix."""
     for rule in rules:
         text = json.dumps(rule["expr"])
@@ -258,7 +264,15 @@ def encryption(host: CheckedHost) -> Iterable[Finding]:
     add = ("unshare", "--net", "ip", "link", "add", "t0", "type", "wireguard")
     kernel = host.run(add).status == 0
     program = host.run(("wireguard-go", "--version")).status == 0
-    yield judge_encryption(kernel=kernel, program=program)
+    if host.mesh() is None:
+        yield judge_encryption(kernel=kernel, program=program)
+    elif kernel or program:
+        yield ok("the mesh encrypts all networks between hosts")
+    else:
+        yield problem(
+            "WireGuard is not installed: this host cannot reach the other hosts of its mesh",
+            _INSTALL_WIREGUARD,
+        )
 
 
 def judge_encryption(*, kernel: bool, program: bool) -> Finding:
@@ -271,5 +285,5 @@ def judge_encryption(*, kernel: bool, program: bool) -> Finding:
         )
     return warning(
         "WireGuard is not installed: this host cannot use encrypted networks",
-        "`apt-get install wireguard-go`, or a kernel with CONFIG_WIREGUARD",
+        _INSTALL_WIREGUARD,
     )

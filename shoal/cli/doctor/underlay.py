@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
+from shoal.common.host.mesh_file import mesh_device
 from shoal.common.linux import ping
 
 _VXLAN_OVERHEAD = 50
@@ -13,7 +14,9 @@ _SMALLEST_PING = 28
 
 
 def underlay(host: CheckedHost) -> Iterable[Finding]:
-    """Check that packets of the full MTU reach every other node."""
+    """Check that packets of the full MTU reach every other node. `mesh` does that on a mesh."""
+    if host.mesh():
+        return
     for peer in sorted(_peers(host)):
         mtu = _mtu_towards(host, peer)
         full = ping.answers(peer, mtu)
@@ -41,12 +44,29 @@ def judge_path(peer: str, mtu: int, *, answers: bool, full: bool) -> Finding:
 
 def tunnels(host: CheckedHost) -> Iterable[Finding]:
     """Check whether each host answers through VXLAN."""
+    mesh = host.mesh()
     for peer, inside in sorted(_peers(host).items()):
         if not inside:
             continue
         through = ping.answers(inside, _SMALLEST_PING)
         plainly = through or ping.answers(peer, _SMALLEST_PING)
-        yield judge_tunnel(peer, host.config.vxlan_port, through=through, plainly=plainly)
+        if mesh is None:
+            yield judge_tunnel(peer, host.config.vxlan_port, through=through, plainly=plainly)
+        elif plainly:  # the check `mesh` reports a peer without a path
+            name = next((p.name for p in mesh.topology.peers if p.address == peer), "")
+            yield judge_mesh_tunnel(name or peer, mesh_device(host.config), through=through)
+
+
+def judge_mesh_tunnel(peer: str, device: str, *, through: bool) -> Finding:
+    """Diagnose VXLAN to a peer that responds inside the mesh."""
+    if through:
+        return ok(f"{peer} is reachable through VXLAN inside the mesh")
+    return problem(
+        f"{peer} responds inside the mesh, but not through VXLAN: containers on the two hosts"
+        " cannot reach each other, and published ports cannot route to its tasks",
+        f"the firewalls of both hosts must accept all traffic on the interface {device}; run"
+        f" `shoal doctor` on {peer} too. No other port needs to be open between them",
+    )
 
 
 def judge_tunnel(peer: str, port: int, *, through: bool, plainly: bool) -> Finding:
