@@ -12,7 +12,7 @@ from manager.monitoring.problems.volumes import volume_actions
 from manager.monitoring.problems.wording import listed, sentences, size
 from manager.orchestration.orchestrator.node_health import MASS_SILENCE_MESSAGE
 from manager.orchestration.orchestrator.slots import name_of
-from manager.view import View, contact_address_of
+from manager.view import View, contact_address_of, has_mesh
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import NODE_PRUNE, NODE_REMOVE
@@ -41,6 +41,8 @@ def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble
         "is down",
         "Its agent does not respond: the host is off or disconnected, or Shoal has stopped",
     )
+    if has_mesh(view):
+        cause += ", or it has no path through the mesh"
     outlook = "" if troubles else "No service is waiting for it"
     if node.left:
         state, cause = "has left the cluster", "It stays in the list until it is removed"

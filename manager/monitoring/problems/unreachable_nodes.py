@@ -8,11 +8,13 @@ from manager.monitoring.problems.hosts import on_host
 from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
-from manager.view import View
+from manager.view import View, has_mesh
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
+
+_NO_API = "Managers cannot connect to its agent at {}, so logs and exec fail there"
 
 
 def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
@@ -62,23 +64,13 @@ def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> dict[NodeID, se
 
 def _problem(view: View, node: Node, peers: Sequence[str], *, is_silent: bool) -> Problem:
     name = name_of(node)
-    no_api = f"Managers cannot connect to its agent at {node.addr}, so logs and exec fail there"
-    no_vxlan = (
-        f"No VXLAN traffic passes between it and {listed(peers)}, so published ports and"
-        " overlay networks do not reach its tasks from there"
-    )
+    explain = _mesh_reason if has_mesh(view) else _reason
     return Problem(
         id=f"unreachable/{node.id}",
         kind=ProblemKind.NODE_UNREACHABLE,
         severity=Severity.ERROR,
         title=f"Node {name} is ready, but other nodes cannot reach it",
-        reason=sentences(
-            no_api if is_silent else "",
-            no_vxlan if peers else "",
-            "Open the cluster's ports between the nodes (by default 7946/tcp and 4789/udp)",
-            "A host behind NAT must leave and join again with --advertise-addr set to an"
-            " address that all nodes reach: a VPN's, or the public one with 1:1 NAT",
-        ),
+        reason=explain(node, peers, is_silent=is_silent),
         hosts=(name,),
         actions=(
             Action(
@@ -90,4 +82,32 @@ def _problem(view: View, node: Node, peers: Sequence[str], *, is_silent: bool) -
                 command=f"docker node update --availability drain {quote(name)}",
             ),
         ),
+    )
+
+
+def _reason(node: Node, peers: Sequence[str], *, is_silent: bool) -> str:
+    no_vxlan = (
+        f"No VXLAN traffic passes between it and {listed(peers)}, so published ports and"
+        " overlay networks do not reach its tasks from there"
+    )
+    return sentences(
+        _NO_API.format(node.addr) if is_silent else "",
+        no_vxlan if peers else "",
+        "Open the cluster's ports between the nodes (by default 7946/tcp and 4789/udp)",
+        "A host behind NAT must leave and join again with --advertise-addr set to an"
+        " address that all nodes reach: a VPN's, or the public one with 1:1 NAT",
+    )
+
+
+def _mesh_reason(node: Node, peers: Sequence[str], *, is_silent: bool) -> str:
+    no_traffic = (
+        f"No container traffic passes between it and {listed(peers)}, so published ports and"
+        " overlay networks do not reach its tasks from there"
+    )
+    return sentences(
+        _NO_API.format(node.addr) if is_silent else "",
+        no_traffic if peers else "",
+        "The Nodes page and shoal node ls show each path through the mesh, and name a closed"
+        " UDP port or a missing relay",
+        "If the paths work, a firewall on the host drops the traffic of the mesh's interface",
     )

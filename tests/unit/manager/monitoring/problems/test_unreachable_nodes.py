@@ -5,12 +5,18 @@ from manager.monitoring.problems.facts import Facts
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Problem, ProblemKind
 from shoal.model.ids import NodeID
+from shoal.model.mesh import MESH_SETTINGS, MeshSettings
 from shoal.model.states import NodeState
 from tests.builders import at, make_node, tables
 
 
 def problems(
-    silent: str = "", long_silent: str = "", down: str = "", **reports: str
+    silent: str = "",
+    long_silent: str = "",
+    down: str = "",
+    *,
+    mesh: bool = False,
+    **reports: str,
 ) -> list[Problem]:
     """Nodes are `a` to `d`; each argument lists nodes by these letters."""
     states = {name: NodeState.DOWN if name in down else NodeState.READY for name in "abcd"}
@@ -20,7 +26,9 @@ def problems(
         long_silent=frozenset(map(NodeID, long_silent)),
         usages={NodeID(n): HostUsage(unreachable_nodes=tuple(p)) for n, p in reports.items()},
     )
-    view = tables(*(make_node(name, state=state) for name, state in states.items()))
+    settings = MeshSettings(id=MeshSettings.id_for(MESH_SETTINGS), subnet="10.63.0.0/22")
+    nodes = (make_node(name, state=state) for name, state in states.items())
+    view = tables(*nodes, *([settings] if mesh else []))
     return [p for p in diagnose(view, (), facts) if p.kind is ProblemKind.NODE_UNREACHABLE]
 
 
@@ -46,3 +54,10 @@ def test_restarts_and_lost_nodes_are_not_reported() -> None:
     assert not problems(silent="d", a="")
     assert not problems(a="d", d="")
     assert not problems(down="d", long_silent="d", a="d")
+
+
+def test_pair_without_a_path_on_a_mesh_is_not_told_to_open_cluster_ports() -> None:
+    (problem,) = problems(mesh=True, c="d", d="c")
+    assert "shoal node ls" in problem.reason
+    for words in ("7946", "4789", "--advertise-addr"):
+        assert words not in problem.reason
