@@ -20,6 +20,7 @@ ROOTS = {
     "api.hosts": ("HostForecast", "Inventory", "Pruned"),
     "api.live_state": ("StateChange",),
     "logs.search": ("LogPage",),
+    "mesh_health.report": ("MeshHealth",),
     "api.services": ("Preview", "Source", "SpecVersion"),
 }
 """The structs that the page reads, by module of `shoal.model`; nested ones are included."""

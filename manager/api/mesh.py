@@ -21,6 +21,7 @@ from shoal.model.api.mesh import HostMesh, MemberStatus, MeshCandidate, MeshStat
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshPeer, MeshTopology
+from shoal.model.mesh_health.report import health_of
 from shoal.model.states import NodeState
 
 _CATCH_UP_SECONDS = 1.5
@@ -39,17 +40,24 @@ class MeshHandlers:
 
     @handles(shoal_routes.MESH_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
+        return call.json(await self._status(call))
+
+    @handles(shoal_routes.MESH_HEALTH)
+    async def health(self, call: Call) -> web.StreamResponse:
+        return call.json(await asyncio.to_thread(health_of, await self._status(call)))
+
+    async def _status(self, call: Call) -> MeshStatus:
         measure_mtu = call.flag("mtu")
         topology = await self._topology(call)
         if topology is None:
-            return call.json(MeshStatus())
+            return MeshStatus()
         async with asyncio.TaskGroup() as group:
             answers = [
                 group.create_task(self._member(peer, measure_mtu=measure_mtu), name="paths")
                 for peer in topology.peers
             ]
         members = tuple(answer.result() for answer in answers)
-        return call.json(MeshStatus(subnet=topology.subnet, members=members))
+        return MeshStatus(subnet=topology.subnet, members=members)
 
     @handles(shoal_routes.MESH_TOPOLOGY)
     async def topology(self, call: Call) -> web.StreamResponse:

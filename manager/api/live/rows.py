@@ -8,7 +8,7 @@ from manager.orchestration.orchestrator.rolling_update import next_deadline
 from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
 from manager.orchestration.orchestrator.update_rules import rule_of
 from manager.serving import is_down, shown_desired_state
-from manager.view import View, contact_address_of
+from manager.view import View, contact_address_of, public_addresses_of
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.live_state import NodeRow, RolloutRow, ServiceRow, TaskRow
 from shoal.model.apps.versions import app_of
@@ -30,6 +30,7 @@ def node_row(view: View, node: Node, usage: HostUsage | None) -> NodeRow:
         id=node.id,
         name=name_of(node),
         address=contact_address_of(view, node),
+        public_addresses=public_addresses_of(view, node),
         role=node.spec.role,
         state=NodeState.DISCONNECTED if is_lost(node) and not is_down(node) else node.state,
         availability=node.spec.availability,

@@ -12,6 +12,7 @@ from manager.api.live.rows import node_row, service_row, task_row
 from manager.monitoring.problem_watch import ProblemWatch
 from manager.monitoring.problems.service_state import Standing
 from manager.orchestration.orchestrator.slots import OutdatedTasks
+from manager.view import has_mesh
 from shoal import __version__
 from shoal.model.api.live_state import (
     ClusterRow,
@@ -70,6 +71,7 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
             quorum=has_quorum,
             known_at=watch.lost_quorum_at,
             release=__version__,
+            has_mesh=has_mesh(view),
         ),
         problems=problems,
         nodes={n.id: node_row(view, n, watch.hosts.usages.get(n.id)) for n in view.nodes()},

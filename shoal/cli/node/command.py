@@ -3,12 +3,13 @@
 import argparse
 
 from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.node import availability
+from shoal.cli.node import availability, listing
 from shoal.cli.subcommands import add_subcommands
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = add_subcommands(parser)
+    listing.add_commands(commands)
     availability.add_commands(commands)
     add_connection_arguments(parser)
 

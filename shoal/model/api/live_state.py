@@ -24,6 +24,7 @@ class ClusterRow(FullJSON, frozen=True, kw_only=True):
     quorum: bool
     known_at: datetime | None
     release: str
+    has_mesh: bool = False
 
 
 class NodeRow(FullJSON, frozen=True, kw_only=True):
@@ -32,6 +33,7 @@ class NodeRow(FullJSON, frozen=True, kw_only=True):
     id: str
     name: str
     address: str
+    public_addresses: tuple[str, ...] = ()
     role: str
     state: str
     availability: str

@@ -19,6 +19,7 @@ export interface ClusterRow {
   Quorum: boolean;
   KnownAt: string | null;
   Release: string;
+  HasMesh: boolean;
 }
 
 export interface Revisions {
@@ -70,6 +71,7 @@ export interface NodeRow {
   ID: string;
   Name: string;
   Address: string;
+  PublicAddresses: string[];
   Role: string;
   State: string;
   Availability: string;

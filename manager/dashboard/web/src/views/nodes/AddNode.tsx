@@ -1,4 +1,4 @@
-// A dialog that shows the join command for a new node.
+// A dialog that shows the command that adds a node.
 import { useState } from "preact/hooks";
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
@@ -21,20 +21,16 @@ export function AddNode() {
       </button>
       {open && (
         <Dialog title="Add a node" onClose={() => setOpen("")}>
-          <JoinCommand />
+          <Instructions />
         </Dialog>
       )}
     </>
   );
 }
 
-function JoinCommand() {
+function Instructions() {
   const { cluster, nodes } = useLive();
   const [role, setRole] = useState<NodeRole>("Worker");
-  const swarm = useGet<{ JoinTokens: Record<NodeRole, string> }>("/swarm");
-  const manager = useGet<{ ManagerStatus: { Addr: string } }>(
-    cluster ? path`/nodes/${cluster.Manager}` : null,
-  );
   const managers = nodes.filter((node) => node.Role === "manager").length;
   return (
     <div class="column">
@@ -45,6 +41,31 @@ function JoinCommand() {
           </button>
         ))}
       </div>
+      {cluster?.HasMesh ? <AddCommand role={role} /> : <JoinCommand role={role} />}
+      {role === "Manager" && (
+        <p class="muted">The cluster has {plural(managers, "manager")}. Keep an odd number of managers.</p>
+      )}
+    </div>
+  );
+}
+
+function AddCommand({ role }: { role: NodeRole }) {
+  return (
+    <>
+      <p>Run this command on your own computer. It installs Shoal on the new host over ssh:</p>
+      <Copy text={`shoal node add ${role === "Manager" ? "--manager " : ""}USER@HOST`} />
+    </>
+  );
+}
+
+function JoinCommand({ role }: { role: NodeRole }) {
+  const { cluster } = useLive();
+  const swarm = useGet<{ JoinTokens: Record<NodeRole, string> }>("/swarm");
+  const manager = useGet<{ ManagerStatus: { Addr: string } }>(
+    cluster ? path`/nodes/${cluster.Manager}` : null,
+  );
+  return (
+    <>
       <p>Install Shoal on the new host, then run this command on it:</p>
       <Loaded from={swarm}>
         {({ JoinTokens }) => (
@@ -55,11 +76,7 @@ function JoinCommand() {
           </Loaded>
         )}
       </Loaded>
-      <p class="muted">
-        {role === "Manager" &&
-          `The cluster has ${plural(managers, "manager")}. Keep an odd number of managers. `}
-        Anyone with this token can join the cluster.
-      </p>
-    </div>
+      <p class="muted">Anyone with this token can join the cluster.</p>
+    </>
   );
 }

@@ -9,8 +9,10 @@ import { ProblemList } from "@/views/overview/ProblemList";
 import { TaskTable } from "@/views/services/TaskTable";
 import { CpuUsed } from "./CpuUsed";
 import { Forecast } from "./Forecast";
+import { MeshPaths } from "./MeshPaths";
 import { NodeActions, NodeSettings, labelLines } from "./NodeActions";
 import { NodeState } from "./NodeState";
+import { PublicAddresses } from "./PublicAddresses";
 
 const Charts = lazy(() => import("@/views/observe/Charts"));
 const Logs = lazy(() => import("@/views/observe/Logs"));
@@ -76,6 +78,7 @@ function Summary({ node }: { node: NodeRow }) {
             facts={{
               Role: node.ID === cluster?.Leader ? "manager, leader" : node.Role,
               "IP address": node.Address,
+              "Public IP address": cluster?.HasMesh && <PublicAddresses node={node} />,
               Platform: node.Platform,
               "Shoal version": node.Release,
               ID: <span class="mono">{node.ID}</span>,
@@ -85,6 +88,7 @@ function Summary({ node }: { node: NodeRow }) {
         </Card>
       </div>
       <ProblemList problems={problems.filter(({ Hosts }) => Hosts.includes(node.Name))} />
+      <MeshPaths nodeID={node.ID} />
       <TaskTable tasks={own} />
     </>
   );

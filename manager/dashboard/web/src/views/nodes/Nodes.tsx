@@ -4,8 +4,10 @@ import { bytes, cpus } from "@/format";
 import { link, type ViewProps } from "@/router";
 import { type Column, Empty, Meter, Page, Search, Table, useSearch } from "@/ui";
 import { AddNode } from "./AddNode";
+import { MeshPaths } from "./MeshPaths";
 import { NodePage } from "./NodePage";
 import { NodeState } from "./NodeState";
+import { PublicAddresses } from "./PublicAddresses";
 
 export default function Nodes({ parts: [wanted, tab = ""] }: ViewProps) {
   const { nodes } = useLive();
@@ -50,6 +52,7 @@ function NodeList() {
     [
       node.Name,
       node.Address,
+      ...node.PublicAddresses,
       node.Role,
       node.State,
       node.Availability,
@@ -69,7 +72,9 @@ function NodeList() {
       sort: (node) => node.State + node.Availability,
     },
     { title: "Role", cell: role, sort: role },
-    { title: "IP address", cell: (node) => <span class="mono">{node.Address}</span>, minor: true },
+    cluster?.HasMesh
+      ? { title: "Public IP address", cell: (node) => <PublicAddresses node={node} />, minor: true }
+      : { title: "IP address", cell: (node) => <span class="mono">{node.Address}</span>, minor: true },
     { title: "Tasks", cell: (node) => node.Tasks, sort: (node) => node.Tasks, right: true },
     usageColumn(
       "CPU",
@@ -94,6 +99,7 @@ function NodeList() {
         rowKey={(node) => node.ID}
         empty="No matching nodes."
       />
+      <MeshPaths />
     </Page>
   );
 }
