@@ -7,7 +7,7 @@ import struct
 
 from shoal.common.clock import monotonic
 
-_REQUEST, _REPLY = 8, 0
+REQUEST, REPLY = 8, 0
 _HEADER = struct.Struct("!BBHHH")
 _MTU_DISCOVER, _NEVER_FRAGMENT = 10, 2
 SECONDS = 1.0
@@ -20,15 +20,22 @@ def answers(address: str, size: int) -> bool:
         PermissionError: needs root.
     """
     identifier = os.getpid() & 0xFFFF
-    with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP) as raw_socket:
-        raw_socket.setsockopt(socket.IPPROTO_IP, _MTU_DISCOVER, _NEVER_FRAGMENT)
+    data = bytes(max(0, size - 20 - _HEADER.size))
+    with open_socket() as raw_socket:
         try:
-            raw_socket.sendto(_request(identifier, size - 20 - _HEADER.size), (address, 0))
+            raw_socket.sendto(request(identifier, data), (address, 0))
         except PermissionError:
             raise
         except OSError:  # no route to it, or not for packets of that size
             return False
         return _replied(raw_socket, address, identifier)
+
+
+def open_socket() -> socket.socket:
+    """Return a raw ICMP socket whose packets are never fragmented."""
+    raw_socket = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
+    raw_socket.setsockopt(socket.IPPROTO_IP, _MTU_DISCOVER, _NEVER_FRAGMENT)
+    return raw_socket
 
 
 def _replied(raw_socket: socket.socket, address: str, identifier: int) -> bool:
@@ -39,15 +46,15 @@ def _replied(raw_socket: socket.socket, address: str, identifier: int) -> bool:
         packet, (source, _) = raw_socket.recvfrom(65535)
         icmp = (packet[0] & 0xF) * 4
         kind, _, _, found, _ = _HEADER.unpack_from(packet, icmp)
-        if (kind, found, source) == (_REPLY, identifier, address):
+        if (kind, found, source) == (REPLY, identifier, address):
             return True
     return False
 
 
-def _request(identifier: int, room: int) -> bytes:
-    data = b"\0" * max(0, room)
-    header = _HEADER.pack(_REQUEST, 0, 0, identifier, 1)
-    return _HEADER.pack(_REQUEST, 0, _checksum(header + data), identifier, 1) + data
+def request(identifier: int, data: bytes) -> bytes:
+    """Return an echo request, without its IP header."""
+    header = _HEADER.pack(REQUEST, 0, 0, identifier, 1)
+    return _HEADER.pack(REQUEST, 0, _checksum(header + data), identifier, 1) + data
 
 
 def _checksum(data: bytes) -> int:
