@@ -63,9 +63,7 @@ class Greeting:
         return now >= self._sent + seconds - _EARLY
 
     def send(self, peer: str, now: float, *, is_relayed: bool) -> Hello:
-        hello = Hello(
-            peer=peer, sent=now, hears=self._hears, is_relayed=is_relayed
-        )
+        hello = Hello(peer=peer, sent=now, hears=self._hears, is_relayed=is_relayed)
         if not self.misses:
             self._first_miss = now
         self._sent, self._hears = now, False
