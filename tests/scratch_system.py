@@ -39,7 +39,8 @@ mount -t cgroup2 none sys/fs/cgroup
 for each in dev run; do mount -t tmpfs -o mode=755 none $each; done
 mount -t tmpfs none tmp
 cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/fd /dev/std* dev
-mkdir dev/{pts,shm}; mount -t devpts -o newinstance none dev/pts; ln -s pts/ptmx dev/ptmx
+mkdir dev/{net,pts,shm}; [ ! -e /dev/net/tun ] || cp -a /dev/net/tun dev/net
+mount -t devpts -o newinstance none dev/pts; ln -s pts/ptmx dev/ptmx
 mkdir .old; pivot_root . .old; cd /; umount -l .old; rmdir .old
 echo "$2" >/etc/hostname; hostname "$2"
 rm -f /usr/bin/crun  # unlike runc it needs CAP_SYS_RESOURCE, which some machines lack
@@ -87,11 +88,15 @@ class ScratchSystem(Shell):
         for file in files:
             shutil.copy(file, f"/proc/{self.pid}/root/tmp")
 
+    def command(self, *words: str) -> list[str]:
+        """Return the command that runs a program inside."""
+        enter = ("nsenter", "--target", str(self.pid), "--net", *_NAMESPACES)
+        return _in_group(self._group / "shell", (*enter, *words))
+
     @override
     def _shell(self, script: str, seconds: float) -> subprocess.CompletedProcess[str]:
-        enter = ("nsenter", "--target", str(self.pid), "--net", *_NAMESPACES)
         return subprocess.run(
-            _in_group(self._group / "shell", (*enter, "bash", "-ec", f"cd /tmp\n{script}")),
+            self.command("bash", "-ec", f"cd /tmp\n{script}"),
             env=_ENVIRONMENT,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -103,15 +108,21 @@ class ScratchSystem(Shell):
 
 
 @contextlib.contextmanager
-def scratch_system(root: Path, place: Path, *, systemd: bool) -> Iterator[ScratchSystem]:
-    """Start a system named after the new directory `place`."""
+def scratch_system(
+    root: Path, place: Path, *, systemd: bool, is_online: bool = False
+) -> Iterator[ScratchSystem]:
+    """Start a system named after the new directory `place`.
+
+    An online system shares this machine's network to download packages: run no host in it.
+    """
+    assert not (systemd and is_online)
     place.mkdir()
     name = f"scratch-{os.getpid()}-{place.name}"
     group = cgroups.hierarchies()[0] / name
     # A cgroup with processes cannot delegate controllers.
     leave = "mkdir /sys/fs/cgroup/init.scope; echo 1 >/sys/fs/cgroup/init.scope/cgroup.procs\n"
     script = _SET_UP + leave + (_WITH_SYSTEMD if systemd else _WITHOUT_INIT)
-    unshare = ("unshare", "--net", *_NAMESPACES, "--fork", "--kill-child")
+    unshare = ("unshare", *([] if is_online else ["--net"]), *_NAMESPACES, "--kill-child")
     command = _in_group(group, (*unshare, "bash", "-ec", script, "init", str(root), place.name))
     pipe = subprocess.PIPE
     with subprocess.Popen(
@@ -123,7 +134,8 @@ def scratch_system(root: Path, place: Path, *, systemd: bool) -> Iterator[Scratc
             cgroups.join(f"{name}/shell", holder.pid)
             pid = int(subprocess.check_output(["pgrep", "-P", str(holder.pid)]))
             system = ScratchSystem(pid, group)
-            system.run("ip link set lo up")
+            if not is_online:
+                system.run("ip link set lo up")
             if systemd:
                 system.until("systemctl is-active multi-user.target")
             yield system

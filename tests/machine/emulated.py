@@ -12,6 +12,7 @@ from pathlib import Path
 
 from typing_extensions import override
 
+from tests.laptop import SSH_OPTIONS
 from tests.loopback import free_port
 from tests.machine.image import CHECKOUT, ENDS_WITH_CALLER, READY, Image
 from tests.scratch_system import Shell
@@ -125,18 +126,16 @@ class Machine(Shell):
             check=False,
         )
 
+    @property
+    def ssh_options(self) -> dict[str, str]:
+        """The settings for `ssh_config` that log in as root."""
+        address = {"HostName": "127.0.0.1", "Port": str(self._port)}
+        return {**SSH_OPTIONS, **address, "IdentityFile": str(self._image.key)}
+
     def _command(self, *flags: str, remote: str = "") -> list[str]:
-        options = {
-            "StrictHostKeyChecking": "no",
-            "UserKnownHostsFile": "/dev/null",
-            "LogLevel": "ERROR",
-            "KexAlgorithms": "curve25519-sha256",
-            "BatchMode": "yes",
-            "ControlPath": str(self._control),
-        }
+        options = {**self.ssh_options, "LogLevel": "ERROR", "ControlPath": str(self._control)}
         said = [word for item in options.items() for word in ("-o", "=".join(item))]
-        key = ["-F", "none", "-i", str(self._image.key), "-p", str(self._port)]
-        return ["ssh", *key, *said, *flags, "root@127.0.0.1", *filter(None, [remote])]
+        return ["ssh", "-F", "none", *said, *flags, "root@127.0.0.1", *filter(None, [remote])]
 
 
 _ENVIRONMENT = "DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8"

@@ -26,7 +26,7 @@ RELEASES = {"bookworm": "3.11", "trixie": "3.13"}
 TEST_PACKAGES = "conntrack curl iptables"
 TEST_LIBRARIES = "/opt/test-libraries"
 _LIBRARIES = "pytest pytest-asyncio pytest-timeout looptime blockbuster dnslib"
-_BASE = "systemd-sysv,iproute2,ca-certificates"
+_BASE = "systemd-sysv,iproute2,ca-certificates,openssh-server"
 _MACHINE = "systemd-sysv,iproute2,busybox-static,openssh-server,dbus,udev,kmod,apparmor"
 _DEPENDENCIES = f"python3 {' '.join(HOST_PACKAGES)}"
 # Debian's kernel for virtual machines finds an NVMe disk with ext4 without an initrd.
@@ -90,11 +90,11 @@ def sources() -> list[str]:
 
 def image(release: str, package: Path, preparation: str, directory: Path) -> Image:
     """Build a disk with the package file and the tests, prepared by a script."""
-    made = _kept(release, lambda place: _make_system(release, place))
+    system = release_root(release)
     root, log, disk, key = (directory / name for name in ("root", "log", "disk", "key"))
     checkout = root / CHECKOUT.lstrip("/")
     try:
-        _run(log, "cp", "-a", str(made / "root"), str(root))
+        _run(log, "cp", "-a", str(system), str(root))
         _run(log, "cp", "-a", "--parents", *sources(), "build/images", str(checkout))
         shutil.copy(package, checkout)
         _run(log, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key))
@@ -103,7 +103,12 @@ def image(release: str, package: Path, preparation: str, directory: Path) -> Ima
         _run(log, "mkfs.ext4", "-q", "-d", str(root), str(disk), _DISK_SIZE)
     finally:
         shutil.rmtree(root, ignore_errors=True)
-    return Image(disk=disk, kernel=next(made.glob("root/boot/vmlinuz*")), key=key)
+    return Image(disk=disk, kernel=next(system.glob("boot/vmlinuz*")), key=key)
+
+
+def release_root(release: str) -> Path:
+    """Return the root of a bare system with systemd and sshd."""
+    return _kept(release, lambda place: _make_system(release, place)) / "root"
 
 
 def first_version_root() -> Path:

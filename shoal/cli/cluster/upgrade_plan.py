@@ -35,7 +35,7 @@ def upgrade_order(nodes: Sequence[ClusterNode], begun: Container[str]) -> list[C
 
 
 def check_quorum(nodes: Sequence[ClusterNode], restarting: Container[str]) -> None:
-    """Raise if a healthy manager would restart that the quorum needs because others are down."""
+    """Raise if managers are down, and the quorum needs one of those that would restart."""
     managers = [node for node in nodes if node.is_manager]
     down = [node.name for node in managers if not node.is_healthy]
     is_needed = len(managers) - len(down) <= len(managers) // 2 + 1
