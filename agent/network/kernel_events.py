@@ -137,7 +137,7 @@ class KernelEvents:
         if messages is None:
             self._firewalls_changed = True
             return True
-        tables = {_table(message) for message in messages}
+        tables = {table_of(message) for message in messages}
         self._firewalls_changed |= not tables.isdisjoint(_FIREWALLS)
         return self._names.table in tables
 
@@ -178,7 +178,8 @@ def _deletes_link(message: Message) -> bool:
     return message.kind == fmt.DELLINK and message.body[0] == socket.AF_UNSPEC
 
 
-def _table(message: Message) -> str:
+def table_of(message: Message) -> str:
+    """Return the name of the nftables table that an event is about; "" if there is none."""
     if message.kind == _NEW_GENERATION:
         return ""
     # attribute 1 of every message about tables, chains, rules, sets is the table's name

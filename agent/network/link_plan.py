@@ -75,6 +75,10 @@ class KernelNames(msgspec.Struct, frozen=True):
     def table(self) -> str:
         return f"shoal_{self.prefix}"
 
+    @property
+    def mesh_table(self) -> str:
+        return f"{self.table}_mesh"
+
     def user_bridge(self, network: LocalNetwork) -> str:
         """Return the bridge name of a user-defined local network."""
         return network.bridge or f"{self.prefix}-n{network.number}"

@@ -8,6 +8,7 @@ the network's thread, and so in the host's network namespace.
 import base64
 import errno
 import os
+import re
 import signal
 import subprocess
 import time
@@ -26,6 +27,7 @@ from shoal.model.errors import FailedPrecondition, Internal
 
 _SOCKETS = Path("/run/wireguard")
 _COMMAND_SECONDS = 5.0
+_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 _INSTALL_HINT = (
     "install Debian's wireguard-tools, and wireguard-go where the kernel has no WireGuard"
 )
@@ -45,6 +47,11 @@ def public_key(private_key: str) -> str:
     return _base64(key.public_bytes(encoding, raw))
 
 
+def is_key(text: str) -> bool:
+    """Whether the text is a WireGuard key in base64, and not the all-zero key."""
+    return _KEY.fullmatch(text) is not None and text.strip("A") != "="
+
+
 def _base64(key: bytes) -> str:
     return base64.b64encode(key).decode()
 
@@ -57,25 +64,33 @@ class DeviceState(msgspec.Struct, frozen=True, kw_only=True):
         port: the listen port; 0 if it is not listening.
         peers: public key -> the addresses that it may send from.
         handshakes: public key -> Unix time of its last handshake; 0 is never.
+        endpoints: public key -> its endpoint, for the peers that have one.
+        keepalives: the public keys of the peers that are sent keepalives.
     """
 
     private_key: str
     port: int
     peers: Mapping[str, str]
     handshakes: Mapping[str, float]
+    endpoints: Mapping[str, str] = {}
+    keepalives: frozenset[str] = frozenset()
 
 
 class WireGuard:
-    """Creates, configures and deletes devices by name."""
+    """Creates, configures and deletes devices by name.
 
-    def __init__(self, channel: Channel) -> None:
+    `needed_by` starts the error messages that name something missing.
+    """
+
+    def __init__(self, channel: Channel, needed_by: str = "encrypted networks need") -> None:
+        self._needed_by = needed_by
         self._channel = channel
         self._programs: dict[str, int] = {}
 
     def create(self, name: str, mtu: int) -> None:
         """Create a missing device; FailedPrecondition without kernel or userspace WireGuard."""
         if which("wg") is None:
-            raise FailedPrecondition(f"encrypted networks need the program wg: {_INSTALL_HINT}")
+            raise FailedPrecondition(f"{self._needed_by} the program wg: {_INSTALL_HINT}")
         if self._answers(name):
             return
         self.delete(name)  # its wireguard-go has exited, or it is not a WireGuard device
@@ -90,8 +105,7 @@ class WireGuard:
         program = which("wireguard-go")
         if program is None:
             raise FailedPrecondition(
-                "encrypted networks need WireGuard, which this host's kernel lacks: "
-                + _INSTALL_HINT
+                f"{self._needed_by} WireGuard, which this host's kernel lacks: {_INSTALL_HINT}"
             )
         # setsid: it must outlive the agent. `-f`: it stays our child, so we see its exit code.
         running = os.posix_spawn(
@@ -130,7 +144,7 @@ class WireGuard:
         if "in use" in said:
             port = text.partition("ListenPort = ")[2].partition("\n")[0]
             raise FailedPrecondition(
-                f"encrypted networks need UDP port {port}, which another program is using on"
+                f"{self._needed_by} UDP port {port}, which another program is using on"
                 " this host"
             )
         raise Internal(f"wg refused the configuration of {name}: {said}")
@@ -159,6 +173,8 @@ class WireGuard:
             port=int(first[2]),
             peers={row[0]: row[3] for row in rest},
             handshakes={row[0]: float(row[4]) for row in rest},
+            endpoints={row[0]: row[2] for row in rest if row[2] != "(none)"},
+            keepalives=frozenset(row[0] for row in rest if row[7] != "off"),
         )
 
     def delete(self, name: str) -> None:

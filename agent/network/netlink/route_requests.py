@@ -27,6 +27,7 @@ from agent.network.netlink.rtnetlink_format import (
 
 _PROTOCOL_STATIC, _UNIVERSE, _UNICAST, _ONLINK = 4, 0, 1, 4
 _NO_DETECTION = 0x2
+_UNREACHABLE, _FALLBACK_METRIC = 7, 4000
 
 
 def new_address(index: int, address: str) -> Request:
@@ -85,6 +86,24 @@ def delete_route(index: int, subnet: str) -> Request:
     return Request(f"delete route to {subnet}", DELROUTE, 0, body, (errno.ESRCH, errno.ENODEV))
 
 
+def new_unreachable_route(subnet: str) -> Request:
+    """Keep packets to a subnet off the default route while its device is missing."""
+    body = _unreachable(subnet)
+    return Request(f"add unreachable route to {subnet}", NEWROUTE, CREATE | REPLACE, body)
+
+
+def delete_unreachable_route(subnet: str) -> Request:
+    """Remove the route of `new_unreachable_route` if it exists."""
+    body = _unreachable(subnet)
+    return Request(f"delete unreachable route to {subnet}", DELROUTE, 0, body, (errno.ESRCH,))
+
+
+def _unreachable(subnet: str) -> bytes:
+    family, packed, length = _subnet(subnet)
+    header = _route(family, length, kind=_UNREACHABLE)
+    return header + attribute(1, packed) + u32(6, _FALLBACK_METRIC)
+
+
 def new_neighbour(index: int, address: str, mac: str) -> Request:
     """Add a permanent neighbour entry, so that the kernel sends no ARP or NDP request."""
     family, packed = packed_address(address)
@@ -125,7 +144,7 @@ def _subnet(text: str) -> tuple[int, bytes, int]:
     return *packed_address(address), int(length)
 
 
-def _route(family: int, length: int, flags: int = 0) -> bytes:
+def _route(family: int, length: int, flags: int = 0, kind: int = _UNICAST) -> bytes:
     return ROUTE.pack(
-        family, length, 0, 0, MAIN_TABLE, _PROTOCOL_STATIC, _UNIVERSE, _UNICAST, flags
+        family, length, 0, 0, MAIN_TABLE, _PROTOCOL_STATIC, _UNIVERSE, kind, flags
     )

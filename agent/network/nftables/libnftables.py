@@ -11,6 +11,7 @@ import threading
 
 from shoal.model.errors import FailedPrecondition, Internal
 
+_STATELESS_OUTPUT = 1 << 2
 _JSON_OUTPUT = 1 << 4
 _lock = threading.Lock()
 
@@ -61,6 +62,16 @@ class Nft:
     def listing(self, table: str) -> str:
         """Return a table as `nft list table` shows it."""
         return self._run(f"list table inet {table}")
+
+    def stateless_listing(self, table: str) -> str:
+        """Return a table without the values of its counters; "" if it does not exist."""
+        self._library.nft_ctx_output_set_flags(self._context, _STATELESS_OUTPUT)
+        try:
+            return self.listing(table)
+        except Internal:
+            return ""
+        finally:
+            self._library.nft_ctx_output_set_flags(self._context, 0)
 
     def close(self) -> None:
         with _lock:

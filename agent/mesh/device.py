@@ -1,0 +1,202 @@
+"""Brings the mesh's WireGuard device, its route and its firewall rules into the wanted state.
+
+The rules and the `unreachable` route come first and the IP address last, because the supervisor
+starts etcd and the manager as soon as the address exists. Everything outlives the agent, and
+nothing that is already right is touched. Blocking, and safe to call from any thread.
+"""
+
+import threading
+from collections.abc import Mapping, Sequence
+from ipaddress import IPv4Network
+
+from agent.mesh import rules
+from agent.mesh.membership_checks import own_peer
+from agent.network.encryption.wireguard import DeviceState, WireGuard
+from agent.network.link_plan import KernelNames
+from agent.network.netlink import link_requests, route_requests
+from agent.network.netlink import rtnetlink as rt
+from agent.network.netlink.channel import Channel
+from agent.network.nftables.libnftables import Nft
+from shoal.common.host.config import HostConfig
+from shoal.model.api.mesh import MeshMembership
+from shoal.model.errors import Unavailable
+from shoal.model.mesh import MESH_MTU
+
+KEEPALIVE_SECONDS = 25
+NEEDED_BY = "the mesh needs"
+
+
+class MeshDevice:
+    """The mesh's kernel objects, in the network namespace of the thread that creates this.
+
+    Attributes:
+        index: the device's interface index, which changes when it is created again; 0 if none.
+        is_userspace: `wireguard-go` runs the device.
+    """
+
+    def __init__(self, prefix: str) -> None:
+        self._names = KernelNames(prefix)
+        self.name = self._names.mesh
+        self.index = 0
+        self.is_userspace = False
+        self._lock = threading.Lock()
+        self._nft = Nft()
+        self._channel = Channel()
+        self._wireguard = WireGuard(self._channel, NEEDED_BY)
+        self._peers: Mapping[str, str] = {}  # public key -> allowed IPs
+        self._written_rules = ""
+        self._listed_rules = ""
+
+    def guard(self, membership: MeshMembership, config: HostConfig) -> None:
+        """Set the firewall rules and the route; `config` has the ports that the host uses."""
+        with self._lock:
+            subnet = membership.topology.subnet
+            self._channel.apply([route_requests.new_unreachable_route(subnet)])
+            guarded = _guarded(self._names, config, list(self._links().values()))
+            wanted = rules.ruleset(self._names, membership, guarded)
+            if (wanted, self._listing()) != (self._written_rules, self._listed_rules):
+                self._nft.apply(wanted)
+                self._written_rules, self._listed_rules = wanted, self._listing()
+
+    def set_up(self, membership: MeshMembership, private_key: str) -> None:
+        """Create or repair the device, its peers and its address. Call `guard` first.
+
+        Raises:
+            FailedPrecondition: WireGuard is not installed, or the UDP port is in use.
+        """
+        with self._lock:
+            state, port = self._wireguard.find(self.name), own_peer(membership).port
+            if state is None or (state.private_key, state.port) != (private_key, port):
+                state = self._create(private_key, port)
+            self._set_peers(membership, state)
+            self._set_address(membership)
+
+    def remove(self, subnet: str) -> None:
+        """Delete the device, then its route to `subnet` (unless "") and the rules."""
+        with self._lock:
+            self._wireguard.delete(self.name)
+            if subnet:
+                self._channel.apply([route_requests.delete_unreachable_route(subnet)])
+            self._nft.apply(rules.removal(self._names))
+            self.index, self._peers, self._written_rules = 0, {}, ""
+
+    def close(self) -> None:
+        """Close all descriptors; the device keeps working."""
+        with self._lock:
+            self._channel.close()
+            self._nft.close()
+
+    # -- for `agent.mesh.paths`
+
+    def set_endpoint(self, public_key: str, endpoint: str) -> None:
+        """Send a peer's packets to `IP:PORT` or `[IPv6]:PORT`; ignore a removed peer."""
+        with self._lock:
+            if public_key in self._peers:
+                self._wireguard.change_peers(self.name, self._section(public_key, endpoint), ())
+
+    def reset_peer(self, public_key: str, endpoint: str) -> None:
+        """Like `set_endpoint`, but drop the session and send a handshake at once.
+
+        Otherwise WireGuard sends at most one handshake every five seconds.
+        """
+        with self._lock:
+            if public_key in self._peers:
+                self._wireguard.change_peers(self.name, "", (public_key,))
+                self._wireguard.change_peers(self.name, self._section(public_key, endpoint), ())
+
+    def endpoints(self) -> Mapping[str, str]:
+        """Return the current endpoints by public key, whether set or learned."""
+        return self._state().endpoints
+
+    def handshakes(self) -> Mapping[str, float]:
+        """Return the Unix time of each peer's last handshake by public key; 0 is never."""
+        return self._state().handshakes
+
+    def _state(self) -> DeviceState:
+        state = self._wireguard.find(self.name)
+        if state is None:
+            raise Unavailable(f"the WireGuard device {self.name} does not respond")
+        return state
+
+    # -- the kernel
+
+    def _create(self, private_key: str, port: int) -> DeviceState:
+        self.index = 0
+        self._wireguard.delete(self.name)
+        self._wireguard.create(self.name, MESH_MTU)
+        try:
+            # `wireguard-go` opens its port only while the device is up.
+            self._channel.apply(
+                [link_requests.disable_auto_address(self.name), link_requests.set_up(self.name)]
+            )
+            self._wireguard.configure(
+                self.name, f"[Interface]\nPrivateKey = {private_key}\nListenPort = {port}\n"
+            )
+        except BaseException:
+            self._wireguard.delete(self.name)
+            raise
+        return self._state()
+
+    def _set_peers(self, membership: MeshMembership, state: DeviceState) -> None:
+        self._peers = {
+            peer.public_key: f"{peer.address}/32"
+            for peer in membership.topology.peers
+            if peer.address != membership.address
+        }
+        removed = state.peers.keys() - self._peers.keys()
+        # A keepalive without an endpoint would use up the handshake of the next five seconds.
+        text = "".join(
+            self._section(key, keepalive=key in state.endpoints)
+            for key, allowed in self._peers.items()
+            if state.peers.get(key) != allowed
+            or (key in state.endpoints and key not in state.keepalives)
+        )
+        if text or removed:
+            self._wireguard.change_peers(self.name, text, removed)
+
+    def _section(self, public_key: str, endpoint: str = "", *, keepalive: bool = True) -> str:
+        if not endpoint.isprintable():
+            raise Unavailable(f"{endpoint!r} is not an endpoint")
+        return (
+            f"[Peer]\nPublicKey = {public_key}\nAllowedIPs = {self._peers[public_key]}\n"
+            + (f"Endpoint = {endpoint}\n" if endpoint else "")
+            + (f"PersistentKeepalive = {KEEPALIVE_SECONDS}\n" if keepalive else "")
+        )
+
+    def _set_address(self, membership: MeshMembership) -> None:
+        link = rt.parse_link(self._channel.get(*rt.link_named(self.name)))
+        subnet = membership.topology.subnet
+        wanted = f"{membership.address}/{IPv4Network(subnet).prefixlen}"
+        found = map(rt.parse_address, self._channel.dump(*rt.ADDRESSES))
+        present = {a.address for a in found if a.index == link.index and ":" not in a.address}
+        requests = [route_requests.delete_address(link.index, a) for a in present - {wanted}]
+        if (link.up, link.mtu) != (True, MESH_MTU):
+            requests.append(link_requests.set_link(self.name, link.index, mtu=MESH_MTU))
+        if present != {wanted}:
+            requests.append(route_requests.new_address(link.index, wanted))
+        self._channel.apply(requests)
+        routes = map(rt.parse_destination, self._channel.dump(*rt.routes_over(link.index)[0]))
+        if (link.index, subnet) not in routes:
+            self._channel.apply([route_requests.new_link_route(link.index, subnet)])
+        self.index, self.is_userspace = link.index, link.kind != "wireguard"
+
+    def _links(self) -> dict[str, rt.Link]:
+        return {link.name: link for link in map(rt.parse_link, self._channel.dump(*rt.LINKS))}
+
+    def _listing(self) -> str:
+        return self._nft.stateless_listing(self._names.mesh_table)
+
+
+def _guarded(names: KernelNames, config: HostConfig, links: Sequence[rt.Link]) -> rules.Guarded:
+    vxlan_port = next((k.port for k in links if k.name == names.vxlan), config.vxlan_port)
+    return rules.Guarded(
+        tcp_ports=(config.port, config.etcd_port, config.agent_port),
+        join_port=config.join_port,
+        vxlan_port=vxlan_port,
+        is_vxlan_port_shared=any(
+            link.port == vxlan_port and not names.owns(link.name, link.alias) for link in links
+        ),
+        named_bridges=tuple(
+            link.index for link in links if link.alias == names.table and link.kind == "bridge"
+        ),
+    )
