@@ -8,15 +8,11 @@ import argparse
 import asyncio
 import grp
 import os
-import platform
 import random
-import re
 import signal
-import subprocess
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -29,9 +25,9 @@ from agent.api.listeners.managers_api import ManagersApi
 from agent.api.listeners.read_only_socket import ReadOnlyApi
 from agent.api.listeners.tcp_access import TcpAccess
 from agent.api.listeners.unix_sockets import ListeningSockets
+from agent.api.mesh import MeshHandlers
 from agent.api.observability import observe_host
 from agent.api.restore import RestoreHandlers
-from agent.api.system import HostInfo
 from agent.audit.host_log import HostLog
 from agent.audit.recorder import Recorder
 from agent.audit.socket_peers import SocketPeers
@@ -41,29 +37,30 @@ from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
-from agent.disk.state_files import StateFiles, replace
-from agent.engine.bundle_preparation import HostFeatures
-from agent.engine.engine import Engine, EngineSettings
+from agent.disk.state_files import StateFiles
+from agent.engine.engine import Engine
 from agent.engine.grace_periods import grace_at_shutdown
-from agent.engine.limits import Machine
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_cleanup.old_deploy_images import OldDeployImages
 from agent.image_cleanup.removal import ImageRemoval, check_periodically
 from agent.image_cleanup.unused_project_files import UnusedProjectFiles
-from agent.images.registry.endpoints import RegistrySettings
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
+from agent.mesh.host_mesh import Mesh
 from agent.metrics.recent_activity import RecentActivity
 from agent.network import default_bridge
 from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDescriptorKeeper
 from agent.network.forwarding_filter import forwarding_filter_of
 from agent.network.host_network import HostNetwork
-from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import cgroups
-from agent.runtime.oci.apparmor import set_up_apparmor
-from agent.runtime.oci.capabilities import from_mask
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
+from agent.settings import (
+    engine_settings,
+    host_info,
+    image_settings,
+    installed_runtimes,
+    plugin_settings,
+)
 from agent.task_delays import cancel_waits
 from agent.volumes.local_driver import Volumes
 from shoal.common import log as logging
@@ -71,28 +68,21 @@ from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.clock import Clock, SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.host import oci_runtimes
 from shoal.common.host.config import HostConfig, load_config
-from shoal.common.host.log_limit import log_limit
 from shoal.common.host.new_host import record_new_host
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.host.supervisor_messages import (
     MACHINE_SHUTDOWN_SIGNAL,
     STOP_CONTAINERS_SECONDS,
 )
-from shoal.common.linux.mountinfo import filesystem_at, mounts
 from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
-from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError
-from shoal.model.resources import parse_generic_resources
 
 _log = structlog.get_logger(__name__)
 
 _NO_CONTROL = -1
 _END_SECONDS = 8.0
 _AFTER_GRACE_SECONDS = 20.0  # for SIGKILL to work, and for plugins to stop
-_RECURSIVE_READ_ONLY = (5, 12)
-_INITS = ("/usr/bin/tini-static", "/usr/sbin/docker-init", "/usr/bin/docker-init")
 
 
 def main(config: HostConfig, control_fd: int) -> None:
@@ -155,8 +145,9 @@ async def _serve(
     Returns the function that stops all containers, for a shutdown of the machine.
     """
     clock = SystemClock()
+    mesh = await stack.enter_async_context(Mesh(config.host).running())
     hierarchies, files = cgroups.detect(), StateFiles(config.run / "unwritten")
-    images = ImageStore(config.images, clock, _image_settings(config.host), files)
+    images = ImageStore(config.images, clock, image_settings(config.host), files)
     await images.open()
     supervisor = SupervisorClient(control_fd) if control_fd >= 0 else None
     kept = await supervisor.take_descriptors() if supervisor is not None else {}
@@ -164,28 +155,29 @@ async def _serve(
     stack.push_async_callback(dns.stop)
     discovery = DnsServiceDiscovery(dns)
     network = await _start_network(config, discovery, clock, stack)
-    runtimes = _runtimes(config.host.default_runtime, hierarchies)
+    runtimes = installed_runtimes(config.host.default_runtime, hierarchies)
     runtime = await stack.enter_async_context(_runtime(config, runtimes, clock))
-    settings = _settings(config, hierarchies, tuple(runtimes))
+    settings = engine_settings(config, hierarchies, tuple(runtimes))
     engine = await stack.enter_async_context(
         Engine(settings, runtime, images, network, Volumes(config.volumes, clock), files, clock)
     )
     nodes = ClusterAgentFactory(config, engine, images, network, files, clock)
-    membership = HostCluster(config.host, supervisor, nodes.make, clock, nodes.rng)
+    membership = HostCluster(config.host, supervisor, mesh, nodes.make, clock, nodes.rng)
     endpoints = HostNetworkEndpoints(membership, network.wait_for_network)
     _connect(engine, images, network, membership, discovery, endpoints)
     await membership.restore()
-    await engine.managed_plugins.open(_plugin_settings(config, settings), images, stack)
+    await engine.managed_plugins.open(plugin_settings(config, settings), images, stack)
     await _adopt_containers(engine, dns, images)
     background = await stack.enter_async_context(asyncio.TaskGroup())
-    host = _host_info(config, settings.host_features, runtimes, clock)
+    host = host_info(config, settings.host_features, runtimes, clock)
     detach, check = engine.network_endpoints.leave_cluster, network.peer_probe.require_path_to
     commands = JoinAndLeave(config.host, membership, detach, check)
     gateway = ClusterGateway(config.manager_socket, membership, commands)
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
     router.bind_all(
-        RestoreHandlers(membership, commands, engine.volumes, config.manager_socket)
+        RestoreHandlers(membership, commands, engine.volumes, config.manager_socket),
+        MeshHandlers(mesh, commands),
     )
     server, activity = await _api_server(config, engine, images, network, router, stack)
     coroutines = {
@@ -314,25 +306,6 @@ async def _stop_containers(
     await engine.managed_plugins.plugins.stop_for_shutdown()
 
 
-def _plugin_settings(config: AgentConfig, engine: EngineSettings) -> PluginSettings:
-    return PluginSettings(
-        state=config.state.resolve() / "plugins",
-        run=config.run / "managed-plugins",
-        cgroup_parent=config.cgroup_parent,
-        cgroup_v2=engine.host_features.cgroup_v2,
-        capabilities=engine.host_features.capabilities,
-    )
-
-
-def _image_settings(host: HostConfig) -> ImageSettings:
-    registries = RegistrySettings(
-        insecure=host.insecure_registries,
-        mirrors=host.registry_mirrors,
-        credential_helpers=host.credential_helpers,
-    )
-    return ImageSettings(registries=registries, policy=host.signature_policy)
-
-
 def _image_cleanup(
     config: AgentConfig, images: ImageStore, engine: Engine, builds: Builds
 ) -> Mapping[str, Coroutine[Any, Any, None]]:
@@ -373,72 +346,6 @@ async def _open_sockets(
     await sockets.close_unused()
 
 
-def _runtimes(requested: str, hierarchies: cgroups.Hierarchies) -> Mapping[str, str]:
-    """Map installed OCI runtimes to their versions, default runtime first."""
-    found = oci_runtimes.installed_versions()
-    default = oci_runtimes.choose_default(found, v2=hierarchies.v2, configured=requested)
-    if requested and requested != default:
-        _log.warning("default_runtime is not installed", requested=requested, instead=default)
-    return {default: found.get(default, ""), **found}
-
-
-def _runtime(
-    config: AgentConfig, runtimes: Mapping[str, str], clock: SystemClock
-) -> OciRuntime:
-    root, parent = config.run / "oci", config.cgroup_parent
-    settings = OciSettings(root=root, cgroup_parent=parent, program=next(iter(runtimes)))
-    return OciRuntime(settings, clock)
-
-
-def _settings(
-    config: AgentConfig, hierarchies: cgroups.Hierarchies, runtimes: tuple[str, ...]
-) -> EngineSettings:
-    return EngineSettings(
-        directory=config.containers,
-        bundles=config.run / "containers",
-        networks=config.networks,
-        instance=config.host.instance,
-        host_features=_host_features(config, hierarchies, runtimes),
-    )
-
-
-def _host_features(
-    config: AgentConfig, hierarchies: cgroups.Hierarchies, runtimes: tuple[str, ...]
-) -> HostFeatures:
-    return HostFeatures(
-        cgroup_parent=config.cgroup_parent,
-        cgroup_v2=hierarchies.v2,
-        log_limit=log_limit(config.host),
-        init=_init(),
-        capabilities=_capabilities(),
-        recursive_read_only=_kernel_version() >= _RECURSIVE_READ_ONLY,
-        machine=Machine(
-            cpus=os.cpu_count() or 1,
-            numa_nodes=len(list(Path("/sys/devices/system/node").glob("node[0-9]*"))) or 1,
-            unsupported_limits=cgroups.unsupported_limits(hierarchies),
-            runtimes=runtimes,
-            apparmor=set_up_apparmor(),
-            selinux=Path("/sys/fs/selinux/enforce").exists(),
-        ),
-    )
-
-
-def _init() -> str:
-    return next((path for path in _INITS if Path(path).exists()), "")
-
-
-def _capabilities() -> tuple[str, ...]:
-    """Return the capabilities that containers can get: the bounding set of this process."""
-    lines = Path("/proc/self/status").read_text().splitlines()
-    mask = next(line.split()[1] for line in lines if line.startswith("CapBnd:"))
-    return from_mask(int(mask, 16))
-
-
-def _kernel_version() -> tuple[int, int]:
-    major, minor = platform.release().split(".")[:2]
-    return int(major), int(re.sub(r"\D.*", "", minor))
-
-
 def _group(name: str) -> int:
     """Return the id of a group that may use a socket, or -1 if the host has no such group."""
     try:
@@ -447,41 +354,12 @@ def _group(name: str) -> int:
         return -1
 
 
-def _host_info(
-    config: AgentConfig, features: HostFeatures, runtimes: Mapping[str, str], clock: SystemClock
-) -> HostInfo:
-    return HostInfo(
-        identity=_engine_id(config.state / "engine-id"),
-        hostname=config.host.hostname,
-        labels=config.host.labels,
-        generic_resources=parse_generic_resources(config.host.generic_resources),
-        root=str(config.state),
-        filesystem=filesystem_at(config.state.resolve(), mounts()),
-        cgroup_v2=features.cgroup_v2,
-        apparmor=features.machine.apparmor,
-        runtimes=runtimes,
-        conmon=_version("conmon"),
-        init=_init(),
-        started_at=clock.now(),
-    )
-
-
-def _engine_id(file: Path) -> str:
-    """Return the id that `docker info` shows for this host; created at the first start."""
-    if not file.exists() or not file.stat().st_size:  # empty: a full disk
-        replace(file, new_hex_id().encode())
-    return file.read_text()
-
-
-def _version(program: str) -> str:
-    try:
-        done = subprocess.run(
-            [program, "--version"], capture_output=True, text=True, check=False, timeout=5
-        )
-    except (OSError, subprocess.TimeoutExpired):
-        return ""
-    first = done.stdout.partition("\n")[0].split()
-    return first[2] if len(first) > 2 else ""
+def _runtime(
+    config: AgentConfig, runtimes: Mapping[str, str], clock: SystemClock
+) -> OciRuntime:
+    root, parent = config.run / "oci", config.cgroup_parent
+    settings = OciSettings(root=root, cgroup_parent=parent, program=next(iter(runtimes)))
+    return OciRuntime(settings, clock)
 
 
 def _run_standalone(arguments: Sequence[str] | None = None) -> None:

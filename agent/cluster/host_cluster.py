@@ -17,6 +17,7 @@ from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.leave_calls import announce_leave
 from agent.cluster.local_manager import LocalManager
 from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
+from agent.mesh.host_mesh import Mesh
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.cluster import advertise
@@ -49,12 +50,14 @@ class HostCluster:
         self,
         config: HostConfig,
         host: SupervisorClient | None,
+        mesh: Mesh,
         make: MakeAgent,
         clock: Clock,
         rng: random.Random,
     ) -> None:
         self._config = config
         self.manager = LocalManager(config, host)
+        self.mesh = mesh
         self._make = make
         self._clock = clock
         self._rng = rng
@@ -117,6 +120,9 @@ class HostCluster:
             return
         async with self._journal_loading:
             await self._agent.restore()
+        if self.mesh.removal:  # without the mesh, no manager can say it again
+            self._removed = self.mesh.removal
+            self._has_identity.clear()
         if identity.role is Role.MANAGER:  # the journal may have this manager's old address
             own = ManagerAddress(node_id=identity.node_id, address=self.config.manager_address)
             self._agent.set_managers((*self._agent.state().managers, own))
@@ -154,15 +160,25 @@ class HostCluster:
             self._has_identity.clear()
             if self._current is not None and self._current.get().role is Role.MANAGER:
                 await self.manager.stop_removed()
+            await self.mesh.disconnect(self._removed)
         finally:
             self._node_tasks = None
             self._ended.set()
+
+    def retry_after_removal(self) -> None:
+        """Ask the managers again, if they said that this node was removed."""
+        if self._removed and self._node_tasks is None:
+            self._removed = ""
+            self._ended.clear()
+            self._has_identity.set()
 
     def use_identity(self, identity: Identity, managers: Sequence[str]) -> None:
         """Become a node with this identity, and connect to these managers."""
         current = CurrentIdentity(identity)
         first = [ManagerAddress(node_id=NodeID(""), address=address) for address in managers]
         agent = self._make(self.config, current, first, self._on_assignments)
+        agent.mesh_report = self.mesh.report
+        self.mesh.report_changed = agent.description_changed
         client = CertificateClient(current, agent.manager_addresses, self._clock)
         self._attachments = AttachmentClient(current, agent.manager_addresses)
         self._current, self._agent = current, agent
@@ -178,6 +194,8 @@ class HostCluster:
         """Wake waiters, and renew the certificate if the assigned role or CA has changed."""
         event, self.next_assignments = self.next_assignments, asyncio.Event()
         event.set()
+        if assignments.mesh_topology is not None:
+            self.mesh.follow(assignments.mesh_topology)
         if self._current is None or self._renewal is None:
             return
         own = self._current.get()
@@ -203,7 +221,7 @@ class HostCluster:
             seen = await current.changed(seen)
 
     async def leave(self) -> None:
-        """Stop the node's session, manager and tasks, and delete its identity."""
+        """Stop the node's session, manager and tasks, and delete its identity and mesh."""
         agent, current = self._agent, self._current
         if agent is None or current is None:
             return
@@ -220,6 +238,7 @@ class HostCluster:
         self._removed = ""
         await asyncio.to_thread(self.identity_store.remove)
         advertise.forget_addresses(self._config)
+        await self.mesh.remove()
         _log.info("left the cluster", node=current.get().node_id)
 
     # -- users' containers on cluster networks

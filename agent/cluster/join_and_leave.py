@@ -18,10 +18,11 @@ from shoal.common.host.data_key_files import LOCKED_MESSAGE, is_locked
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
 from shoal.common.pki.certificates import Role, new_key_pem
 from shoal.common.pki.identity import Identity
+from shoal.model.api.mesh import MeshCandidate, MeshHostOptions, MeshMembership
 from shoal.model.api.shoal_routes import BACKUP_RESTORE, BACKUP_VERIFY
 from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init
-from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.cluster import InitRequest
 from shoal.model.validate.cluster import check_init
@@ -88,7 +89,7 @@ class JoinAndLeave:
                 advertise=request.advertise_addr,
                 data_path=request.data_path_addr,
             )
-            config = await asyncio.to_thread(advertise.choose_addresses, self._config, wanted)
+            config = await self._choose_addresses(wanted)
             try:
                 check_free(config, (*MANAGER_PORTS, AGENT_PORT))
             except ClusterError:
@@ -107,6 +108,42 @@ class JoinAndLeave:
             self._cluster.use_identity(self._cluster.identity_store.load(), own)
         await _first_assignments(event)
         return status, answer
+
+    async def _choose_addresses(self, wanted: advertise.RequestedAddresses) -> HostConfig:
+        """Save the addresses. A mesh is removed unless its address is the advertised one."""
+        mesh = self._cluster.mesh
+        if mesh.address and wanted.advertise.partition(":")[0] in (mesh.address, mesh.device):
+            mesh.require_working()
+            wanted = _inside_mesh(wanted, mesh.address, self._config)
+        else:
+            await mesh.remove()
+        config = await asyncio.to_thread(advertise.choose_addresses, self._config, wanted)
+        await mesh.refresh()  # it guards the chosen ports
+        return config
+
+    async def prepare_mesh(self, options: MeshHostOptions) -> MeshCandidate:
+        """Create this host's WireGuard key, unless it has one."""
+        async with self._lock:
+            self._check_in_no_cluster()
+            return await self._cluster.mesh.prepare(options, self._cluster.routes())
+
+    async def apply_mesh(self, membership: MeshMembership) -> None:
+        """Set up the mesh before init or join, or replace the peers of a node."""
+        async with self._lock:
+            if self._cluster.agent is not None:
+                _check_keeps_address(membership, advertise.mesh_address(self._config))
+            await self._cluster.mesh.apply(membership)
+            self._cluster.retry_after_removal()
+
+    async def remove_mesh(self) -> None:
+        """Undo `prepare_mesh` and `apply_mesh`."""
+        async with self._lock:
+            if self._cluster.agent is not None:
+                raise FailedPrecondition(
+                    "this host is in a cluster: `docker swarm leave` takes it out of the"
+                    " cluster and its mesh"
+                )
+            await self._cluster.mesh.remove()
 
     async def _force_new(self, request: InitRequest, me: Identity) -> bytes:
         """Make this host the only manager; return the node id as JSON once ready."""
@@ -129,7 +166,7 @@ class JoinAndLeave:
                 data_path=request.data_path_addr,
                 manager=request.remote_addrs[0],
             )
-            config = await asyncio.to_thread(advertise.choose_addresses, self._config, wanted)
+            config = await self._choose_addresses(wanted)
             newcomer = JoiningHost(
                 hostname=config.hostname,
                 address=config.address,
@@ -153,6 +190,7 @@ class JoinAndLeave:
             except ClusterError:
                 advertise.forget_addresses(self._config)
                 raise
+            await self._cluster.mesh.refresh()  # the manager may have named other ports
             save_managers(self._config.state, joined.managers)
             await asyncio.to_thread(self._cluster.identity_store.save, joined.identity)
             event = self._cluster.next_assignments
@@ -223,6 +261,33 @@ class JoinAndLeave:
     def _check_in_no_cluster(self) -> None:
         if self._cluster.agent is not None:
             raise Unavailable(ALREADY_IN_CLUSTER)
+
+
+def _inside_mesh(
+    wanted: advertise.RequestedAddresses, address: str, config: HostConfig
+) -> advertise.RequestedAddresses:
+    """Override the settings of `host.toml` that would send traffic outside the mesh."""
+    if wanted.data_path not in ("", address):
+        raise InvalidArgument(
+            f"DataPathAddr: in a mesh, containers' traffic uses the mesh address {address}",
+            field="DataPathAddr",
+        )
+    is_bound = config.listen_address and wanted.listen in ("", advertise.DEFAULT_LISTEN)
+    return msgspec.structs.replace(
+        wanted, data_path=address, listen=address if is_bound else wanted.listen
+    )
+
+
+def _check_keeps_address(membership: MeshMembership, address: str) -> None:
+    if not address:
+        raise FailedPrecondition(
+            "this host is in a cluster without a mesh, and a running cluster cannot get one"
+        )
+    if membership.address != address:
+        raise FailedPrecondition(
+            f"this node has the mesh address {address}, not {membership.address[:60]!r}: is it"
+            " a node of another cluster?"
+        )
 
 
 async def _first_assignments(event: asyncio.Event) -> None:

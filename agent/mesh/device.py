@@ -5,25 +5,30 @@ starts etcd and the manager as soon as the address exists. Everything outlives t
 nothing that is already right is touched. Blocking, and safe to call from any thread.
 """
 
+import socket
 import threading
+import time
+import zlib
 from collections.abc import Mapping, Sequence
 from ipaddress import IPv4Network
 
 from agent.mesh import rules
-from agent.mesh.membership_checks import own_peer
 from agent.network.encryption.wireguard import DeviceState, WireGuard
 from agent.network.link_plan import KernelNames
 from agent.network.netlink import link_requests, route_requests
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
 from agent.network.nftables.libnftables import Nft
+from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig
+from shoal.common.host.ports import is_free, port_owner
 from shoal.model.api.mesh import MeshMembership
-from shoal.model.errors import Unavailable
+from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.mesh import MESH_MTU
 
 KEEPALIVE_SECONDS = 25
-NEEDED_BY = "the mesh needs"
+_CLOSE_SECONDS = 1.0  # for the `wireguard-go` of a deleted device to close its port
+_FIRST_METRIC = 100_000  # an instance recognizes its `unreachable` route by the metric
 
 
 class MeshDevice:
@@ -42,7 +47,7 @@ class MeshDevice:
         self._lock = threading.Lock()
         self._nft = Nft()
         self._channel = Channel()
-        self._wireguard = WireGuard(self._channel, NEEDED_BY)
+        self._wireguard = WireGuard(self._channel, "the mesh needs")
         self._peers: Mapping[str, str] = {}  # public key -> allowed IPs
         self._written_rules = ""
         self._listed_rules = ""
@@ -50,8 +55,7 @@ class MeshDevice:
     def guard(self, membership: MeshMembership, config: HostConfig) -> None:
         """Set the firewall rules and the route; `config` has the ports that the host uses."""
         with self._lock:
-            subnet = membership.topology.subnet
-            self._channel.apply([route_requests.new_unreachable_route(subnet)])
+            self._set_unreachable({membership.topology.subnet})
             guarded = _guarded(self._names, config, list(self._links().values()))
             wanted = rules.ruleset(self._names, membership, guarded)
             if (wanted, self._listing()) != (self._written_rules, self._listed_rules):
@@ -65,18 +69,30 @@ class MeshDevice:
             FailedPrecondition: WireGuard is not installed, or the UDP port is in use.
         """
         with self._lock:
-            state, port = self._wireguard.find(self.name), own_peer(membership).port
+            state, port = self._wireguard.find(self.name), membership.own_peer.port
             if state is None or (state.private_key, state.port) != (private_key, port):
                 state = self._create(private_key, port)
             self._set_peers(membership, state)
             self._set_address(membership)
 
-    def remove(self, subnet: str) -> None:
-        """Delete the device, then its route to `subnet` (unless "") and the rules."""
+    def check_usable(self, port: int) -> None:
+        """Raise FailedPrecondition if `wg` is missing, or another program has the port."""
+        self._wireguard.check_installed()
+        state = self._wireguard.find(self.name)
+        if state is None or state.port != port:
+            _check_free(port)
+
+    def take_down(self) -> None:
+        """Delete the device, but keep the route and the rules."""
         with self._lock:
             self._wireguard.delete(self.name)
-            if subnet:
-                self._channel.apply([route_requests.delete_unreachable_route(subnet)])
+            self.index, self._peers = 0, {}
+
+    def remove(self) -> None:
+        """Delete the device, then the route and the rules."""
+        with self._lock:
+            self._wireguard.delete(self.name)
+            self._set_unreachable(set())
             self._nft.apply(rules.removal(self._names))
             self.index, self._peers, self._written_rules = 0, {}, ""
 
@@ -120,9 +136,26 @@ class MeshDevice:
 
     # -- the kernel
 
+    def _set_unreachable(self, subnets: set[str]) -> None:
+        metric = _FIRST_METRIC + zlib.crc32(self.name.encode()) % _FIRST_METRIC
+        routes = filter(
+            None, map(rt.parse_unreachable_route, self._channel.dump(*rt.ROUTES[0]))
+        )
+        present = {subnet for subnet, found in routes if found == metric}
+        self._channel.apply(
+            [
+                *(route_requests.new_unreachable_route(s, metric) for s in subnets - present),
+                *(
+                    route_requests.delete_unreachable_route(s, metric)
+                    for s in present - subnets
+                ),
+            ]
+        )
+
     def _create(self, private_key: str, port: int) -> DeviceState:
         self.index = 0
         self._wireguard.delete(self.name)
+        _check_free(port)
         self._wireguard.create(self.name, MESH_MTU)
         try:
             # `wireguard-go` opens its port only while the device is up.
@@ -185,6 +218,17 @@ class MeshDevice:
 
     def _listing(self) -> str:
         return self._nft.stateless_listing(self._names.mesh_table)
+
+
+def _check_free(port: int) -> None:
+    deadline = monotonic() + _CLOSE_SECONDS
+    while not is_free(port, socket.SOCK_DGRAM):
+        if monotonic() > deadline:
+            raise FailedPrecondition(
+                f"port {port}/udp (mesh) is taken by {port_owner(port, socket.SOCK_DGRAM)}: stop"
+                " that program, or give this host another mesh port"
+            )
+        time.sleep(0.02)
 
 
 def _guarded(names: KernelNames, config: HostConfig, links: Sequence[rt.Link]) -> rules.Guarded:

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
+from agent.network.kernel_events import table_of
 from agent.network.link_plan import KernelNames
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink import rtnetlink_format as fmt
@@ -14,7 +15,6 @@ from agent.network.netlink.channel import (
     Events,
     Message,
 )
-from agent.network.kernel_events import table_of
 from shoal.common.aio.waiting import wait_until_readable
 
 

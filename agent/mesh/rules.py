@@ -13,7 +13,6 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from agent.mesh.membership_checks import own_peer
 from agent.network.link_plan import KernelNames
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.mesh import relay_port
@@ -113,7 +112,7 @@ def _relay(names: KernelNames, membership: MeshMembership) -> dict[str, list[str
         for peer in membership.topology.peers
         if peer.address != own
     }
-    if not others or not own_peer(membership).allows_relay:
+    if not others or not membership.own_peer.allows_relay:
         return {}
     addresses = _map({port: peer.address for port, peer in others.items()})
     ports = _map({peer.address: peer.port for peer in others.values()})
@@ -123,15 +122,19 @@ def _relay(names: KernelNames, membership: MeshMembership) -> dict[str, list[str
     return {
         "relay_destination": [
             "type filter hook prerouting priority -305;",
-            f"iifname {mesh} ip saddr . udp sport {senders} udp dport {_set(others)}"
-            f" counter notrack ip daddr set udp dport map {addresses}"
-            f" udp dport set ip daddr map {ports}",
+            (
+                f"iifname {mesh} ip saddr . udp sport {senders} udp dport {_set(others)}"
+                f" counter notrack ip daddr set udp dport map {addresses}"
+                f" udp dport set ip daddr map {ports}"
+            ),
         ],
         # After routing, which would refuse a packet that arrives with a local source address.
         "relay_source": [
             "type filter hook forward priority -305;",
-            f"iifname {mesh} oifname {mesh}"
-            f" udp sport set ip saddr map {relay_ports} ip saddr set {own}",
+            (
+                f"iifname {mesh} oifname {mesh}"
+                f" udp sport set ip saddr map {relay_ports} ip saddr set {own}"
+            ),
         ],
     }
 

@@ -4,6 +4,8 @@ A VPN or private network may come up after Shoal. The daemons start anyway, sinc
 run in a container, and they keep the missing address: falling back to another one, such as the
 public address, would send container traffic unencrypted. Only a new address on the same
 interface (DHCP) or a changed `address` setting replaces it.
+
+A mesh address is never replaced. The agent adds it, and etcd and the manager wait for that.
 """
 
 from collections.abc import Mapping
@@ -13,7 +15,13 @@ import structlog
 from msgspec.structs import replace
 
 from shoal.common.clock import monotonic
-from shoal.common.cluster.advertise import Advertised, load_choice, save_choice, with_interface
+from shoal.common.cluster.advertise import (
+    Advertised,
+    load_choice,
+    mesh_address,
+    save_choice,
+    with_interface,
+)
 from shoal.common.cluster.host_addresses import addresses_by_interface, is_own_address
 from shoal.common.host.config import HostConfig
 
@@ -26,22 +34,30 @@ class AddressWatch:
 
     Attributes:
         deadline: monotonic time of the next check; None once the host has the address.
+        is_waiting_for_mesh: the missing address is the host's mesh address.
     """
 
     def __init__(self, config: HostConfig) -> None:
         self._config = config
         self.deadline: float | None = None
+        self.is_waiting_for_mesh = False
         self._check()
 
     def tick(self) -> bool:
         """Run the check if it is due; return True if the address changed."""
         is_due = self.deadline is not None and monotonic() >= self.deadline
-        return is_due and self._check()
+        return (is_due or self.is_waiting_for_mesh) and self._check()
 
     def _check(self) -> bool:
         was_waiting, self.deadline = self.deadline is not None, None
         saved = load_choice(self._config)
-        if saved is None or not saved.address:
+        address = mesh_address(self._config)
+        self.is_waiting_for_mesh = bool(address) and not is_own_address(address)
+        if self.is_waiting_for_mesh:
+            self.deadline = monotonic() + _POLL_SECONDS
+            if not was_waiting:
+                _log.info("waiting for the agent to set up the mesh", address=address)
+        if saved is None or not saved.address or address:
             return False
         interfaces = addresses_by_interface()
         chosen = saved

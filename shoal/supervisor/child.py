@@ -40,6 +40,7 @@ class Child:
         self.pidfd = -1
         self._spawn = spawn
         self._wanted = False
+        self._is_held = False
         self._stopping = False
         self._failures = 0
         self._started = 0.0
@@ -54,7 +55,7 @@ class Child:
         if self._stopping:
             self._on_stopped.append(lambda: self.start(then))
             return
-        if self.pid is None:
+        if self.pid is None and not self._is_held:
             try:
                 self._start_process()
             except OSError as error:
@@ -68,8 +69,14 @@ class Child:
     def start_supervised(self) -> None:
         """Start the program, retrying on failure."""
         self._wanted = True
-        if self.pid is None:
+        if self.pid is None and not self._is_held:
             self._restart()
+
+    def hold(self, *, is_held: bool) -> None:
+        """Postpone the program's first start while `is_held`."""
+        was_held, self._is_held = self._is_held, is_held
+        if was_held and not is_held and self._wanted:
+            self.start_supervised()
 
     def stop(
         self,

@@ -64,6 +64,7 @@ class Supervisor:
         for number in _STOP_SIGNALS:
             signal.signal(number, lambda *_: None)
         signal.set_wakeup_fd(self._signal_writer, warn_on_full_buffer=False)
+        self._hold_for_mesh()
         self._request_handler.start_all()
         while not self._stopped:
             self._write_pids()
@@ -91,6 +92,12 @@ class Supervisor:
             self._stop_children()
         if self._address_watch.tick() and not self._stopping:
             self._stop_children()  # all restart with the new address
+        self._hold_for_mesh()
+
+    def _hold_for_mesh(self) -> None:
+        """Start etcd and the manager only after the agent has set up the mesh's guards."""
+        for child in (self._processes.etcd, self._processes.manager):
+            child.hold(is_held=self._address_watch.is_waiting_for_mesh)
 
     def _wait(self) -> set[int]:
         """Return the descriptors that are ready; none if a deadline came first."""

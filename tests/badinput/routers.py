@@ -10,6 +10,7 @@ from agent.api.build.buildkit import BuildKitHandlers
 from agent.api.build.handlers import BuildHandlers
 from agent.api.cluster import ClusterGateway
 from agent.api.log_search import LogSearchHandler
+from agent.api.mesh import MeshHandlers
 from agent.api.metrics import MetricsHandler
 from agent.api.observability import ChartHandlers
 from agent.api.restore import RestoreHandlers
@@ -55,6 +56,7 @@ def _agent_router(nothing: Any) -> Router:
         MetricsHandler(nothing, nothing, ""),
         LogSearchHandler(nothing, ""),
         RestoreHandlers(nothing, nothing, nothing, Path()),
+        MeshHandlers(nothing, nothing),
         Recorder(nothing, "", nothing, nothing),
     )
     return router

@@ -8,7 +8,6 @@ the network's thread, and so in the host's network namespace.
 import base64
 import errno
 import os
-import re
 import signal
 import subprocess
 import time
@@ -27,7 +26,6 @@ from shoal.model.errors import FailedPrecondition, Internal
 
 _SOCKETS = Path("/run/wireguard")
 _COMMAND_SECONDS = 5.0
-_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 _INSTALL_HINT = (
     "install Debian's wireguard-tools, and wireguard-go where the kernel has no WireGuard"
 )
@@ -45,11 +43,6 @@ def public_key(private_key: str) -> str:
     key = X25519PrivateKey.from_private_bytes(base64.b64decode(private_key)).public_key()
     raw, encoding = serialization.PublicFormat.Raw, serialization.Encoding.Raw
     return _base64(key.public_bytes(encoding, raw))
-
-
-def is_key(text: str) -> bool:
-    """Whether the text is a WireGuard key in base64, and not the all-zero key."""
-    return _KEY.fullmatch(text) is not None and text.strip("A") != "="
 
 
 def _base64(key: bytes) -> str:
@@ -87,10 +80,14 @@ class WireGuard:
         self._channel = channel
         self._programs: dict[str, int] = {}
 
-    def create(self, name: str, mtu: int) -> None:
-        """Create a missing device; FailedPrecondition without kernel or userspace WireGuard."""
+    def check_installed(self) -> None:
+        """Raise FailedPrecondition without the program `wg`."""
         if which("wg") is None:
             raise FailedPrecondition(f"{self._needed_by} the program wg: {_INSTALL_HINT}")
+
+    def create(self, name: str, mtu: int) -> None:
+        """Create a missing device; FailedPrecondition without kernel or userspace WireGuard."""
+        self.check_installed()
         if self._answers(name):
             return
         self.delete(name)  # its wireguard-go has exited, or it is not a WireGuard device

@@ -21,13 +21,13 @@ from agent.network.netlink.rtnetlink_format import (
     ROUTE,
     SELF,
     STATIC,
+    UNREACHABLE,
     mac_bytes,
     packed_address,
 )
 
 _PROTOCOL_STATIC, _UNIVERSE, _UNICAST, _ONLINK = 4, 0, 1, 4
 _NO_DETECTION = 0x2
-_UNREACHABLE, _FALLBACK_METRIC = 7, 4000
 
 
 def new_address(index: int, address: str) -> Request:
@@ -86,22 +86,22 @@ def delete_route(index: int, subnet: str) -> Request:
     return Request(f"delete route to {subnet}", DELROUTE, 0, body, (errno.ESRCH, errno.ENODEV))
 
 
-def new_unreachable_route(subnet: str) -> Request:
+def new_unreachable_route(subnet: str, metric: int) -> Request:
     """Keep packets to a subnet off the default route while its device is missing."""
-    body = _unreachable(subnet)
+    body = _unreachable(subnet, metric)
     return Request(f"add unreachable route to {subnet}", NEWROUTE, CREATE | REPLACE, body)
 
 
-def delete_unreachable_route(subnet: str) -> Request:
+def delete_unreachable_route(subnet: str, metric: int) -> Request:
     """Remove the route of `new_unreachable_route` if it exists."""
-    body = _unreachable(subnet)
+    body = _unreachable(subnet, metric)
     return Request(f"delete unreachable route to {subnet}", DELROUTE, 0, body, (errno.ESRCH,))
 
 
-def _unreachable(subnet: str) -> bytes:
+def _unreachable(subnet: str, metric: int) -> bytes:
     family, packed, length = _subnet(subnet)
-    header = _route(family, length, kind=_UNREACHABLE)
-    return header + attribute(1, packed) + u32(6, _FALLBACK_METRIC)
+    header = _route(family, length, kind=UNREACHABLE)
+    return header + attribute(1, packed) + u32(6, metric)
 
 
 def new_neighbour(index: int, address: str, mac: str) -> Request:

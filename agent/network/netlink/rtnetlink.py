@@ -28,6 +28,7 @@ from agent.network.netlink.rtnetlink_format import (
     ROUTE,
     SELF,
     STATIC,
+    UNREACHABLE,
     UP,
 )
 
@@ -189,6 +190,15 @@ def parse_destination(message: Message) -> tuple[int, str]:
     found = attributes(message.body, ROUTE.size)
     subnet = f"{_inet(found[1])}/{length}" if table != LOCAL_TABLE and 1 in found else ""
     return _number(found.get(4)), subnet
+
+
+def parse_unreachable_route(message: Message) -> tuple[str, int] | None:
+    """Read subnet and metric of an `unreachable` route; None for others."""
+    _, length, _, _, table, _, _, kind, _ = ROUTE.unpack_from(message.body)
+    found = attributes(message.body, ROUTE.size)
+    if (table, kind) != (MAIN_TABLE, UNREACHABLE) or 1 not in found:
+        return None
+    return f"{_inet(found[1])}/{length}", _number(found.get(6))
 
 
 def parse_host_route(message: Message) -> tuple[int, str] | None:

@@ -41,3 +41,7 @@ def packed_address(address: str) -> tuple[int, bytes]:
     if ":" in address:
         return AF_INET6, socket.inet_pton(AF_INET6, address)
     return AF_INET, socket.inet_aton(address)
+
+
+UNREACHABLE = 7
+"""A type of route."""

@@ -117,7 +117,7 @@ def _clean_up(config: HostConfig) -> None:
     if config.run == HostConfig().run:  # any other directory may be shared
         mounts.detach_below(run)
         shutil.rmtree(run)
-    command = (sys.executable, "-P", "-m", "agent.network.teardown", config.link_prefix)
+    command = (sys.executable, "-P", "-m", "agent.teardown", config.link_prefix)
     if (result := run_program(command, seconds=120)).status:
         reason = result.output.rpartition("\n")[2]
         print(

@@ -23,6 +23,7 @@ from shoal.common.cluster.host_addresses import (
 )
 from shoal.common.cluster.join_wire import DEFAULT_MANAGER_PORT, split_address
 from shoal.common.host.config import HostConfig
+from shoal.common.host.mesh_file import mesh_device
 from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL, beside_swarm, is_swarm_here
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.errors import InvalidArgument, Unavailable
@@ -86,6 +87,12 @@ def is_beside_swarm(config: HostConfig) -> bool:
     """Whether init or join chose alternative ports to coexist with a Docker Swarm."""
     chosen = load_choice(config)
     return chosen is not None and chosen.beside_swarm
+
+
+def mesh_address(config: HostConfig) -> str:
+    """Return the advertised address if the host's cluster has a mesh, else ""."""
+    chosen = load_choice(config)
+    return chosen.address if chosen and chosen.interface == mesh_device(config) else ""
 
 
 def follow_agent_port(config: HostConfig, port: int) -> HostConfig:

@@ -46,6 +46,11 @@ class MeshMembership(FullJSON, frozen=True, kw_only=True):
     address: str
     topology: MeshTopology
 
+    @property
+    def own_peer(self) -> MeshPeer:
+        """The host's own entry; `check_membership` makes sure that there is one."""
+        return next(peer for peer in self.topology.peers if peer.address == self.address)
+
 
 class MeshPath(FullJSON, frozen=True, kw_only=True):
     """The path from one host to a peer.

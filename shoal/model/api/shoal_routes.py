@@ -92,8 +92,8 @@ MESH_MEMBER_REMOVE = Route("DELETE", "/shoal/v1/mesh/members/{address}", ADMIN)
 
 # The mesh, on every host
 MESH_HOST_STATUS = Route("GET", "/shoal/v1/mesh/host", VIEWER, stream=True)
-MESH_HOST_PREPARE = Route("POST", "/shoal/v1/mesh/host/key", ADMIN)
-MESH_HOST_APPLY = Route("PUT", "/shoal/v1/mesh/host", ADMIN)
+MESH_HOST_PREPARE = Route("POST", "/shoal/v1/mesh/host/key", ADMIN, audit="mesh prepare")
+MESH_HOST_APPLY = Route("PUT", "/shoal/v1/mesh/host", ADMIN, audit="mesh apply")
 MESH_HOST_REMOVE = Route("DELETE", "/shoal/v1/mesh/host", ADMIN)
 
 # Ingress and certificates

@@ -15,6 +15,7 @@ from agent.cluster.network_attachment import AttachmentClient, AttachRequest
 from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
+from agent.mesh.host_mesh import Mesh
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
@@ -80,7 +81,9 @@ class Host:
     def cluster(self) -> HostCluster:
         """Return the host's cluster state as after an agent start."""
         IdentityStore(self.state / "identity").save(self.current.get())
-        return HostCluster(self.config, None, self._make, CLOCK, random.Random(1))
+        return HostCluster(
+            self.config, None, Mesh(self.config), self._make, CLOCK, random.Random(1)
+        )
 
     def _make(
         self, host: object, current: object, managers: object, told: object

@@ -1,12 +1,16 @@
 """Removes a stopped host's devices and firewall rules by link prefix, for `shoal uninstall`."""
 
 import asyncio
+import contextlib
 import sys
 from ipaddress import IPv4Network
 
+from agent.mesh.device import MeshDevice
 from agent.network.host_network import HostNetwork
 
 _ANY_SUBNET = IPv4Network("192.0.2.0/24")  # devices and rules are found by their names
 
 if __name__ == "__main__":
     asyncio.run(HostNetwork(prefix=sys.argv[1], local_subnet=_ANY_SUBNET).destroy())
+    with contextlib.closing(MeshDevice(sys.argv[1])) as mesh:
+        mesh.remove()
