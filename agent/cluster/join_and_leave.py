@@ -232,10 +232,9 @@ class JoinAndLeave:
                 return await self._cluster.manager.restore_in_place(
                     target, snapshot, own, address
                 )
+            await self._choose_addresses(advertise.RequestedAddresses(advertise=address))
             try:
-                answer = await self._cluster.manager.restore_anew(
-                    target, snapshot, own, address
-                )
+                answer = await self._cluster.manager.restore_anew(target, snapshot, own)
             except ClusterError:
                 await asyncio.to_thread(self._cluster.identity_store.remove)
                 raise

@@ -94,12 +94,9 @@ class LocalManager:
         except TimeoutError as error:
             raise Unavailable("creating the cluster took too long, see the log") from error
 
-    async def restore_anew(
-        self, target: str, snapshot: bytes, own: HostState, address: str
-    ) -> bytes:
-        """Restore a backup on a host in no cluster; undo the setup on failure."""
-        wanted = advertise.RequestedAddresses(advertise=address)
-        config = await asyncio.to_thread(advertise.choose_addresses, self._config, wanted)
+    async def restore_anew(self, target: str, snapshot: bytes, own: HostState) -> bytes:
+        """Restore a backup on a host that has just chosen its addresses; undo on failure."""
+        config = advertise.with_advertised_addresses(self._config)
         try:
             await self.stop_removed()  # an interrupted attempt may still hold the ports
             check_free(config, (*MANAGER_PORTS, AGENT_PORT))

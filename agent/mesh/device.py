@@ -225,8 +225,8 @@ def _check_free(port: int) -> None:
     while not is_free(port, socket.SOCK_DGRAM):
         if monotonic() > deadline:
             raise FailedPrecondition(
-                f"port {port}/udp (mesh) is taken by {port_owner(port, socket.SOCK_DGRAM)}: stop"
-                " that program, or give this host another mesh port"
+                f"port {port}/udp (mesh) is taken by {port_owner(port, socket.SOCK_DGRAM)}:"
+                " stop that program, or give this host another mesh port"
             )
         time.sleep(0.02)
 
