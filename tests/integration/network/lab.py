@@ -231,10 +231,10 @@ class Connection:
         self._writer = writer
         self.server, self.seen_as = greeting.split()
 
-    async def echo(self) -> bool:
-        self._writer.write(b"still here\n")
-        async with asyncio.timeout(3):
-            return await self._reader.readline() == b"still here\n"
+    async def echo(self, text: bytes = b"still here", within: float = 3) -> bool:
+        self._writer.write(text + b"\n")
+        async with asyncio.timeout(within):
+            return await self._reader.readline() == text + b"\n"
 
     async def close(self) -> None:
         self._writer.close()
