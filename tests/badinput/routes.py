@@ -274,6 +274,17 @@ _OF_AGENT = _VOLUME_ROUTES | {
     docker_routes.PLUGIN_PRIVILEGES: _NO_REMOTE,
     docker_routes.PLUGIN_PULL: _NO_REMOTE,
     docker_routes.SWARM_JOIN: Example(skip=("body",)),
+    # The key is not the host's, so no device is created.
+    shoal_routes.MESH_HOST_APPLY: Example(
+        query=("wait",),
+        body={
+            "Address": "10.63.0.1",
+            "Topology": {
+                "Subnet": "10.63.0.0/22",
+                "Peers": [{"Address": "10.63.0.1", "PublicKey": "B" * 42 + "A="}],
+            },
+        },
+    ),
     shoal_routes.PLUGIN_COPY_INSTALL: Example(skip=("body",)),
     shoal_routes.VOLUME_SEED_STATE: Example(query=("name", "recorded")),
     shoal_routes.IMAGE_ALLOW: Example(given={"node": "a", "image": "nosuch"}),

@@ -114,7 +114,7 @@ async def test_guards_close_ports_to_outsiders_and_containers(mesh: MeshHosts) -
             await await_answer(namespace("a"), INNER["a"], port)
             ways = [(outside, ADDRESSES["a"]), (outside, ADDRESSES6["a"])]
             ways += [(container, INNER["a"]), (container, INNER["b"])]
-            assert not any(await asyncio.gather(*(answers(*way, port) for way in ways)))
+            assert [way for way in ways if await answers(*way, port, 0.2)] == []
 
         with capture("a", mesh["a"].device) as seen:
             for port in (52259, PORTS["a"], 4789):

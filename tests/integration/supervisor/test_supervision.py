@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from shoal.common.cluster.advertise import Advertised, save_choice
+from shoal.common.host.mesh_file import mesh_device
 from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE
 from tests.integration.supervisor.running import RunningHost, gone, host
 
@@ -61,6 +63,20 @@ def test_only_the_agent_starts_and_stops_the_manager(tmp_path: Path) -> None:
         assert running.ask("agent", {"stop_manager": True})["pids"][1] is None
         assert gone(manager)
         assert roles(running) == {"manager": False, "etcd": None}
+
+
+def test_manager_and_etcd_wait_for_the_mesh_address(tmp_path: Path) -> None:
+    with host(tmp_path) as running:
+        running.ask("agent", {"start_manager": True})
+        running.ask("manager", {"start_etcd": etcd_command(21394)})
+    config = running.config
+    save_choice(config, Advertised(address="192.0.2.7", interface=mesh_device(config)))
+    with host(tmp_path) as again:
+        agent = again.wait_pid("agent")
+        assert again.ask("agent", {"start_manager": True})["pids"] == [agent, None, None]
+        save_choice(config, Advertised(address="127.0.0.1", interface=mesh_device(config)))
+        assert again.wait_pid("manager") != again.wait_pid("etcd")
+        assert again.pids()["agent"] == agent
 
 
 def test_children_exit_with_killed_supervisor_and_restart_with_it(tmp_path: Path) -> None:

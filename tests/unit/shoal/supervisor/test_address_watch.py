@@ -42,6 +42,12 @@ def test_setting_replaces_a_vpn_address_only_after_it_was_changed(
     assert (config.address, waits) == ("127.0.0.6", False)
 
 
+def test_mesh_address_is_never_replaced(tmp_path: Path) -> None:
+    saved = Advertised(address=LOST, interface="shoal-mesh", configured="")
+    config, waits = start(tmp_path, "127.0.0.5", saved)
+    assert (config.address, waits) == (LOST, True)
+
+
 def test_public_address_behind_nat_outlives_a_new_private_one(tmp_path: Path) -> None:
     saved = Advertised(address=PUBLIC, local_address=LOST, listen_address=LOST, configured="")
     config, _ = start(tmp_path, "127.0.0.5", saved)
