@@ -9,7 +9,8 @@ import socket
 import threading
 import time
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from ipaddress import IPv4Network
 
 from agent.mesh import rules
@@ -49,6 +50,8 @@ class MeshDevice:
         self._channel = Channel()
         self._wireguard = WireGuard(self._channel, "the mesh needs")
         self._peers: Mapping[str, str] = {}  # public key -> allowed IPs
+        self._rules: Callable[[frozenset[str]], str] | None = None
+        self._not_relayed_to: frozenset[str] = frozenset()
         self._written_rules = ""
         self._listed_rules = ""
 
@@ -57,10 +60,8 @@ class MeshDevice:
         with self._lock:
             self._set_unreachable({membership.topology.subnet})
             guarded = _guarded(self._names, config, list(self._links().values()))
-            wanted = rules.ruleset(self._names, membership, guarded)
-            if (wanted, self._listing()) != (self._written_rules, self._listed_rules):
-                self._nft.apply(wanted)
-                self._written_rules, self._listed_rules = wanted, self._listing()
+            self._rules = partial(rules.ruleset, self._names, membership, guarded)
+            self._write_rules()
 
     def set_up(self, membership: MeshMembership, private_key: str) -> None:
         """Create or repair the device, its peers and its address. Call `guard` first.
@@ -94,7 +95,7 @@ class MeshDevice:
             self._wireguard.delete(self.name)
             self._set_unreachable(set())
             self._nft.apply(rules.removal(self._names))
-            self.index, self._peers, self._written_rules = 0, {}, ""
+            self.index, self._peers, self._rules = 0, {}, None
 
     def close(self) -> None:
         """Close all descriptors; the device keeps working."""
@@ -120,21 +121,28 @@ class MeshDevice:
                 self._wireguard.change_peers(self.name, "", (public_key,))
                 self._wireguard.change_peers(self.name, self._section(public_key, endpoint), ())
 
-    def endpoints(self) -> Mapping[str, str]:
-        """Return the current endpoints by public key, whether set or learned."""
-        return self._state().endpoints
+    def stop_relaying_to(self, addresses: frozenset[str]) -> None:
+        """Drop relayed packets for these mesh addresses, and for no others."""
+        with self._lock:
+            self._not_relayed_to = addresses
+            self._write_rules()
 
-    def handshakes(self) -> Mapping[str, float]:
-        """Return the Unix time of each peer's last handshake by public key; 0 is never."""
-        return self._state().handshakes
-
-    def _state(self) -> DeviceState:
+    def state(self) -> DeviceState:
+        """Return the peers with their current endpoints, whether set or learned."""
         state = self._wireguard.find(self.name)
         if state is None:
             raise Unavailable(f"the WireGuard device {self.name} does not respond")
         return state
 
     # -- the kernel
+
+    def _write_rules(self) -> None:
+        if self._rules is None:
+            return
+        wanted = self._rules(self._not_relayed_to)
+        if (wanted, self._listing()) != (self._written_rules, self._listed_rules):
+            self._nft.apply(wanted)
+            self._written_rules, self._listed_rules = wanted, self._listing()
 
     def _set_unreachable(self, subnets: set[str]) -> None:
         metric = _FIRST_METRIC + zlib.crc32(self.name.encode()) % _FIRST_METRIC
@@ -168,7 +176,7 @@ class MeshDevice:
         except BaseException:
             self._wireguard.delete(self.name)
             raise
-        return self._state()
+        return self.state()
 
     def _set_peers(self, membership: MeshMembership, state: DeviceState) -> None:
         self._peers = {

@@ -16,12 +16,13 @@ import structlog
 from agent.mesh.host_setup import HostSetup
 from agent.mesh.kernel_changes import watch_kernel
 from agent.mesh.own_addresses import own_addresses
-from agent.mesh.paths import PathKeeper
+from agent.mesh.paths.keeper import PathKeeper
 from agent.mesh.stored_state import MeshFiles
 from agent.mesh.unreachable import no_manager_responds
 from agent.network.encryption.wireguard import public_key
 from agent.network.link_plan import KernelNames
-from shoal.common.aio.background_loops import LoopSupervisor
+from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
+from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
@@ -50,6 +51,7 @@ _CHECK_SECONDS = 60.0  # changes made with `wg` cause no kernel event
 _RETRY_SECONDS = 2.0
 _SETTLE_SECONDS = 0.05
 _POLL_SECONDS = 0.05
+_RESTART = RestartPolicy(backoff=Backoff(first=0.2, cap=_RETRY_SECONDS))
 
 
 class Mesh:
@@ -77,6 +79,7 @@ class Mesh:
         self._saved: MeshMembership | None = None
         self._endpoints: Mapping[str, str] = {}
         self._saved_endpoints: Mapping[str, str] = {}
+        self._on_device = MeshMembership(address="", topology=MeshTopology(subnet=""))
         self._keeper: PathKeeper | None = None
         self._report: MeshReport | None = None
         self._error = ""
@@ -292,15 +295,33 @@ class Mesh:
             raise FailedPrecondition(self._setup.lost_key(self._files.key_path))
         device = self._setup.device
         index = device.index
-        await asyncio.to_thread(device.set_up, membership, self._key)
-        if self._keeper is not None and device.index == index:
+        try:
+            await asyncio.to_thread(device.set_up, membership, self._key)
+        finally:
+            if device.index != index:
+                await self._stop("paths")
+        self._on_device = membership
+        if "paths" not in self._tasks:
+            self._start("paths", self._keep_paths)
+        elif self._keeper is not None:
             self._keeper.update(membership)
-            return
-        await self._stop("paths")
-        self._keeper = PathKeeper(
-            device, membership, self._endpoints, self._on_report, self._on_endpoints
-        )
-        self._start("paths", self._keeper.run)
+
+    async def _keep_paths(self) -> None:
+        device = self._setup.device
+        try:
+            await asyncio.to_thread(device.stop_relaying_to, frozenset())
+            self._keeper = PathKeeper(
+                device,
+                self._on_device,
+                self._endpoints,
+                own_addresses=partial(own_addresses, self._config),
+                on_report=self._on_report,
+                on_remembered=self._on_endpoints,
+            )
+            await self._keeper.run()
+        finally:
+            self._keeper = None
+            self._changed.set()  # it may have ended because the device is gone
 
     async def _save(self) -> None:
         membership, endpoints = self._membership, self._endpoints
@@ -320,12 +341,10 @@ class Mesh:
         self._changed.set()
 
     def _start(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
-        loop = self._loops.keep_running(f"mesh {name}", run)
+        loop = self._loops.keep_running(f"mesh {name}", run, _RESTART)
         self._tasks[name] = self._group.create_task(loop, name=f"mesh {name}")
 
     async def _stop(self, *names: str) -> None:
-        if "paths" in names:
-            self._keeper = None
         tasks = [self._tasks.pop(name) for name in names if name in self._tasks]
         for task in tasks:
             task.cancel()

@@ -9,7 +9,7 @@ connection tracking: a tracked flow would keep its first translation, or the lac
 long as the two hosts keep sending.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
@@ -37,9 +37,18 @@ class Guarded(msgspec.Struct, frozen=True, kw_only=True):
     named_bridges: tuple[int, ...] = ()
 
 
-def ruleset(names: KernelNames, membership: MeshMembership, guarded: Guarded) -> str:
-    """Return nft commands that replace the table in one transaction."""
-    chains = _guards(names, membership, guarded) | _relay(names, membership)
+def ruleset(
+    names: KernelNames,
+    membership: MeshMembership,
+    guarded: Guarded,
+    not_relayed_to: Collection[str],
+) -> str:
+    """Return nft commands that replace the table in one transaction.
+
+    `not_relayed_to` are the peers that this host itself reaches through a relay. Packets for
+    them could go round in a circle.
+    """
+    chains = _guards(names, membership, guarded) | _relay(names, membership, not_relayed_to)
     lines = [removal(names), f"table inet {names.mesh_table} {{"]
     for name, rules in chains.items():
         lines += [f"chain {name} {{", *rules, "}"]
@@ -105,7 +114,9 @@ def _guards(
     }
 
 
-def _relay(names: KernelNames, membership: MeshMembership) -> dict[str, list[str]]:
+def _relay(
+    names: KernelNames, membership: MeshMembership, not_relayed_to: Collection[str]
+) -> dict[str, list[str]]:
     mesh, subnet, own = f'"{names.mesh}"', membership.topology.subnet, membership.address
     others = {
         relay_port(subnet, peer.address): peer
@@ -131,6 +142,10 @@ def _relay(names: KernelNames, membership: MeshMembership) -> dict[str, list[str
         # After routing, which would refuse a packet that arrives with a local source address.
         "relay_source": [
             "type filter hook forward priority -305;",
+            *(
+                f"iifname {mesh} ip daddr {peer} counter drop"
+                for peer in sorted(not_relayed_to)
+            ),
             (
                 f"iifname {mesh} oifname {mesh}"
                 f" udp sport set ip saddr map {relay_ports} ip saddr set {own}"

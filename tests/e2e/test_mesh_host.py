@@ -96,7 +96,7 @@ def test_failed_setup_names_the_port_and_plain_init_removes_it(hosts: MeshCluste
     membership = MeshMembership(address=own.address, topology=topology)
     with pytest.raises(ClusterError, match="belongs to another key"):
         apply(hosts, "w1", MeshMembership(address=manager.address, topology=topology))
-    with pytest.raises(ClusterError, match="no response from a manager.*open port 4500/udp"):
+    with pytest.raises(ClusterError, match=r"no response from a manager.*open port 4500/udp"):
         apply(hosts, "w1", membership, wait="0.5")
     outside = ("--data-path-addr", hosts.hosts["w1"]["address"])
     refused = hosts.run("w1", "swarm", "init", "--advertise-addr", own.address, *outside)
