@@ -138,7 +138,7 @@ def test_node_recovers_from_lock_and_damage_and_remembers_removal(hosts: MeshClu
     eventually(lambda: hosts.on("w1", *link).returncode, bool, 90)
     state = ("info", "-f", "{{.Swarm.LocalNodeState}}: {{.Swarm.Error}}")
     reason = hosts.docker("w1", *state)
-    assert re.match("error: .*removed", reason)
+    assert re.match("error: .*not a member", reason)
     hosts.sandbox("kill", "w1")
     hosts.sandbox("start", "w1")
     assert hosts.docker("w1", *state) == reason
