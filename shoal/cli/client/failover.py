@@ -82,13 +82,9 @@ def _prefer(cluster: SavedCluster, manager: SavedNode) -> None:
 
 
 def _no_manager(cluster: SavedCluster, failures: list[str]) -> Unavailable:
-    return Unavailable(
-        "\n  ".join(
-            [
-                f"no manager of the default cluster {printable(cluster.name)} is available:",
-                *failures,
-                "Name a manager with `shoal cluster connect USER@HOST`, or stop using this"
-                " cluster with `shoal cluster use --none`.",
-            ]
-        )
+    remedy = (
+        "Name a manager with `shoal cluster connect USER@HOST`, or stop using this cluster with"
+        " `shoal cluster use --none`."
     )
+    problem = f"no manager of the cluster {printable(cluster.name)} is available:"
+    return Unavailable("\n  ".join([problem, *failures, remedy]))

@@ -3,16 +3,19 @@
 import argparse
 
 from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.cluster import upgrade
+from shoal.cli.cluster import create, saved, status, upgrade
 from shoal.cli.subcommands import add_subcommands
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = add_subcommands(parser)
+    create.add_commands(commands)
+    status.add_commands(commands)
     upgrade.add_commands(commands)
+    saved.add_commands(commands)
     add_connection_arguments(parser)
 
 
 def run(arguments: argparse.Namespace) -> int:
-    status: int = arguments.action(arguments)
-    return status
+    code: int = arguments.action(arguments)
+    return code

@@ -132,6 +132,19 @@ async def join_cluster(
         return await node_info(client)
 
 
+async def join_without_mesh(manager: Client, client: Client, role: str) -> None:
+    """Join a host to a cluster that `docker swarm init` has created."""
+    async with _time_limit(f"{client.url} did not join the cluster", _STEP_SECONDS):
+        tokens = (await manager.get(docker_routes.SWARM_INSPECT.path(), _Swarm)).join_tokens
+        request = {
+            "RemoteAddrs": [
+                peer.addr for peer in (await node_info(manager)).remote_managers or ()
+            ],
+            "JoinToken": tokens.manager if role == "manager" else tokens.worker,
+        }
+        await client.send("POST", docker_routes.SWARM_JOIN.path(), body=request)
+
+
 def _first_peer(candidate: MeshCandidate, address: str) -> MeshPeer:
     return MeshPeer(
         address=address,

@@ -32,11 +32,9 @@ part node; ls /var/lib/shoal/identity
 part swarm; ls /var/lib/docker/swarm/state.json
 part addresses; ip -o addr show scope global
 part listeners; ss -Hlntup
-part ufw; has ufw && ufw status verbose
-part firewalld; has firewall-cmd && firewall-cmd --state >/dev/null && firewall-cmd --list-all
+part settings; sed -n 's/^ *\([a-z_]*port\) *=.*/\1/p' /etc/shoal/host.toml
 part nftables; nft -j list ruleset
-part iptables; iptables -S INPUT
-part perl; perl -MSocket -e 'print "yes"'
+part iptables; iptables -S
 exit 0
 """
 
@@ -58,6 +56,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
         has_node_identity: its state directory has the certificate of a cluster's node.
         is_in_docker_swarm: its Docker Engine is a node of a swarm.
         addresses: the IP addresses of its interfaces.
+        settings: the port settings that its host.toml has.
         listings: the output of `ss` and of the firewalls' tools, by the script's part names.
     """
 
@@ -70,7 +69,6 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     os_name: str = ""
     has_apt: bool = False
     has_systemd: bool = False
-    has_perl: bool = False
     identity: str = ""
     clock_ahead: float = 0
     free_bytes: int | None = None
@@ -80,6 +78,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     has_node_identity: bool = False
     is_in_docker_swarm: bool = False
     addresses: tuple[str, ...] = ()
+    settings: tuple[str, ...] = ()
     listings: Mapping[str, str] = {}
 
 
@@ -110,7 +109,6 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         os_name=printable(system.get("name", "")),
         has_apt=bool(line("apt")),
         has_systemd=bool(line("systemd")),
-        has_perl=bool(line("perl")),
         identity=line("identity"),
         clock_ahead=clock_ahead,
         free_bytes=int(disk[0]) << 10 if disk and disk[0].isdecimal() else None,
@@ -120,10 +118,8 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         has_node_identity=bool(line("node")),
         is_in_docker_swarm=bool(line("swarm")),
         addresses=_addresses(parts.get("addresses", "")),
-        listings={
-            name: parts.get(name, "")
-            for name in ("listeners", "ufw", "firewalld", "nftables", "iptables")
-        },
+        settings=tuple(parts.get("settings", "").split()),
+        listings={name: parts.get(name, "") for name in ("listeners", "nftables", "iptables")},
     )
 
 
@@ -135,12 +131,12 @@ def _addresses(listing: str) -> tuple[str, ...]:
     return tuple(found)
 
 
+def proven_difference(remote: float, asked_at: float) -> float:
+    """Return how far a clock that has just been read is ahead; a slow link adds nothing."""
+    return max(remote - SystemClock().now().timestamp(), 0) + min(remote + 1 - asked_at, 0)
+
+
 async def _clock_ahead(host: RemoteHost) -> float:
-    """Return the smallest difference that the measurement proves, so a slow link adds none."""
-    clock = SystemClock()
-    before = clock.now().timestamp()
+    asked_at = SystemClock().now().timestamp()
     answer = (await host.run(("date", "+%s"))).strip()
-    after = clock.now().timestamp()
-    if not answer.isdecimal():
-        return 0
-    return max(int(answer) - after, 0) + min(int(answer) + 1 - before, 0)
+    return proven_difference(int(answer), asked_at) if answer.isdecimal() else 0

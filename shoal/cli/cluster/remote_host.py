@@ -6,6 +6,7 @@ password for sudo is asked once, and is the first line of each command's standar
 
 import asyncio
 import shlex
+import signal
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path
@@ -168,22 +169,34 @@ class RemoteHost:
 
     async def _find_password(self, passwords: list[str]) -> None:
         # A typed password is not tried on other hosts: they may belong to someone else.
+        errors = ""
         for _ in range(_PASSWORD_TRIES if has_terminal() else 1):
-            try:
-                if has_terminal() or not passwords:
-                    passwords[:] = [read_secret(f"sudo password for {self.name}")]
-            except InvalidArgument as error:
-                raise PermissionDenied(f"{self.name}: sudo needs a password: {error}") from None
+            if has_terminal() or not passwords:
+                passwords[:] = [self._ask_password()]
             self._password = passwords[0]
             tried = await self.attempt(("true",), as_root=True)
             if not tried.status:
                 return
-            if "sudoers" in tried.errors or "not allowed" in tried.errors:
+            errors = tried.errors
+            if "sudoers" in errors or "not allowed" in errors:
                 break
         raise PermissionDenied(
-            f"{self.name}: sudo refused: {_last_lines(tried.errors)}\n  Check the password and"
+            f"{self.name}: sudo refused: {_last_lines(errors)}\n  Check the password and"
             f" that {printable(self.user)} may use sudo, or log in as root."
         )
+
+    def _ask_password(self) -> str:
+        # asyncio's handler of Ctrl-C cannot interrupt the prompt.
+        handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+        try:
+            return read_secret(f"sudo password for {self.name}")
+        except InvalidArgument:
+            raise PermissionDenied(
+                f"{self.name}: sudo needs a password.\n  Enter it as one line, at the prompt of"
+                " a terminal or on standard input."
+            ) from None
+        finally:
+            signal.signal(signal.SIGINT, handler)
 
     def _command(self, argv: Sequence[str], *, as_root: bool) -> str:
         script = f"{_ENVIRONMENT}; {marked(argv)}"

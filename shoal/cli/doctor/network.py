@@ -42,7 +42,7 @@ def firewalls(host: CheckedHost, *, opened_by_agent: bool = False) -> Iterable[F
         return
     objects = json.loads(answer.output).get("nftables", []) if answer.output else []
     if opened_by_agent:
-        objects = _without_opened_tables(objects)
+        objects = without_opened_tables(objects)
     vxlan_port = None if host.mesh() else host.config.vxlan_port
     found = list(judge_rules(objects, host.config.link_prefix, vxlan_port))
     for program in ("iptables-legacy", "ip6tables-legacy"):
@@ -52,7 +52,8 @@ def firewalls(host: CheckedHost, *, opened_by_agent: bool = False) -> Iterable[F
     yield from found or [ok("no other firewall drops packets of containers")]
 
 
-def _without_opened_tables(objects: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+def without_opened_tables(objects: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    """Leave out the chains of firewalld and Docker, where the agent accepts its interfaces."""
     chains = [entry["chain"] for entry in objects if "chain" in entry]
     opened = {
         (chain["family"], chain["table"])

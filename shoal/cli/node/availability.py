@@ -43,18 +43,18 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.dry_run:
         print("This was a dry run: nothing was changed.")
         return 0
-    await _set_availability(client, arguments.node, Availability.DRAIN)
+    await set_availability(client, arguments.node, Availability.DRAIN)
     print(f"Draining {arguments.node}.")
     return 0
 
 
 async def _activate(client: Client, arguments: argparse.Namespace) -> int:
-    await _set_availability(client, arguments.node, Availability.ACTIVE)
+    await set_availability(client, arguments.node, Availability.ACTIVE)
     print(f"Activated {arguments.node}.")
     return 0
 
 
-async def _set_availability(client: Client, node: str, availability: Availability) -> None:
+async def set_availability(client: Client, node: str, availability: Availability) -> None:
     body = AvailabilityChange(availability=availability.value)
     await client.send("POST", NODE_SET_AVAILABILITY.path(id=node), body=body)
 

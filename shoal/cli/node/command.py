@@ -3,14 +3,15 @@
 import argparse
 
 from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.node import availability, listing
+from shoal.cli.cluster import node_listing
+from shoal.cli.node import add, availability, removal, repair, roles
 from shoal.cli.subcommands import add_subcommands
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = add_subcommands(parser)
-    listing.add_commands(commands)
-    availability.add_commands(commands)
+    for module in (add, node_listing, availability, roles, removal, repair):
+        module.add_commands(commands)
     add_connection_arguments(parser)
 
 

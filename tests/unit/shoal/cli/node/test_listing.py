@@ -10,7 +10,7 @@ from aiohttp import web
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import socket_directory
-from shoal.cli.node.listing import NodeOverview, print_overview, read_overview
+from shoal.cli.cluster.node_listing import NodeOverview, print_overview, read_overview
 from shoal.model.api.live_state import ClusterRow, NodeRow, StateChange
 from shoal.model.api.mesh import MeshStatus
 from shoal.model.mesh_health.report import health_of
@@ -112,6 +112,6 @@ async def test_old_manager_lists_nodes_once_they_have_reported_their_versions(
 async def test_node_that_never_reports_a_version_is_listed_without_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("shoal.cli.node.listing._VERSION_SECONDS", 0.05)
+    monkeypatch.setattr("shoal.cli.cluster.node_listing._VERSION_SECONDS", 0.05)
     line = StateChange(reset=True, cluster=CLUSTER, nodes=(node("a", release=""),))
     assert (await read_from_manager_without_mesh_routes([line])).nodes == line.nodes

@@ -1,0 +1,195 @@
+"""`shoal cluster create`: installs Shoal on hosts over ssh, and forms a cluster with a mesh.
+
+The cluster is saved before it exists, with its first host's key. By that key, or later by their
+node IDs, a repeated command tells its own nodes from those of another cluster.
+"""
+
+import argparse
+import os
+from collections.abc import Sequence
+from functools import partial
+
+from shoal.cli.client.command import run_command
+from shoal.cli.client.host_info import host_info
+from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, edit_clusters
+from shoal.cli.cluster import forming, layout
+from shoal.cli.cluster.checks import check_hosts, same_machines
+from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
+from shoal.cli.cluster.host_options import add_host_arguments, find_host, options_of_hosts
+from shoal.cli.cluster.nodes import list_nodes, wait_while
+from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
+from shoal.cli.cluster.udp_probe import Probed, probe_udp
+from shoal.cli.subcommands import Subcommands
+from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.wording import counted
+from shoal.model.validate.mesh import usable_addresses
+
+_LEADER_SECONDS = 120
+
+
+def add_commands(commands: Subcommands) -> None:
+    text = "install Shoal on hosts over SSH, and form a cluster"
+    parser = commands.add_parser("create", help=text, description=text)
+    add_name_argument(parser)
+    parser.add_argument(
+        "--managers",
+        type=int,
+        metavar="N",
+        help="the number of managers (default: 3, or 1 with fewer than 3 hosts)",
+    )
+    for flag, dest, text in (
+        ("--manager", "named_managers", "make this host a manager"),
+        ("--no-relay", "no_relay", "do not relay other hosts' traffic through this host"),
+    ):
+        text += "; can be repeated"
+        parser.add_argument(
+            flag, dest=dest, action="append", default=[], metavar="HOST", help=text
+        )
+    add_host_arguments(parser)
+    parser.set_defaults(action=lambda arguments: run_command(partial(_create, arguments)))
+
+
+async def _create(arguments: argparse.Namespace) -> int:
+    options = options_of_hosts(arguments, arguments.no_relay)
+    named = {find_host("--manager", name, arguments.hosts) for name in arguments.named_managers}
+    count = layout.manager_count(len(options), arguments.managers, len(named))
+    with edit_clusters():  # fail now if the cluster could not be saved
+        pass
+    async with enroll("Creating the cluster", arguments, options) as (enrollment, recruits):
+        creation = _Creation(enrollment, recruits, arguments.name)
+        senders = await creation.check()
+        if warning := layout.even_managers_warning(count):
+            enrollment.progress.display.note(warning)
+        cluster = await creation.form(senders, count, sorted(named))
+    managers = sum(node.is_manager for node in cluster.nodes)
+    print(
+        f"Cluster {cluster.name} is ready, with {counted(managers, 'manager')} and"
+        f" {counted(len(cluster.nodes) - managers, 'worker')}."
+    )
+    announce_default(cluster)
+    print("Next: run `shoal deploy` in a project, or `shoal node add USER@HOST`.")
+    return 0
+
+
+class _Creation:
+    def __init__(self, enrollment: Enrollment, recruits: Sequence[Recruit], name: str) -> None:
+        self._enrollment = enrollment
+        self._progress = enrollment.progress
+        self._recruits = {recruit.name: recruit for recruit in recruits}
+        saved = SavedClusters.load(os.environ)
+        self._earlier = next((c for c in saved.clusters if _is_resumed(c, recruits)), None)
+        self._nodes = [r for r in recruits if self._earlier and _is_node_of(self._earlier, r)]
+        self._new = [recruit for recruit in recruits if not recruit.is_node]
+        self._name = (
+            self._earlier.name
+            if self._earlier
+            else name_for(saved, name, recruits[0].facts.hostname)
+        )
+
+    async def check(self) -> layout.Senders:
+        """Raise unless all hosts can form the cluster. Return who reaches whom."""
+        recruits, nodes = self._recruits.values(), self._nodes
+        self._enrollment.enforce(same_machines({r.name: r.facts for r in recruits}))
+        objections = [r.refusal() for r in recruits if r.is_node and r not in nodes]
+        objections += check_hosts(
+            [recruit.applicant() for recruit in self._new],
+            [node.facts.hostname for node in nodes],
+            nodes[0].facts.clock_ahead if nodes else None,
+        )
+        exposures = {
+            r.name: layout.Exposure(r.facts.addresses, r.host.address, r.options)
+            for r in recruits
+        }
+        senders = None
+        if len(self._new) == len(recruits) > 1:
+            senders = await probe_udp([_probed(recruit) for recruit in recruits])
+        if senders is not None:
+            objections += layout.check_paths(senders, exposures)
+        self._enrollment.enforce(objections)
+        return senders or layout.estimate_senders(exposures)
+
+    async def form(self, senders: layout.Senders, count: int, named: list[str]) -> SavedCluster:
+        """Install, create and join what is missing, and make the cluster the default."""
+        leading = [node.name for node in self._nodes if node.state.control_available]
+        if self._nodes and not leading:
+            raise FailedPrecondition(
+                f"{self._nodes[0].name} is a node of {self._name}, but none of these hosts is"
+                " a running manager: name that one too"
+            )
+        workers = {node.name for node in self._nodes} - set(leading)
+        eligible = {name: heard for name, heard in senders.items() if name not in workers}
+        managers = layout.choose_managers(eligible, count, [*leading, *named])
+        first = self._recruits[(leading or managers)[0]]
+        order = sorted(self._new, key=lambda recruit: recruit is not first)
+        await self._enrollment.install(order, first.client if leading else None)
+        with self._progress.about(first.name):
+            if not leading:
+                await self._found(first)
+            cluster_id = await self._save_as_default(first)
+
+        async def join(recruit: Recruit) -> None:
+            role = "manager" if recruit.name in managers else "worker"
+            await self._enrollment.join(first.client, cluster_id, recruit, role, has_mesh=True)
+
+        async def finish(recruit: Recruit) -> None:
+            await self._enrollment.finish(first.client, cluster_id, recruit)
+
+        joined = self._nodes or [first]
+        await self._progress.on_each(joined, finish)
+        for wave in layout.join_waves(senders, [node.name for node in joined]):
+            try:
+                await self._progress.on_each([self._recruits[name] for name in wave], join)
+            except FailedPrecondition as error:
+                raise await _unfinished(error, first) from error
+        with edit_clusters() as saved:
+            saved.named(self._name).first_key = ""
+            return saved.named(self._name)
+
+    async def _found(self, first: Recruit) -> None:
+        self._progress.step(first.name, "Creating", "the cluster")
+        candidates = await self._progress.on_each(self._new, self._enrollment.prepare)
+        candidate = candidates[self._new.index(first)]
+        with edit_clusters() as saved:
+            saved.clusters = [c for c in saved.clusters if c is not saved.find(self._name)]
+            saved.clusters.append(SavedCluster(name=self._name, first_key=candidate.public_key))
+        routes = [route for other in candidates for route in other.routes]
+        await forming.create_cluster(first.client, candidate, other_routes=routes)
+
+    async def _save_as_default(self, first: Recruit) -> str:
+        async def obstacle() -> str:
+            state = (await host_info(first.client)).swarm
+            if not state.cluster.id:
+                return f"its manager does not respond: {state.error}"
+            with edit_clusters() as saved:
+                saved.named(self._name).id, saved.default = state.cluster.id, self._name
+            return ""
+
+        await wait_while(obstacle, _LEADER_SECONDS, "Run `shoal doctor` there.")
+        return SavedClusters.load(os.environ).named(self._name).id
+
+
+async def _unfinished(error: FailedPrecondition, first: Recruit) -> FailedPrecondition:
+    names = ", ".join(sorted(node.name for node in await list_nodes(first.client)))
+    return FailedPrecondition(
+        f"{error}\nThe cluster runs on {names}. Run the command again to add the other hosts."
+    )
+
+
+def _probed(recruit: Recruit) -> Probed:
+    endpoints = *recruit.options.given_endpoints, *usable_addresses(recruit.facts.addresses)
+    return Probed(recruit.host, recruit.options.port, endpoints)
+
+
+def _is_resumed(cluster: SavedCluster, recruits: Sequence[Recruit]) -> bool:
+    """Whether the command continues an unfinished one, or repeats a finished one."""
+    own = [_is_node_of(cluster, recruit) for recruit in recruits]
+    return any(own) if cluster.first_key else all(own)
+
+
+def _is_node_of(cluster: SavedCluster, recruit: Recruit) -> bool:
+    if not recruit.is_node or recruit.state.local_node_state == "error":
+        return False
+    peers = recruit.mesh.membership.topology.peers if recruit.mesh else ()
+    return bool(cluster.node(recruit.state.node_id)) or any(
+        peer.public_key == cluster.first_key for peer in peers
+    )

@@ -1,0 +1,210 @@
+"""The steps of `cluster create` and `node add`: survey hosts, install Shoal, and join them."""
+
+import argparse
+import asyncio
+import os
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from shoal.cli.client import DEFAULT_SOCKET
+from shoal.cli.client.api import Client
+from shoal.cli.client.host_info import SwarmState, host_info
+from shoal.cli.client.saved_clusters import SavedClusters, SavedNode, update_cluster
+from shoal.cli.cluster import forming
+from shoal.cli.cluster.checks import Applicant, Objection
+from shoal.cli.cluster.host_facts import HostFacts, read_facts
+from shoal.cli.cluster.host_options import with_ssh_address
+from shoal.cli.cluster.installation import install_hosts
+from shoal.cli.cluster.nodes import inspect_node, wait_for_role, wait_while
+from shoal.cli.cluster.progress import HostProgress, open_progress
+from shoal.cli.cluster.remote_host import RemoteHost, open_hosts
+from shoal.common.error_text import printable
+from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions
+from shoal.model.errors import FailedPrecondition, NotFound
+
+_START_SECONDS = 120
+# The agent gives its socket to the group only when it starts.
+_GRANT = """set -e
+getent group shoal >/dev/null || groupadd --system shoal
+gpasswd --add "$1" shoal; chgrp shoal "$2"
+"""
+
+
+class Recruit(Struct, kw_only=True):
+    """A host that the user has named.
+
+    Attributes:
+        client: of its Shoal, which may not be installed yet.
+        state: its membership; without a node ID if it is in no cluster.
+        mesh: its mesh, also one that an interrupted command has left.
+        was_removed: this user has removed its node, but it has not left yet.
+    """
+
+    host: RemoteHost
+    client: Client
+    facts: HostFacts
+    options: MeshHostOptions
+    state: SwarmState = SwarmState()
+    mesh: HostMesh | None = None
+    was_removed: bool = False
+
+    @property
+    def name(self) -> str:
+        return self.host.name
+
+    @property
+    def is_node(self) -> bool:
+        if self.facts.is_running:
+            return bool(self.state.node_id) and not self.was_removed
+        return self.facts.has_node_identity
+
+    def applicant(self, *, has_mesh: bool = True) -> Applicant:
+        port = self.options.port if has_mesh else None
+        return Applicant(self.name, self.facts, port, self.mesh is not None or self.was_removed)
+
+    def refusal(self) -> Objection:
+        """Explain why a node of another cluster is left alone."""
+        if not self.facts.is_running:
+            text = (
+                "it has the data of a cluster's node, but Shoal is not running.\n  Run"
+                " `systemctl start shoal` there to see which cluster that is."
+            )
+        elif self.state.local_node_state == "error":
+            text = (
+                f"it was a node of a cluster, and reports: {printable(self.state.error)}\n  Run"
+                " `docker swarm leave --force` there. Its volumes and images stay."
+            )
+        else:
+            text = (
+                "it is already a node of a cluster.\n  To use that cluster, run `shoal cluster"
+                " connect` with a manager, and `shoal node add` for new hosts. To take the host"
+                " out, run `shoal node rm` in that cluster."
+            )
+        return Objection(self.name, "", text)
+
+
+class Enrollment:
+    """Works on the hosts of one command, and shows their progress."""
+
+    def __init__(self, arguments: argparse.Namespace, progress: HostProgress) -> None:
+        self.progress = progress
+        self._arguments = arguments
+        self._one_manager = asyncio.Lock()
+
+    async def survey(
+        self, host: RemoteHost, client: Client, options: MeshHostOptions
+    ) -> Recruit:
+        self.progress.step(host.name, "Checking")
+        recruit = Recruit(
+            host=host,
+            client=client,
+            facts=await read_facts(host),
+            options=with_ssh_address(options, host.address),
+        )
+        if recruit.facts.is_running:
+            info = await host_info(client)
+            recruit.facts = replace(recruit.facts, hostname=printable(info.name))
+            recruit.state = info.swarm
+            saved = SavedClusters.load(os.environ).clusters
+            recruit.was_removed = any(info.swarm.node_id in c.removed for c in saved)
+            with suppress(NotFound, FailedPrecondition):
+                recruit.mesh = await client.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
+        return recruit
+
+    def enforce(self, objections: Iterable[Objection]) -> None:
+        """Show the warnings, and raise with all other objections."""
+        errors = []
+        for host, check, text, is_warning in objections:
+            if is_warning or check in self._arguments.skipped_checks:
+                self.progress.display.note(f"warning: {host}: {text}")
+                continue
+            self.progress.failed(host)
+            skip = f" (To continue anyway: --skip-check {check})" if check else ""
+            errors.append(f"{host}: {text}{skip}")
+        if errors:
+            raise FailedPrecondition("\n".join([*errors, "No host was changed."]))
+
+    async def install(self, recruits: Sequence[Recruit], cluster: Client | None) -> None:
+        """Make the hosts run the cluster's Shoal, or this one in a new cluster."""
+        if not recruits:
+            return
+        for recruit in recruits:
+            self.progress.step(recruit.name, "Checked", recruit.facts.hostname)
+        hosts, facts = [r.host for r in recruits], [r.facts for r in recruits]
+        await install_hosts(hosts, facts, self._arguments, self.progress, cluster)
+        await self.progress.on_each(recruits, self._make_ready)
+
+    async def prepare(self, recruit: Recruit) -> MeshCandidate:
+        return await forming.prepare_host(recruit.client, recruit.options)
+
+    async def join(
+        self, cluster: Client, cluster_id: str, recruit: Recruit, role: str, *, has_mesh: bool
+    ) -> None:
+        """Join a host unless it is a node, and wait until it works. Managers take turns."""
+        async with self._one_manager if role == "manager" else nullcontext():
+            if not recruit.is_node:
+                self.progress.step(recruit.name, "Joining", f"as a {role}")
+                if has_mesh:
+                    candidate = await self.prepare(recruit)
+                    await forming.join_cluster(cluster, recruit.client, candidate, role)
+                else:
+                    await forming.join_without_mesh(cluster, recruit.client, role)
+            await self.finish(cluster, cluster_id, recruit)
+
+    async def finish(self, cluster: Client, cluster_id: str, recruit: Recruit) -> None:
+        """Save a host that has become a node, and wait until it has its role."""
+        state = await forming.node_info(recruit.client)
+        node = await inspect_node(cluster, state.node_id)
+        saved = SavedNode(
+            node_id=node.id,
+            name=recruit.facts.hostname,
+            url=recruit.host.endpoint.url,
+            is_manager=node.is_manager,
+        )
+        update_cluster(cluster_id, lambda entry: entry.put(saved))
+        await self._grant_access(recruit.host)
+        await wait_for_role(cluster, node.id)
+        self.progress.done(recruit.name, "Ready", f"{node.spec.role} {recruit.facts.hostname}")
+
+    async def _make_ready(self, recruit: Recruit) -> None:
+        async def obstacle() -> str:
+            await recruit.client.send("GET", docker_routes.PING.path())
+            return ""
+
+        await wait_while(obstacle, _START_SECONDS, "See `journalctl -u shoal` there.")
+        if recruit.was_removed:
+            path = docker_routes.SWARM_LEAVE.path()
+            await recruit.client.send("POST", path, query={"force": "1"})
+
+    async def _grant_access(self, host: RemoteHost) -> None:
+        """Let a sudo user open the socket. Later commands, and `docker`, do not use sudo."""
+        socket = host.endpoint.path or DEFAULT_SOCKET
+        if host.is_root or not (await host.attempt(("test", "-w", socket))).status:
+            return
+        done = await host.attempt(("sh", "-c", _GRANT, "sh", host.user, socket), as_root=True)
+        self.progress.display.note(
+            f"warning: {host.name}: cannot add {host.user} to the group shoal, which it needs"
+            f" to deploy through this host: {done.errors}"
+            if done.status
+            else f"{host.name}: added {host.user} to the group shoal, which equals root access"
+        )
+
+
+@asynccontextmanager
+async def enroll(
+    title: str, arguments: argparse.Namespace, options: Mapping[str, MeshHostOptions]
+) -> AsyncIterator[tuple[Enrollment, list[Recruit]]]:
+    """Log in to the hosts and survey them. Nothing is changed."""
+    async with AsyncExitStack() as stack:
+        hosts = await stack.enter_async_context(open_hosts(list(options)))
+        clients = {host: await stack.enter_async_context(host.api()) for host in hosts}
+        with open_progress(title, arguments.progress) as progress:
+            enrollment = Enrollment(arguments, progress)
+            recruits = await progress.on_each(
+                hosts, lambda host: enrollment.survey(host, clients[host], options[host.name])
+            )
+            yield enrollment, recruits

@@ -1,0 +1,121 @@
+"""Reads a cluster's nodes, changes their roles, and waits for the effect."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from msgspec.structs import replace
+
+from shoal.cli.client.api import Client
+from shoal.common.clock import monotonic
+from shoal.common.error_text import printable
+from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.errors import NotFound, Unavailable
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.mesh import MeshTopology
+from shoal.model.spec.node import NodeSpec
+
+_POLL_SECONDS = 0.25
+_SETTLE_SECONDS = 180
+
+
+class _Version(SwarmJSON, frozen=True, kw_only=True):
+    index: int = 0
+
+
+class _Description(SwarmJSON, frozen=True, kw_only=True):
+    hostname: str = ""
+
+
+class _Status(SwarmJSON, frozen=True, kw_only=True):
+    state: str = ""
+
+
+class _ManagerStatus(SwarmJSON, frozen=True, kw_only=True):
+    reachability: str = ""
+
+
+class Node(SwarmJSON, frozen=True, kw_only=True):
+    """A node as `docker node inspect` shows it."""
+
+    id: str
+    version: _Version = _Version()
+    spec: NodeSpec = NodeSpec()
+    description: _Description = _Description()
+    status: _Status = _Status()
+    manager_status: _ManagerStatus | None = None
+
+    @property
+    def name(self) -> str:
+        return printable(self.description.hostname or self.id)
+
+    @property
+    def is_manager(self) -> bool:
+        return self.spec.role == "manager"
+
+    @property
+    def is_ready(self) -> bool:
+        return self.status.state == "ready"
+
+    @property
+    def has_its_role(self) -> bool:
+        """Whether it has joined or left the managers, as its spec asks."""
+        if self.manager_status is None:
+            return not self.is_manager
+        return self.is_manager and self.manager_status.reachability == "reachable"
+
+
+async def list_nodes(cluster: Client) -> list[Node]:
+    return await cluster.get(docker_routes.NODE_LIST.path(), list[Node])
+
+
+async def inspect_node(cluster: Client, name_or_id: str) -> Node:
+    return await cluster.get(docker_routes.NODE_INSPECT.path(id=name_or_id), Node)
+
+
+async def mesh_topology(cluster: Client) -> MeshTopology | None:
+    """Return None if the cluster has no mesh."""
+    try:
+        return await cluster.get(shoal_routes.MESH_TOPOLOGY.path(), MeshTopology)
+    except NotFound:
+        return None
+
+
+async def set_role(cluster: Client, node_id: str, role: str) -> None:
+    node = await inspect_node(cluster, node_id)
+    if node.spec.role != role:
+        await cluster.send(
+            "POST",
+            docker_routes.NODE_UPDATE.path(id=node.id),
+            body=replace(node.spec, role=role),
+            query={"version": str(node.version.index)},
+        )
+
+
+async def wait_for_role(cluster: Client, node_id: str, *, must_be_ready: bool = True) -> None:
+    """Wait until a node is a working manager or a worker, as its spec asks."""
+
+    async def obstacle() -> str:
+        node = await inspect_node(cluster, node_id)
+        if must_be_ready and not node.is_ready:
+            return f"node {node.name} is {node.status.state}"
+        return "" if node.has_its_role else f"node {node.name} is not a {node.spec.role} yet"
+
+    remedy = "Run `shoal doctor` on that host, and then this command again."
+    await wait_while(obstacle, _SETTLE_SECONDS, remedy)
+
+
+async def wait_while(
+    obstacle: Callable[[], Awaitable[str]], seconds: float, remedy: str
+) -> None:
+    """Poll until `obstacle` returns nothing. Managers may be unavailable meanwhile."""
+    deadline = monotonic() + seconds
+    while True:
+        try:
+            reason = await obstacle()
+        except Unavailable as error:
+            reason = str(error)
+        if not reason:
+            return
+        if monotonic() > deadline:
+            raise Unavailable(f"after {seconds:g} s, {reason}.\n  {remedy}")
+        await asyncio.sleep(_POLL_SECONDS)

@@ -1,0 +1,165 @@
+"""`shoal cluster ls`, `use`, `connect` and `forget`: the clusters saved on this machine."""
+
+import argparse
+import os
+import re
+import shlex
+import sys
+from functools import partial
+
+from shoal.cli.client.command import connect, run_command
+from shoal.cli.client.endpoint import ssh_endpoint
+from shoal.cli.client.host_info import host_info
+from shoal.cli.client.saved_clusters import (
+    SavedCluster,
+    SavedClusters,
+    SavedNode,
+    edit_clusters,
+)
+from shoal.cli.subcommands import Subcommands
+from shoal.cli.tables import print_table
+from shoal.common.error_text import printable
+from shoal.model.errors import AlreadyExists, FailedPrecondition, InvalidArgument
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
+
+
+def add_commands(commands: Subcommands) -> None:
+    commands.add_parser("ls", help="list the saved clusters").set_defaults(action=_list)
+    use = commands.add_parser("use", help="choose the default cluster of shoal")
+    choice = use.add_mutually_exclusive_group(required=True)
+    choice.add_argument("name", nargs="?", metavar="NAME", help="a saved cluster")
+    choice.add_argument("--none", action="store_true", help="have no default cluster")
+    use.set_defaults(action=_use)
+    parser = commands.add_parser("connect", help="save an existing cluster as the default")
+    parser.add_argument(
+        "hosts",
+        nargs="+",
+        metavar="MANAGER",
+        help="[USER@]HOST[:PORT]; root, or a user in the group shoal",
+    )
+    add_name_argument(parser)
+    parser.set_defaults(action=lambda arguments: run_command(partial(_connect, arguments)))
+    forget = commands.add_parser("forget", help="delete a saved cluster; no host is changed")
+    forget.add_argument("name", metavar="NAME", help="a saved cluster")
+    forget.set_defaults(action=_forget)
+
+
+def add_name_argument(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--name",
+        type=_cluster_name,
+        help="the cluster's name on this machine (default: the first host's hostname)",
+    )
+
+
+def name_for(saved: SavedClusters, wanted: str | None, hostname: str) -> str:
+    """Return the name of a new entry. One whose cluster never came to exist is replaced."""
+    name = wanted or (hostname if _NAME.fullmatch(hostname) else "cluster")
+    taken = saved.find(name)
+    if taken is None or not taken.id:
+        return name
+    if wanted:
+        raise AlreadyExists(
+            f"a cluster named {taken.name} is already saved: choose another --name, or run"
+            f" `shoal cluster forget {taken.name}`"
+        )
+    return saved.free_name(name)
+
+
+def announce_default(cluster: SavedCluster) -> None:
+    """Say that the cluster is the default, what overrides that, and how to use `docker`."""
+    print(f"`shoal` now uses {cluster.name} by default.", end="")
+    if url := next((node.url for node in cluster.nodes if node.is_manager), ""):
+        host = printable(shlex.quote(f"host={url}"))
+        print(" To use `docker` with it too:\n")
+        print(f"  docker context create {cluster.name} --docker {host}")
+        print(f"  docker --context {cluster.name} node ls")
+    print(flush=True)
+    _warn_of_variables()
+
+
+def _warn_of_variables() -> None:
+    for name in ("DOCKER_HOST", "DOCKER_CONTEXT"):
+        if os.environ.get(name):
+            print(
+                f"warning: {name} overrides the default cluster: run `unset {name}`",
+                file=sys.stderr,
+            )
+
+
+def _cluster_name(text: str) -> str:
+    if not _NAME.fullmatch(name := text.strip()):
+        raise argparse.ArgumentTypeError("use up to 63 letters, digits, dots and dashes")
+    return name
+
+
+def _list(_: argparse.Namespace) -> int:
+    saved = SavedClusters.load(os.environ)
+    rows = (
+        (
+            cluster.name,
+            "*" if cluster is saved.default_cluster else "",
+            ", ".join(node.url for node in cluster.nodes if node.is_manager),
+        )
+        for cluster in saved.clusters
+    )
+    print_table(("NAME", "DEFAULT", "MANAGERS"), rows)
+    if saved.default_cluster:
+        _warn_of_variables()
+    return 0
+
+
+def _use(arguments: argparse.Namespace) -> int:
+    with edit_clusters() as saved:
+        cluster = None if arguments.none else saved.named(arguments.name)
+        saved.default = cluster.name if cluster else ""
+    if cluster:
+        announce_default(cluster)
+    else:
+        print("`shoal` has no default cluster: it uses the current Docker context.")
+    return 0
+
+
+def _forget(arguments: argparse.Namespace) -> int:
+    with edit_clusters() as saved:
+        cluster = saved.named(arguments.name)
+        if cluster is saved.default_cluster:
+            saved.default = ""
+        saved.clusters.remove(cluster)
+    print(f"Forgot {printable(cluster.name)}. Its hosts were not changed.")
+    return 0
+
+
+async def _connect(arguments: argparse.Namespace) -> int:
+    managers: dict[str, list[SavedNode]] = {}
+    for endpoint in [ssh_endpoint(host) for host in arguments.hosts]:
+        async with connect(endpoint) as client:
+            info = await host_info(client)
+        state = info.swarm
+        if not state.cluster.id:
+            reason = state.error or f"it is {'a worker' if state.node_id else 'in no cluster'}"
+            raise FailedPrecondition(
+                f"{endpoint.url} is not a working manager: {printable(reason)}"
+            )
+        node = SavedNode(
+            node_id=state.node_id, name=info.name, url=endpoint.url, is_manager=True
+        )
+        managers.setdefault(state.cluster.id, []).append(node)
+    if len(managers) > 1:
+        one, other, *_ = (nodes[0].url for nodes in managers.values())
+        raise InvalidArgument(f"{one} and {other} are in different clusters")
+    ((cluster_id, nodes),) = managers.items()
+    with edit_clusters() as saved:
+        cluster = saved.of_cluster_id(cluster_id) or SavedCluster(name="", id=cluster_id)
+        saved.clusters = [other for other in saved.clusters if other is not cluster]
+        if arguments.name or not cluster.name:
+            cluster.name = name_for(saved, arguments.name, nodes[0].name)
+        saved.clusters = [c for c in saved.clusters if c is not saved.find(cluster.name)]
+        saved.clusters.append(cluster)
+        for node in nodes:
+            cluster.put(node)
+        cluster.nodes.sort(key=lambda node: node not in nodes)
+        saved.default = cluster.name
+    announce_default(cluster)
+    return 0

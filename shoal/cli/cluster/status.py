@@ -1,0 +1,53 @@
+"""`shoal cluster status`: the managers' quorum, the nodes, their paths, and problems."""
+
+import argparse
+import os
+from functools import partial
+
+import msgspec
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.saved_clusters import SavedClusters
+from shoal.cli.cluster.node_listing import NodeOverview, print_overview, read_overview
+from shoal.cli.subcommands import Subcommands
+from shoal.common.error_text import printable
+from shoal.model.formats.wording import counted
+from shoal.model.states import NodeState
+
+
+def add_commands(commands: Subcommands) -> None:
+    parser = commands.add_parser("status", help="show the quorum, nodes, paths and problems")
+    parser.add_argument("--json", action="store_true", help="print JSON")
+    add_connection_arguments(parser)
+    parser.set_defaults(action=partial(run_with_client, verb=_status))
+
+
+async def _status(client: Client, arguments: argparse.Namespace) -> int:
+    overview = await read_overview(client)
+    if arguments.json:
+        print(msgspec.json.encode(overview).decode())
+        return 0
+    saved = SavedClusters.load(os.environ).of_cluster_id(overview.cluster.id)
+    name = saved.name if saved else overview.cluster.id
+    print(printable(f"Cluster {name}, through {client.url}"))
+    print(f"{_quorum(overview)}\n")
+    print_overview(overview)
+    print(f"\n{counted(len(overview.problems), 'problem')}:" if overview.problems else "")
+    for problem in overview.problems:
+        print(f"  {printable(problem.title)}. {printable(problem.reason)}")
+    if not overview.problems:
+        print("No node or service has a problem.")
+    return 0
+
+
+def _quorum(overview: NodeOverview) -> str:
+    managers = [node for node in overview.nodes if node.role == "manager"]
+    if not overview.cluster.quorum:
+        return f"No quorum: it needs {len(managers) // 2 + 1} of {len(managers)} managers."
+    ready = sum(node.state == NodeState.READY for node in managers)
+    spare = max(ready - len(managers) // 2 - 1, 0)
+    return (
+        f"Managers: {ready} of {len(managers)} ready. The quorum survives the loss of"
+        f" {spare or 'none'}."
+    )

@@ -1,0 +1,165 @@
+"""`shoal node rm`: shows what would be lost, then drains, demotes and removes nodes."""
+
+import argparse
+import sys
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import combinations
+
+import msgspec
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.host_info import host_info
+from shoal.cli.client.saved_clusters import SavedCluster, update_cluster
+from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology, wait_while
+from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.node.availability import set_availability
+from shoal.cli.node.roles import advise_on_managers, change_role, find_nodes, remaining_manager
+from shoal.cli.subcommands import Subcommands
+from shoal.common.error_text import printable
+from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.hosts import HostForecast, Inventory
+from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.formats.wording import counted, first_names
+from shoal.model.mesh import MeshPeer
+from shoal.model.states import Availability
+
+_DRAIN_SECONDS = 600
+_NAMED = 8
+_STARTING = ("assigned", "accepted", "preparing")
+_ALIVE = (*_STARTING, "ready", "starting", "running")
+
+
+class _TaskStatus(SwarmJSON, frozen=True, kw_only=True):
+    state: str = ""
+
+
+class _Task(SwarmJSON, frozen=True, kw_only=True):
+    service_id: str = ""
+    node_id: str = ""
+    status: _TaskStatus = _TaskStatus()
+
+
+def add_commands(commands: Subcommands) -> None:
+    parser = commands.add_parser("rm", help="drain nodes, and remove them from the cluster")
+    parser.add_argument("nodes", nargs="+", metavar="NODE", help="node name or ID")
+    parser.add_argument(
+        "-f", "--force", action="store_true", help="do not wait until their tasks have moved"
+    )
+    add_yes_argument(parser)
+    add_connection_arguments(parser)
+    parser.set_defaults(action=partial(run_with_client, verb=_remove))
+
+
+async def _remove(client: Client, arguments: argparse.Namespace) -> int:
+    nodes = await find_nodes(client, arguments.nodes)
+    nodes.sort(key=lambda node: node.is_ready)  # the quorum needs the others
+    async with remaining_manager(client, nodes) as cluster:
+        cluster_id = (await host_info(cluster)).swarm.cluster.id
+        await _confirm(
+            [f"warning: {text}" for text in await _losses(cluster, nodes)], arguments
+        )
+        for node in nodes:  # first, because the cluster may refuse it
+            if node.is_manager or not node.has_its_role:
+                print(f"Demoting {node.name}.", flush=True)
+                await change_role(cluster, node, "worker")
+        await _drain(cluster, nodes, waits=not arguments.force)
+        for node in nodes:
+            path = docker_routes.NODE_REMOVE.path(id=node.id)
+            await cluster.send("DELETE", path, query={"force": "1"})
+            update_cluster(cluster_id, partial(_forget, node.id))
+            print(f"Removed {node.name}. Its volumes and images stay on its disk.", flush=True)
+        if any(node.is_manager for node in nodes):
+            await advise_on_managers(cluster)
+    return 0
+
+
+async def _confirm(warnings: Sequence[str], arguments: argparse.Namespace) -> None:
+    if warnings and has_terminal() and not arguments.yes:
+        await confirm(warnings, "Remove anyway?")
+        return
+    for warning in warnings:
+        print(printable(warning), file=sys.stderr)
+    if warnings and not arguments.yes:
+        raise FailedPrecondition("nothing was changed: add --yes to remove anyway")
+
+
+async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
+    """Return what the cluster would lose with these nodes."""
+    volumes = await cluster.get(shoal_routes.INVENTORY.path(kind="volumes"), Inventory)
+    losses = []
+    for node in nodes:
+        own = [v.name for v in volumes.items if node.id in v.nodes and v.detail == "local"]
+        if own:
+            losses.append(
+                f"the cluster loses the data in {counted(len(own), 'volume')} on {node.name}:"
+                f" {first_names(own, _NAMED)}. To keep a volume, first run: shoal volume move"
+                f" VOLUME --node {node.name} --to NODE"
+            )
+        if not node.is_ready:
+            losses.append(
+                f"{node.name} is {node.status.state}, so its volumes cannot be listed or moved."
+                " The cluster loses their data"
+            )
+        path = shoal_routes.NODE_FORECAST.path(id=node.id)
+        forecast = await cluster.get(path, HostForecast, query={"event": "drain"})
+        stuck = {service.name: service for service in forecast.services if service.unplaced}
+        losses += (
+            f"service {name}: {counted(service.unplaced, 'task')} cannot move: {service.reason}"
+            for name, service in stuck.items()
+        )
+        losses += (risk.message for risk in forecast.risks if risk.service not in stuck)
+    if topology := await mesh_topology(cluster):
+        losses += lost_paths(topology.peers, {node.id for node in nodes})
+    return losses
+
+
+def lost_paths(peers: Sequence[MeshPeer], leaving: set[str]) -> Iterator[str]:
+    """Yield a warning if two remaining nodes have no other relay than a leaving one."""
+
+    def meet(one: MeshPeer, other: MeshPeer) -> bool:
+        return one.address in other.direct_peers or other.address in one.direct_peers
+
+    cut = []
+    for pair in combinations([p for p in peers if p.node_id and p.node_id not in leaving], 2):
+        relays = [p for p in peers if p.allows_relay and all(meet(p, end) for end in pair)]
+        if relays and not meet(*pair) and all(relay.node_id in leaving for relay in relays):
+            cut.append(f"{pair[0].name} and {pair[1].name}")
+    if cut:
+        yield (
+            f"no relay would be left between {first_names(cut, _NAMED)}, so they could not"
+            " reach each other. First add a host with an open UDP port"
+        )
+
+
+async def _drain(cluster: Client, nodes: Sequence[Node], *, waits: bool) -> None:
+    """Wait for the tasks to stop, and for their replacements, which may pull from the nodes."""
+    tasks_path, ids = docker_routes.TASK_LIST.path(), [node.id for node in nodes]
+    query = {"filters": msgspec.json.encode({"node": ids}).decode()}
+    tasks = await cluster.get(tasks_path, list[_Task], query=query)
+    services = {task.service_id for task in tasks if task.status.state in _ALIVE} - {""}
+    for node in nodes:
+        print(f"Draining {node.name}.", flush=True)
+        await set_availability(cluster, node.id, Availability.DRAIN)
+
+    async def obstacle() -> str:
+        ready = {node_id for node_id in ids if (await inspect_node(cluster, node_id)).is_ready}
+        moving = [
+            task
+            for task in (await cluster.get(tasks_path, list[_Task]) if ready else ())
+            if task.service_id in services
+            if task.status.state in (_ALIVE if task.node_id in ready else _STARTING)
+            if task.node_id in ready or task.node_id not in ids
+        ]
+        return f"the move of {counted(len(moving), 'task')} has not finished" if moving else ""
+
+    if waits:
+        remedy = "See `shoal ps`. The nodes stay drained; --force removes them without waiting."
+        await wait_while(obstacle, _DRAIN_SECONDS, remedy)
+
+
+def _forget(node_id: str, saved: SavedCluster) -> None:
+    saved.nodes = [node for node in saved.nodes if node.node_id != node_id]
+    saved.removed.append(node_id)
