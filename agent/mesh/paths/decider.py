@@ -34,8 +34,8 @@ class Step(Struct, frozen=True, kw_only=True):
     """What to do, in this order.
 
     Attributes:
-        not_relayed_to: if not None, the peers for which this host must no longer relay. Two
-            hosts that each take the other as their relay would pass packets in a circle.
+        not_relayed_to: the peers for which this host must not relay; None without a reading.
+            Two hosts that each take the other as their relay would pass packets in a circle.
     """
 
     not_relayed_to: frozenset[str] | None
@@ -55,7 +55,6 @@ class PathDecider:
         self._own_addresses: Sequence[str] = ()
         self._resolved: Mapping[str, Sequence[str]] = {}
         self._read = NEVER
-        self._not_relayed_to: frozenset[str] | None = None
         self.set_membership(membership, now)
 
     def set_membership(self, membership: MeshMembership, now: float) -> None:
@@ -143,7 +142,7 @@ class PathDecider:
 
     def _close_relay(
         self, reading: Reading, writes: Mapping[str, Write]
-    ) -> frozenset[str] | None:
+    ) -> frozenset[str]:
         closed = set()
         for address, path in self._paths.items():
             endpoints = [reading.endpoints.get(path.peer.public_key, "")]
@@ -151,10 +150,7 @@ class PathDecider:
             is_relayed = any(candidates.relay_of(e, self._subnet) for e in endpoints)
             if is_relayed or (path.works and path.is_relayed):
                 closed.add(address)
-        if closed == self._not_relayed_to:
-            return None
-        self._not_relayed_to = frozenset(closed)
-        return self._not_relayed_to
+        return frozenset(closed)
 
     def _list_candidates(self, now: float) -> None:
         for path in self._paths.values():

@@ -80,6 +80,7 @@ class PathKeeper:
         self._has_new_name = asyncio.Event()
         self._logged: dict[str, tuple[str, str]] = {}
         self._next_publication = NEVER
+        self._not_relayed_to: frozenset[str] | None = None
 
     def update(self, membership: MeshMembership) -> None:
         """Follow a new topology; the device must already have its peers."""
@@ -101,6 +102,7 @@ class PathKeeper:
 
     async def run(self) -> None:
         """Run until cancelled, or until the device fails; then this raises its error."""
+        self._lookups.clear()
         await self._refresh_own_addresses()
         with contextlib.closing(EchoSocket(_TAG)) as echoes:
             async with asyncio.TaskGroup() as group:
@@ -117,7 +119,7 @@ class PathKeeper:
             reading = Reading(endpoints=state.endpoints, handshakes=state.handshakes)
             now, _ = self._receive(echoes)
         step = self._decider.step(now, wall, reading)
-        if step.writes or step.not_relayed_to is not None:
+        if step.writes or step.not_relayed_to not in (None, self._not_relayed_to):
             await run_in_dedicated_thread(partial(self._write, step))
         for hello in step.hellos:
             echoes.send(hello.peer, _HELLO.pack(monotonic(), hello.hears, hello.is_relayed))
@@ -140,8 +142,9 @@ class PathKeeper:
         return now, wall
 
     def _write(self, step: Step) -> None:
-        if step.not_relayed_to is not None:
+        if step.not_relayed_to is not None and step.not_relayed_to != self._not_relayed_to:
             self._device.stop_relaying_to(step.not_relayed_to)
+            self._not_relayed_to = step.not_relayed_to
         for write in step.writes:
             change = self._device.reset_peer if write.resets else self._device.set_endpoint
             change(write.public_key, write.endpoint)
