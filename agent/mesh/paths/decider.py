@@ -24,10 +24,11 @@ _DOUBTFUL_MISSES = 3
 
 
 class Reading(Struct, frozen=True, kw_only=True):
-    """The device's endpoints and the Unix times of its handshakes, by public key."""
+    """The device's endpoints, times of handshakes and received bytes, by public key."""
 
     endpoints: Mapping[str, str]
     handshakes: Mapping[str, float]
+    received: Mapping[str, int]
 
 
 class Step(Struct, frozen=True, kw_only=True):
@@ -126,7 +127,8 @@ class PathDecider:
         self._read = now
         for path in self._paths.values():
             key = path.peer.public_key
-            path.on_reading(reading.endpoints.get(key, ""), reading.handshakes.get(key, 0), now)
+            endpoint, handshake = reading.endpoints.get(key, ""), reading.handshakes.get(key, 0)
+            path.on_reading(endpoint, handshake, reading.received.get(key, 0), now)
         reached = [
             path.peer
             for path in self._paths.values()

@@ -17,8 +17,8 @@ _STEP_SECONDS = 1.0
 _EAGER_SECONDS = 30.0  # of searching; then the peer is probably off
 _REST_SECONDS = 9.0
 _REST_HELLO_SECONDS = 1.0
-_STEPS_WITH_SESSION = 2
-_HOME_PERIOD, _LIKELY_PERIOD, _OTHER_PERIOD = 2.5, 4.0, 10.0
+_LIKELY_PERIODS = (1.0, 2.0, 4.0)  # last working endpoint, best relay, best direct one
+_OTHER_PERIOD = 10.0
 _FIRST_TRIAL_SECONDS, _LAST_TRIAL_SECONDS = 1.0, 120.0
 _STABLE_SECONDS = 60.0
 _TRIAL_MARGIN_SECONDS, _MAX_TRIAL_SECONDS = 0.05, 0.6
@@ -69,7 +69,7 @@ class PeerPath:
         self._next_step = NEVER
         self._steps = 0
         self._tried: dict[str, float] = {}
-        self._written = ("", 0.0)  # endpoint and handshake after the last step
+        self._received = self._received_before = 0  # bytes, now and at the last step
         self._has_waited = False
         # trials of better endpoints
         self._trial = ""
@@ -95,14 +95,15 @@ class PeerPath:
             return now >= self._trial_end
         return self.greeting.is_silent(now) or self._is_trial_due(now, wall)
 
-    def on_reading(self, endpoint: str, handshake: float, now: float) -> None:
-        """Take note of the device's endpoint for the peer, and the time of its handshake."""
+    def on_reading(self, endpoint: str, handshake: float, received: int, now: float) -> None:
+        """Take note of what the device knows about the peer."""
         self._on_device, self._handshake, self.is_stale = endpoint, handshake, False
+        self._received = received
         if self._since is None:
             self._since = now
             if handshake:  # the device is older than this agent, and probably works
                 self._next_step = now + _STEP_SECONDS + FAST_SECONDS
-                self._written = (endpoint, handshake)
+                self._received_before = received
         if not self.works:
             if endpoint and not self.greeting.misses and self.greeting.proven > NEVER:
                 self._found(now)
@@ -154,7 +155,7 @@ class PeerPath:
         self.works, self._trial = False, ""
         self._since, self._next_step, self._steps = now, NEVER, 0
         self._tried = {self._on_device: now}
-        self._written, self._has_waited = (self._on_device, self._handshake), False
+        self._received_before, self._has_waited = self._received, False
 
     def _is_eager(self, now: float) -> bool:
         return self._since is None or now - self._since < _EAGER_SECONDS
@@ -162,7 +163,7 @@ class PeerPath:
     def _is_step_due(self, now: float, wall: float) -> bool:
         if now < self._next_step:
             return False
-        if not self._steps or not self._resets():
+        if not self._steps:
             return True
         # Handshakes that cross each other both fail, so the ends take turns by the clock. Each
         # skips a turn now and then, which is enough if their clocks differ.
@@ -172,12 +173,12 @@ class PeerPath:
 
     def _resets(self) -> bool:
         """Whether to drop the session; a peer that was restarted has lost it anyway."""
-        return not self._handshake or self._steps >= _STEPS_WITH_SESSION
+        return not self._handshake or self._steps > 0
 
     def _search(self, now: float, known: Sequence[str], others: Sequence[str]) -> Write | None:
         step = max(_STEP_SECONDS, 2 * self.greeting.slowest(now)) - TICK_SECONDS / 2
         self._next_step = now + step
-        has_news = (self._on_device, self._handshake) != self._written
+        has_news = self._received != self._received_before
         if has_news and not self._has_waited:  # a packet has arrived; the answer may follow
             self._has_waited = True
             return None
@@ -192,7 +193,7 @@ class PeerPath:
         resets = self._resets()
         self._tried[endpoint] = now
         self._steps += 1
-        self._written, self._has_waited = (endpoint, 0 if resets else self._handshake), False
+        self._received_before, self._has_waited = 0 if resets else self._received, False
         return Write(public_key=self.peer.public_key, endpoint=endpoint, resets=resets)
 
     def _choose(
@@ -212,16 +213,17 @@ class PeerPath:
         if not self._is_eager(now) and self._on_device != home:
             return home, True
         self._tried = {e: at for e, at in self._tried.items() if e in candidates}
+        likely = (remembered, *relays[:1], *self.direct[:1])
 
         def due(endpoint: str) -> float:
-            period = _LIKELY_PERIOD if endpoint in relays[:2] else _OTHER_PERIOD
-            return self._tried.get(endpoint, NEVER) + (
-                _HOME_PERIOD if endpoint == home else period
-            )
+            if endpoint not in self._tried:
+                return (self._since or 0) + candidates.index(endpoint) * _STEP_SECONDS
+            if endpoint not in likely:
+                return self._tried[endpoint] + _OTHER_PERIOD
+            return self._tried[endpoint] + _LIKELY_PERIODS[likely.index(endpoint)]
 
-        if not self._is_eager(now) and len(candidates) > 1:
-            candidates.remove(home)
-        chosen = min(candidates, key=due)
+        away = [endpoint for endpoint in candidates if endpoint != home]
+        chosen = min(candidates if self._is_eager(now) else away or candidates, key=due)
         return chosen, chosen == home
 
     # -- trials of better endpoints

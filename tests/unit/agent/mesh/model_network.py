@@ -65,6 +65,7 @@ class Tunnel:
     session: int = 0
     sessions: tuple = ()  # those that it accepts
     handshake: float = 0.0
+    received: int = 0
     initiation: int = 0
     last_handshake_sent: float = -100.0
     unanswered_since: float | None = None
@@ -121,6 +122,7 @@ class Host:
             reading = Reading(
                 endpoints={key: t.endpoint for key, t in self.tunnels.items() if t.endpoint},
                 handshakes={key: t.handshake for key, t in self.tunnels.items()},
+                received={key: t.received for key, t in self.tunnels.items()},
             )
         self._carry_out(decider.step(now, wall, reading))
         self.remembered = decider.last_working()
@@ -178,6 +180,7 @@ class Host:
         tunnel = self.tunnels.setdefault(sender, Tunnel())
         if kind == "initiation":
             tunnel.initiation, tunnel.last_handshake_sent = 0, now
+            tunnel.received += 1
             tunnel.endpoint, tunnel.sessions = source, (tunnel.session, number)
             self._transmit(tunnel, (self.address, sender, "response", number, None))
         elif kind == "response" and number == tunnel.initiation:
@@ -191,6 +194,7 @@ class Host:
     def _accept(self, sender, source, number):
         tunnel = self.tunnels[sender]
         tunnel.endpoint, tunnel.unanswered_since = source, None
+        tunnel.received += 1
         if number == tunnel.sessions[-1] != tunnel.session:
             tunnel.session, tunnel.handshake = number, self.network.now
             staged, tunnel.staged = tunnel.staged, []
