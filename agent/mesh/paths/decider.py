@@ -142,9 +142,7 @@ class PathDecider:
         self._set_intervals()
         return writes
 
-    def _close_relay(
-        self, reading: Reading, writes: Mapping[str, Write]
-    ) -> frozenset[str]:
+    def _close_relay(self, reading: Reading, writes: Mapping[str, Write]) -> frozenset[str]:
         closed = set()
         for address, path in self._paths.items():
             endpoints = [reading.endpoints.get(path.peer.public_key, "")]

@@ -116,7 +116,9 @@ class PathKeeper:
         reading = None
         if self._decider.needs_reading(now, wall):
             state = await run_in_dedicated_thread(self._device.state)
-            reading = Reading(endpoints=state.endpoints, handshakes=state.handshakes, received=state.received)
+            reading = Reading(
+                endpoints=state.endpoints, handshakes=state.handshakes, received=state.received
+            )
             now, _ = self._receive(echoes)
         step = self._decider.step(now, wall, reading)
         if step.writes or step.not_relayed_to not in (None, self._not_relayed_to):

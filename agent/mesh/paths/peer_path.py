@@ -4,7 +4,6 @@ WireGuard also changes the endpoint by itself, to the source of the peer's last 
 decision is made on a fresh reading of the device, and one end is enough to leave a dead path.
 """
 
-import zlib
 from collections.abc import Callable, Sequence
 
 from msgspec import Struct
@@ -52,7 +51,6 @@ class PeerPath:
         self, peer: MeshPeer, own_address: str, remembered: str, rank: Callable[[str], Rank]
     ) -> None:
         self.peer = peer
-        self._own_address = own_address
         self._leads = own_address < peer.address
         self.greeting = Greeting(leads=self._leads)
         self._rank = rank
@@ -165,11 +163,10 @@ class PeerPath:
             return False
         if not self._steps:
             return True
-        # Handshakes that cross each other both fail, so the ends take turns by the clock. Each
-        # skips a turn now and then, which is enough if their clocks differ.
+        # Handshakes that cross each other both fail, so the ends take turns by the clock. One
+        # of them skips every fourth turn, which is enough if their clocks differ.
         turn = int(wall / FAST_SECONDS)
-        skips = zlib.crc32(f"{turn} {self._own_address}".encode()) % 7 == 0
-        return (turn % 2 == 0) == self._leads and not skips
+        return turn % 2 == 0 if self._leads else turn % 8 in (1, 3, 5)
 
     def _resets(self) -> bool:
         """Whether to drop the session; a peer that was restarted has lost it anyway."""

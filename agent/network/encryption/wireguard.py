@@ -59,6 +59,7 @@ class DeviceState(msgspec.Struct, frozen=True, kw_only=True):
         handshakes: public key -> Unix time of its last handshake; 0 is never.
         endpoints: public key -> its endpoint, for the peers that have one.
         keepalives: the public keys of the peers that are sent keepalives.
+        received: public key -> the bytes received from it.
     """
 
     private_key: str
@@ -67,6 +68,7 @@ class DeviceState(msgspec.Struct, frozen=True, kw_only=True):
     handshakes: Mapping[str, float]
     endpoints: Mapping[str, str] = {}
     keepalives: frozenset[str] = frozenset()
+    received: Mapping[str, int] = {}
 
 
 class WireGuard:
@@ -172,6 +174,7 @@ class WireGuard:
             handshakes={row[0]: float(row[4]) for row in rest},
             endpoints={row[0]: row[2] for row in rest if row[2] != "(none)"},
             keepalives=frozenset(row[0] for row in rest if row[7] != "off"),
+            received={row[0]: int(row[5]) for row in rest},
         )
 
     def delete(self, name: str) -> None:
