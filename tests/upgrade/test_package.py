@@ -2,11 +2,15 @@
 
 import json
 import os
+from io import BytesIO
 from pathlib import Path
+from zipfile import ZipFile
 
 import pytest
 
 from shoal import __version__
+from shoal.cli.cluster.package_files import read_package
+from shoal.common.host.own_files import pack_wheel, source_digest
 from tests.e2e.cluster import ROOT, build_images
 from tests.packages import native_package
 from tests.scratch_system import ScratchSystem, connect, scratch_system
@@ -58,6 +62,20 @@ def check_directories_of_plugins(system: ScratchSystem) -> None:
     )
     assert system.run(f"stat -c %A {' '.join(made)}").split() == ["drwx------"] * 2
     system.run("docker plugin rm nas")
+
+
+def test_wheel_that_a_laptop_packs_equals_the_built_one() -> None:
+    package = native_package()
+    with (
+        ZipFile(next(package.parent.glob("*.whl"))) as built,
+        ZipFile(BytesIO(pack_wheel())) as own,
+    ):
+        assert _contents(own) == _contents(built)
+    assert read_package(package).source == source_digest()
+
+
+def _contents(wheel: ZipFile) -> dict[str, int]:
+    return {file.filename: file.CRC for file in wheel.filelist if "-info/" not in file.filename}
 
 
 def test_package_installs_runs_a_service_and_purges_cleanly(tmp_path: Path) -> None:

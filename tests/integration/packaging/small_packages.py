@@ -1,0 +1,51 @@
+"""Debian packages with Shoal's control fields and a script instead of its programs."""
+
+import subprocess
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from shoal.model.api.packages import package_name
+
+SOURCE = "0123456789abcdef"
+_COMMAND = """#!/bin/sh
+case $1 in
+--version) echo shoal {version} ;;
+install) touch /run/shoal-started ;;
+dial-stdio) test -e /run/shoal-started ;;
+esac
+"""
+_POSTINST = """#!/bin/sh
+[ ! -e /run/refuse ] || { echo 'shoal: port 2377 is taken' >&2; exit 1; }
+echo configured >>/run/configured
+"""
+
+
+def small_package(
+    directory: Path,
+    architecture: str = "amd64",
+    *,
+    version: str = "0.3.0",
+    source: str = SOURCE,
+    depends: str = "dpkg",
+) -> Path:
+    """Build one. Its `postinst` logs to /run/configured, and fails while /run/refuse exists."""
+    package = directory / package_name(version, architecture)
+    control = (
+        f"Package: shoal\nVersion: {version.replace('rc', '~rc')}\nDepends: {depends}\n"
+        f"Architecture: {architecture}\nMaintainer: tests\nShoal-Source: {source}\n"
+        "Description: stand-in\n"
+    )
+    files = {
+        "DEBIAN/control": control,
+        "DEBIAN/postinst": _POSTINST,
+        "usr/bin/shoal": _COMMAND.format(version=version),
+    }
+    with TemporaryDirectory() as tree:
+        for name, text in files.items():
+            path = Path(tree, name)
+            path.parent.mkdir(0o755, parents=True, exist_ok=True)
+            path.write_text(text)
+            path.chmod(0o755)
+        flags = ("--root-owner-group", "--no-uniform-compression", "--build")
+        subprocess.run(["dpkg-deb", *flags, tree, package], check=True, capture_output=True)
+    return package
