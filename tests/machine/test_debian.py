@@ -1,4 +1,4 @@
-"""Bare Debian 12 and 13 on their own kernels: the package, the unit, cgroup v2, a power cut.
+"""Bare Debian 12 and 13 on their own kernels: package, mesh, unit, cgroup v2, a power cut.
 
 Each test continues with the machine as the previous one left it.
 """
@@ -12,6 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from shoal import __version__
+from shoal.common.host.own_files import PACKAGE_CACHE
+from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
 from tests.machine.image import TEST_LIBRARIES, TEST_PACKAGES, image
 from tests.system_calls import system_call_program
@@ -43,6 +46,7 @@ _ON_HOST_LINK = "macvlan_and_ipvlan_work or ipvlan_l3_network or vlan_parent_lin
 _CHOSEN = {
     "tests/integration/network/test_local_networks.py": _ON_HOST_LINK,
     "tests/integration/network/test_encrypted.py": "without_plaintext_on_the_link",
+    "tests/integration/network/test_mesh_device.py": "relay_carries_containers_traffic",
     "tests/integration/network/test_ports.py": "sctp_port_is_reachable_on_host_loopback",
     "tests/contract/test_runtime.py": f"crun and ({_CRUN})",
     "tests/contract/test_seccomp.py": "crun and seccomp",
@@ -52,13 +56,15 @@ _PYTEST = (
     f"PYTHONPATH={TEST_LIBRARIES} /usr/lib/shoal/versions/*/bin/python -m pytest -q"
     f" {' '.join(_CHOSEN)} -k '{' or '.join(_CHOSEN.values())}'"
 )
-# Done before boot because it is slow to emulate: installing, unpacking, compiling.
+# Done before boot because it is slow to emulate: uploading, unpacking, compiling.
 _AHEAD = f"""
 apt-get -qq satisfy --no-install-recommends "$(dpkg-deb -f shoal_*.deb Depends)" {TEST_PACKAGES}
 apt-get clean; rm -r /var/lib/apt/lists/*
 dpkg --unpack shoal_*.deb
 own=$(dpkg-deb -I shoal_*.deb postinst | sed -n 's|^own=$home|/usr/lib/shoal|p')
-mkdir -p "$own"; cp -alT /usr/lib/shoal/environment "$own"; rm shoal_*.deb
+mkdir -p "$own"; cp -alT /usr/lib/shoal/environment "$own"
+cache={PACKAGE_CACHE}/$(dpkg-deb -f shoal_*.deb Shoal-Source)
+mkdir -p "$cache"; mv shoal_*.deb "$cache"
 python3 -m compileall -q "$own/site-packages"
 {_PYTEST} --collect-only
 """
@@ -114,17 +120,19 @@ def await_services(machine: Machine, count: int) -> None:
     machine.until(f"test $(docker service ls | grep -c 1/1) = {count}")
 
 
-def test_package_install_starts_a_host_that_responds_immediately(
-    machine: Machine, pytestconfig: pytest.Config
+def test_cluster_create_installs_the_package_over_ssh(
+    machine: Machine, package: Path, tmp_path: Path
 ) -> None:
-    is_bare = pytestconfig.getoption("full")
-    # dpkg does not know of this machine's kernel, and wireguard-tools recommends one.
-    with_apt = "apt install -y --no-install-recommends ./shoal_*.deb"
-    install = with_apt if is_bare else "dpkg --configure shoal"
     assert machine.run("stat -fc %T /sys/fs/cgroup") == "cgroup2fs"
-    said = machine.run(f"{install} </dev/null && docker version")
-    assert "shoal.service runs" in said
-    assert "Server: Shoal" in said
+    assert machine.run("command -v shoal docker || true") == ""
+    laptop = Laptop(tmp_path / "laptop")
+    laptop.add_host("debian", machine.ssh_options)
+    said = laptop.shoal("cluster", "create", "root@debian", "--package", package)
+    assert f"Installed  Shoal {__version__}" in said
+    assert "Server: Shoal" in machine.run("docker version")
+    mesh = machine.run("ip -o -d link show type wireguard; pgrep -x wireguard-go || true")
+    assert len(mesh.splitlines()) == 1
+    assert "mtu 1360" in mesh
     assert "doctor" in machine.run("cd / && shoal --help")
     assert machine.run("systemctl is-enabled shoal; systemctl is-active shoal") == (
         "enabled\nactive"
@@ -143,7 +151,7 @@ def test_volumes_appear_under_var_lib_docker(machine: Machine) -> None:
 
 
 def test_a_service_runs_within_its_limits_on_cgroup_v2(machine: Machine) -> None:
-    machine.run("docker swarm init && docker load -q -i build/images/busybox-latest.tar")
+    machine.run("docker load -q -i build/images/busybox-latest.tar")
     limits = "--limit-cpu 0.5 --limit-memory 64M --limit-pids 50"
     machine.run(f"{_CREATE} --name held {limits} busybox sleep 100000")
     await_services(machine, 1)
@@ -320,5 +328,6 @@ def test_purge_leaves_only_the_volumes_it_lists(machine: Machine) -> None:
         find /etc /run /usr /var /sys/fs/cgroup -iname '*shoal*' -o -lname '*shoal*'
         ls /var/lib/shoal; nft list tables
         { ip link; mount; ps -eo comm; } | grep -E 'shoal|conmon|etcd|sleep' || true
+        ip route show type unreachable
     """)
     assert left.splitlines() == ["/var/lib/shoal", "volumes"]

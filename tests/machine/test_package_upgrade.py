@@ -15,6 +15,7 @@ import pytest
 
 from shoal import __version__
 from shoal.model.releases import series
+from tests.laptop import Laptop
 from tests.machine.image import CHECKOUT, ROOT, first_version_root
 from tests.packages import as_version
 from tests.scratch_system import ScratchSystem, connect, scratch_system
@@ -73,6 +74,12 @@ def install(version: str) -> str:
     return f"apt-get install -y --allow-downgrades ./shoal_{version}_*.deb"
 
 
+def downtime(host: ScratchSystem) -> list[int]:
+    """Return when the unit last stopped and started, on the clock that all hosts share."""
+    times = "-p ActiveExitTimestampMonotonic -p ActiveEnterTimestampMonotonic"
+    return sorted(map(int, host.run(f"systemctl show --value {times} shoal").split()))
+
+
 def test_the_package_takes_over_the_unit_and_keeps_the_old_etcd(hosts: Hosts) -> None:
     host = hosts[0]
     host.run(f"sed -i 's/shoal host$/& --labels a=b/' {UNIT}")
@@ -94,12 +101,16 @@ def test_host_can_downgrade_to_its_checkout(hosts: Hosts) -> None:
     host.until("docker node ls")
 
 
-def test_etcd_is_upgraded_once_every_manager_has_the_package(hosts: Hosts) -> None:
-    for host in hosts[1:]:
-        host.run(install(__version__))
-    hosts[0].until("shoal upgrade | grep 'raises it to 1, etcd 3.5'")
+def test_cluster_upgrade_raises_etcd_once_every_manager_has_the_package(
+    hosts: Hosts, package: Path, tmp_path: Path
+) -> None:
+    laptop, names = Laptop(tmp_path / "laptop"), ("m1", "m2", "m3")
+    for name, host in zip(names, hosts, strict=True):
+        laptop.add_system(name, host)
+    upgrade = "cluster", "upgrade", *names, "--package", package
+    assert "raises the store's format to 1, etcd 3.5" in laptop.shoal(*upgrade)
     assert {host.run(ETCD) for host in hosts} == {"/usr/bin/etcd"}
-    hosts[0].until("shoal upgrade finish")
+    assert "The cluster has format 1, etcd 3.5" in laptop.shoal(*upgrade, "--yes")
     assert {host.run(ETCD) for host in hosts} == {"/usr/lib/shoal/etcd/3.5/etcd"}
     assert "etcd 3.5" in hosts[0].run(f"! shoal upgrade check {__version__} --etcd 3.4")
 
@@ -117,11 +128,7 @@ def test_managers_restart_one_at_a_time_and_stay_unlocked(hosts: Hosts) -> None:
     hosts[0].run("mkfifo pipe; shoal host --config pipe >/dev/null 2>&1 & echo $! >client")
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda host: host.run(install(NEXT)), hosts))
-    times = "-p ActiveExitTimestampMonotonic -p ActiveEnterTimestampMonotonic"
-    away = sorted(
-        sorted(map(int, host.run(f"systemctl show --value {times} shoal").split()))
-        for host in hosts
-    )
+    away = sorted(map(downtime, hosts))
     assert all(earlier[1] < following[0] for earlier, following in pairwise(away))
     for host in hosts:
         assert host.run(RUNNING) == f"Shoal {NEXT}"
