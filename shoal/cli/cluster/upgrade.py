@@ -21,6 +21,7 @@ from shoal.cli.client.saved_clusters import (
     SavedNode,
     update_cluster,
 )
+from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.installation import Installer, Target, add_package_arguments
 from shoal.cli.cluster.package_source import PackageSource, choose_source
@@ -33,7 +34,6 @@ from shoal.cli.cluster.upgrade_plan import (
     upgrade_order,
 )
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
-from shoal.cli.install.upgrade import finish_upgrade
 from shoal.cli.subcommands import Subcommands
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable

@@ -8,18 +8,17 @@ from contextlib import aclosing
 from shoal import __version__
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.tables import print_table
-from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig, check_keys_known_to
 from shoal.common.host.release_files import REFUSED_STATUS, check_release, load_last_start
 from shoal.common.host.systemd_unit import require_root, unit_config, unit_config_file
 from shoal.model import releases
-from shoal.model.api.shoal_routes import HOST_RELEASE, UPGRADE_FINISH, UPGRADE_STATUS
-from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from shoal.model.api.shoal_routes import HOST_RELEASE, UPGRADE_STATUS
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.releases import Format, HostRelease, NodeRelease, UpgradeStatus
 
 _ASK_SECONDS = 30.0
-_FINISH_SECONDS = 600.0
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -116,29 +115,3 @@ def _row(node: NodeRelease) -> tuple[str, ...]:
 async def _finish(client: Client, _: argparse.Namespace) -> int:
     await finish_upgrade(client)
     return 0
-
-
-async def finish_upgrade(client: Client) -> None:
-    """Raise the store's format, and wait until all managers use it."""
-    status = await client.call("POST", UPGRADE_FINISH.path(), UpgradeStatus)
-    deadline = monotonic() + _FINISH_SECONDS
-    reported = ""
-    while behind := _managers_behind(status):
-        if behind != reported:
-            print(f"waiting for {(reported := behind)}", flush=True)
-        if monotonic() > deadline:
-            raise Unavailable(f"not yet at the new format: {behind}; see `journalctl -u shoal`")
-        await asyncio.sleep(1)
-        try:
-            status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
-        except Unavailable:
-            continue  # this manager's etcd member is restarting
-    print(f"The cluster has format {status.format.text}, the newest that all managers support.")
-
-
-def _managers_behind(status: UpgradeStatus) -> str:
-    return ", ".join(
-        node.hostname
-        for node in status.nodes
-        if node.is_manager and not (node.member and node.member.current.reads(status.format))
-    )
