@@ -115,8 +115,12 @@ def _system(applicant: Applicant) -> Iterator[Objection]:
     if facts.kernel != "Linux":
         yield Objection(name, "", f"it runs {facts.kernel}.\n  Nodes need {_SYSTEMS}.")
         return
-    if facts.is_running:
-        return
+    if not facts.is_running:
+        yield from system_objections(name, facts)
+
+
+def system_objections(name: str, facts: HostFacts) -> Iterator[Objection]:
+    """Yield the reasons why the package cannot be installed on a Linux host."""
     if facts.architecture not in ARCHITECTURES:
         yield Objection(
             name,

@@ -32,6 +32,7 @@ class _Status(SwarmJSON, frozen=True, kw_only=True):
 
 class _ManagerStatus(SwarmJSON, frozen=True, kw_only=True):
     reachability: str = ""
+    leader: bool = False
 
 
 class Node(SwarmJSON, frozen=True, kw_only=True):

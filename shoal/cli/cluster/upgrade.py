@@ -22,8 +22,10 @@ from shoal.cli.client.saved_clusters import (
     update_cluster,
 )
 from shoal.cli.client.store_format import finish_upgrade
+from shoal.cli.cluster.checks import system_objections
 from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.installation import Installer, Target, add_package_arguments
+from shoal.cli.cluster.nodes import list_nodes, wait_while
 from shoal.cli.cluster.package_source import PackageSource, choose_source
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
 from shoal.cli.cluster.remote_host import RemoteHost, open_hosts
@@ -35,33 +37,16 @@ from shoal.cli.cluster.upgrade_plan import (
 )
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands
-from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.common.host.release_files import REFUSED_STATUS
-from shoal.model.api.docker_routes import NODE_LIST
 from shoal.model.api.packages import HostPackages
 from shoal.model.api.shoal_routes import HOST_PACKAGE_LIST, UPGRADE_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
-from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.releases import UpgradeStatus
 
 _ANSWER_SECONDS = 60
 _HEALTH_SECONDS = 180
 _NOT_A_NODE = "it is not in a cluster: add it with `shoal node add`"
-
-
-class _Status(SwarmJSON, frozen=True, kw_only=True):
-    state: str = ""
-
-
-class _ManagerStatus(SwarmJSON, frozen=True, kw_only=True):
-    leader: bool = False
-
-
-class _Node(SwarmJSON, frozen=True, kw_only=True):
-    id: str
-    status: _Status = _Status()
-    manager_status: _ManagerStatus = _ManagerStatus()
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -183,6 +168,8 @@ class _Upgrade:
             check_no_downgrade(facts.shoal_version, self._source.version)
         target = await self._installer.survey(host, facts)
         if not self._installer.is_installed(target):
+            for objection in system_objections(host.name, facts):
+                raise FailedPrecondition(objection.text)
             check = "shoal", "upgrade", "check", self._source.version
             answer = await host.attempt(check, as_root=True)
             if answer.status == REFUSED_STATUS:
@@ -223,31 +210,24 @@ class _Upgrade:
         return running.version == self._source.version
 
     async def _await_health(self, manager: Client, node_id: str, target: Target) -> None:
-        deadline = monotonic() + _HEALTH_SECONDS
-        while obstacle := await self._obstacle(manager, node_id, target):
-            if monotonic() > deadline:
-                raise Unavailable(
-                    f"after {_HEALTH_SECONDS} s, {obstacle}. The upgrade stops here.\n  See"
-                    " `journalctl -u shoal` on the host, then run the command again."
-                )
-            self._progress.step(target.name, "Waiting", obstacle)
-            await asyncio.sleep(1)
+        async def obstacle() -> str:
+            if not await self._runs(target):
+                reason = "the new version is not running"
+            elif any(n.id == node_id and n.is_healthy for n in await _read_nodes(manager)):
+                return ""
+            else:
+                reason = "the node is not ready"
+            self._progress.step(target.name, "Waiting", reason)
+            return reason
 
-    async def _obstacle(self, manager: Client, node_id: str, target: Target) -> str:
-        if not await self._runs(target):
-            return "the new version is not running"
-        try:
-            nodes = await _read_nodes(manager)
-        except Unavailable as error:
-            return f"the cluster does not respond: {printable(str(error))}"
-        is_healthy = any(node.id == node_id and node.is_healthy for node in nodes)
-        return "" if is_healthy else "the node is not ready"
+        remedy = "The upgrade stops here. See `journalctl -u shoal` there, then run it again."
+        await wait_while(obstacle, _HEALTH_SECONDS, remedy)
 
 
 async def _read_nodes(manager: Client) -> list[ClusterNode]:
     try:
         async with asyncio.timeout(_ANSWER_SECONDS):
-            listed = await manager.get(NODE_LIST.path(), list[_Node])
+            listed = await list_nodes(manager)
             status = await manager.get(UPGRADE_STATUS.path(), UpgradeStatus)
     except TimeoutError as error:
         raise Unavailable(f"{manager.url} has not responded for {_ANSWER_SECONDS} s") from error
@@ -256,8 +236,8 @@ async def _read_nodes(manager: Client) -> list[ClusterNode]:
             f"{manager.url} is not a manager with Shoal 0.2 or later. Name one with -H, or"
             " install the package on each host yourself."
         ) from error
-    ready = {node.id for node in listed if node.status.state == "ready"}
-    leaders = {node.id for node in listed if node.manager_status.leader}
+    ready = {node.id for node in listed if node.is_ready}
+    leaders = {node.id for node in listed if node.manager_status and node.manager_status.leader}
     return [
         ClusterNode(
             id=node.id,
