@@ -4,12 +4,15 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from shoal.cli.doctor.finding import CheckedHost, Finding, problem, warning
+from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem, warning
 from shoal.cli.doctor.mesh import own_port
-from shoal.cli.doctor.network import BaseChain, accepts, dropping_chains
+from shoal.cli.doctor.network import BaseChain, accepts, dropping_chains, drops
 from shoal.common.host.config import HostConfig
 from shoal.common.host.mesh_file import mesh_device
 from shoal.model.formats.addresses import without_prefix
+from shoal.model.public_addresses import public_addresses
+
+_UDP_PORTS = [{"payload": {"protocol": name, "field": "dport"}} for name in ("udp", "th")]
 
 
 def firewalls(host: CheckedHost) -> Iterable[Finding]:
@@ -19,7 +22,10 @@ def firewalls(host: CheckedHost) -> Iterable[Finding]:
     answer = host.run(("nft", "-j", "list", "ruleset"))
     if answer.status == 0 and answer.output:
         objects = json.loads(answer.output).get("nftables", [])
-        yield from judge_input(objects, host.config, own_port(mesh), mesh.topology.subnet)
+        is_behind_nat = not public_addresses(mesh.topology.peers).get(mesh.address)
+        for found in judge_input(objects, host.config, own_port(mesh), mesh.topology.subnet):
+            if found.level is Level.PROBLEM or not is_behind_nat:  # it needs no open port
+                yield found
 
 
 def judge_input(
@@ -31,6 +37,7 @@ def judge_input(
     """
     device = mesh_device(config)
     inside = [device, f"{config.link_prefix}-*"] + ([without_prefix(subnet)] if subnet else [])
+    sets = {f"@{s['name']}": s.get("elem", []) for e in objects if (s := e.get("set"))}
     for chain in dropping_chains(objects, f"shoal_{config.link_prefix}"):
         if chain.hook != "input":
             continue
@@ -48,12 +55,37 @@ def judge_input(
                 " manager or containers",
                 open_device,
             )
-        if not accepts(rules, port):
+        if not _accepts_udp(rules, port, sets):
             yield warning(
                 f"{says} UDP port {port}: other hosts cannot open a path to this one, and it"
                 " cannot be a relay",
                 f"{open_port}. The mesh needs no other port",
             )
+
+
+def _accepts_udp(
+    rules: Iterable[Mapping[str, Any]], port: int, sets: Mapping[str, Any]
+) -> bool:
+    """Whether a non-dropping rule matches this UDP port. A rule for TCP does not count."""
+    return any(
+        _includes(match["right"], port, sets)
+        for rule in rules
+        if not any(map(drops, rule["expr"]))
+        for step in rule["expr"]
+        if (match := step.get("match")) and match["op"] == "==" and match["left"] in _UDP_PORTS
+    )
+
+
+def _includes(ports: Any, port: int, sets: Mapping[str, Any]) -> bool:
+    match ports:
+        case {"range": [int(first), int(last)]}:
+            return first <= port <= last
+        case {"set": members} | [*members]:
+            return any(_includes(member, port, sets) for member in members)
+        case str():
+            return _includes(sets.get(ports), port, sets)
+        case _:
+            return bool(ports == port)
 
 
 def ufw_commands(port: int, device: str) -> tuple[str, str]:

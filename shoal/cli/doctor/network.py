@@ -12,7 +12,6 @@ from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.common.host.config import HostConfig
 from shoal.common.host.new_host import is_new_host
 
-_DROPPING = ("drop", "reject")
 _INSTALL_WIREGUARD = "`apt-get install wireguard-go`, or a kernel with CONFIG_WIREGUARD"
 
 
@@ -158,9 +157,15 @@ def dropping_chains(objects: Sequence[Mapping[str, Any]], ours: str) -> Iterator
             continue
         place = (chain["family"], chain["table"], chain["name"])
         final = [e for e in last.get(place, []) if "counter" not in e]
-        ends = len(final) == 1 and any(word in final[0] for word in _DROPPING)
+        ends = len(final) == 1 and drops(final[0])
         if chain.get("policy") == "drop" or ends:
             yield BaseChain(*place, hook=chain["hook"])
+
+
+def drops(statement: Mapping[str, Any]) -> bool:
+    """Whether a rule's statement drops or rejects; iptables' REJECT is an extension."""
+    extension = statement.get("xt") or {}
+    return "drop" in statement or "reject" in statement or extension.get("name") == "REJECT"
 
 
 def _chain_of(rule: Mapping[str, Any]) -> tuple[str, str, str]:
@@ -188,7 +193,7 @@ def accepts(rules: Iterable[Mapping[str, Any]], what: str | int) -> bool:
     """Whether a non-dropping rule matches this port or interface prefix."""
     for rule in rules:
         text = json.dumps(rule["expr"])
-        dropping = any(word in expression for expression in rule["expr"] for word in _DROPPING)
+        dropping = any(map(drops, rule["expr"]))
         sought = re.escape(f'"{what}') if isinstance(what, str) else rf"[ \[]{what}\b"
         if re.search(sought, text) and not dropping:
             return True

@@ -45,7 +45,15 @@ def ports(host: CheckedHost) -> Iterable[Finding]:
         holder = (
             None if is_free(number, port.socket_type) else port_owner(number, port.socket_type)
         )
-        yield judge(port, number, taken=holder, ours=ours)
+        if port is VXLAN_PORT and holder and _has_own_vxlan(host, number):
+            yield ok(f"port {number}/udp ({port.purpose}) is held by Shoal's VXLAN device")
+        else:
+            yield judge(port, number, taken=holder, ours=ours)
+
+
+def _has_own_vxlan(host: CheckedHost, number: int) -> bool:
+    shown = host.run(("ip", "-d", "link", "show", f"{host.config.link_prefix}-x", "up"))
+    return shown.status == 0 and f" dstport {number} " in shown.output
 
 
 def judge(

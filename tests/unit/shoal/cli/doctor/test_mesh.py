@@ -95,3 +95,32 @@ def test_dropping_firewall_gets_commands_for_the_device_and_one_port(
 @pytest.mark.parametrize("inside", ['iifname "shoal-mesh"', f"ip saddr {SUBNET}"])
 def test_firewall_that_accepts_the_mesh_needs_no_other_port(inside: str) -> None:
     assert firewall_findings("filter", f"{inside} accept; udp dport 51822 accept;") == []
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(
+    ("rule", "is_open"),
+    [
+        ("tcp dport 51822 accept", False),
+        ("udp sport 51822 accept", False),
+        ("udp dport 51822 drop", False),
+        ("udp dport 51000-52000 accept", True),
+        ("udp dport @ports accept", True),
+        ("meta l4proto udp th dport 51822 accept", True),
+    ],
+)
+def test_only_a_udp_rule_opens_the_port(rule: str, is_open: bool) -> None:
+    ports = "set ports { type inet_service; elements = { 53, 51822 } }"
+    found = firewall_findings("filter", f'iifname "shoal-mesh" accept; {rule};', ports)
+    assert [finding.level for finding in found] == ([] if is_open else [Level.WARNING])
+
+
+def test_iptables_chain_that_ends_with_reject_is_a_dropping_firewall() -> None:
+    place = {"family": "ip", "table": "filter"}
+    reject = [{"counter": {}}, {"xt": {"type": "target", "name": "REJECT"}}]
+    objects = [
+        {"chain": {**place, "name": "INPUT", "type": "filter", "hook": "input"}},
+        {"rule": {**place, "chain": "INPUT", "expr": reject}},
+    ]
+    found = mesh_firewall.judge_input(objects, HostConfig(), 51822, SUBNET)
+    assert [finding.level for finding in found] == [Level.PROBLEM, Level.WARNING]
