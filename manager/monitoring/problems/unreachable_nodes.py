@@ -108,6 +108,6 @@ def _mesh_reason(node: Node, peers: Sequence[str], *, is_silent: bool) -> str:
         _NO_API.format(node.addr) if is_silent else "",
         no_traffic if peers else "",
         "The Nodes page and shoal node ls show each path through the mesh, and name a closed"
-        " UDP port or a missing relay",
+        " UDP port, a missing relay or an MTU hole",
         "If the paths work, a firewall on the host drops the traffic of the mesh's interface",
     )

@@ -1,7 +1,7 @@
 """Names what is wrong in a mesh: one finding for each cause, the worst first."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 
 from shoal.model.api.mesh import MemberStatus, MeshStatus
 from shoal.model.formats.wording import first_names
@@ -15,11 +15,12 @@ from shoal.model.mesh_health.findings import (
     FindingKind,
     FindingLevel,
     MeshFinding,
+    listed_pairs,
     listed_peers,
     names_of,
 )
 from shoal.model.mesh_health.pairs import Pair, name_of_peer, pairs_of
-from shoal.model.mesh_health.relays import relay_findings
+from shoal.model.mesh_health.relays import relay_findings, unrelayed_pairs
 
 _RANKS: dict[str, int] = {name: rank for rank, name in enumerate((*FindingLevel, *FindingKind))}
 _IPV4_OVERHEAD, _IPV6_OVERHEAD = 60, 80
@@ -32,20 +33,29 @@ def diagnose_mesh(status: MeshStatus) -> list[MeshFinding]:
     broken = [member for member in status.members if member.error and not member.is_silent]
     members = [m for m in status.members if m.peer.node_id and m not in broken]
     findings, pairs = [_device_error(member) for member in broken], pairs_of(members)
-    without_path = _without_path(members, pairs)
+    without_path, open_hosts = _without_path(members, pairs), _proven_open(pairs)
+    peers = [member.peer for member in members]
     for member in without_path:
         own = [pair for pair in pairs if pair.includes(member.peer)]
         if own:
-            findings.append(_cut_off_finding(member, own))
+            findings.append(_cut_off_finding(member, own, open_hosts))
             pairs = [pair for pair in pairs if not pair.includes(member.peer)]
+    # A TLS handshake does not pass an MTU hole, which therefore explains a silent agent.
+    explained = {member.peer.address for member in without_path}
+    explained |= {end.address for pair in pairs if pair.has_mtu_hole for end in pair.ends}
     findings += (
-        _silent_agent(member)
-        for member in members
-        if member.error and member not in without_path
+        _silent_agent(m) for m in members if m.error and m.peer.address not in explained
     )
-    findings += _of_indirect([pair for pair in pairs if pair.kind != "direct"])
+    unrelayed = unrelayed_pairs(peers, pairs)
+    findings += (
+        _relay_drops(*group) for group in _by_host(list(unrelayed), unrelayed.__getitem__)
+    )
+    pairs = [pair for pair in pairs if pair.kind != "none" or pair not in unrelayed]
+    findings += _of_indirect(
+        [p for p in pairs if p.kind == "none" or (p.kind == "relayed" and p.direct_failed)]
+    )
     findings += (_mtu_hole(*group) for group in _by_host(_narrow(pairs), lambda p: p.ends))
-    findings += relay_findings([member.peer for member in members], pairs)
+    findings += relay_findings(peers, pairs)
     if slow := [member.peer for member in members if member.is_userspace]:
         findings.append(_userspace(slow))
     return sorted(findings, key=lambda found: (_RANKS[found.level], _RANKS[found.kind]))
@@ -101,22 +111,42 @@ def _without_path(members: Sequence[MemberStatus], pairs: Sequence[Pair]) -> lis
     )
 
 
-def _cut_off_finding(member: MemberStatus, pairs: Sequence[Pair]) -> MeshFinding:
+def _proven_open(pairs: Sequence[Pair]) -> set[str]:
+    """Return the hosts that a host behind NAT reaches directly, which needs an open port."""
+    return {
+        end.address
+        for pair in pairs
+        if pair.kind == "direct"
+        for end in pair.ends
+        if _any_endpoints(end, pair.other(end)) and not _any_endpoints(pair.other(end), end)
+    }
+
+
+def _cut_off_finding(
+    member: MemberStatus, pairs: Sequence[Pair], open_hosts: Container[str]
+) -> MeshFinding:
     """Explain a host without any path. Only hosts that are not behind NAT need an open port."""
     host, name = member.peer, name_of_peer(member.peer)
     others = [pair.other(host) for pair in pairs]
-    if any(_any_endpoints(host, other) for other in others):
-        listening = [host]
+    listening = [host]
+    if not any(_any_endpoints(host, other) for other in others):
+        listening = [other for other in others if _any_endpoints(other, host)] or listening
+    closed = [peer for peer in listening if peer.address not in open_hosts]
+    causes = [f"UDP {_ports_of(closed)} of {listed_peers(closed)} is closed"] if closed else []
+    causes.append(f"the network of {name} blocks outgoing UDP")
+    if member.is_silent:
+        effect = f"Either {name} is off, or {', or '.join(causes)}"
     else:
-        listening = [other for other in others if _any_endpoints(other, host)] or [host]
-    closed = f"UDP {_ports_of(listening)} of {listed_peers(listening)} is closed"
-    effect = f"Either {name} is off or cannot send UDP, or {closed}"
-    if not member.is_silent:
         tried = [endpoint for path in member.paths for endpoint in path.tried]
         effect = (
             f"No answer comes from {first_names(tried, _NAMED_ENDPOINTS) or 'any of them'}."
-            f" Either {closed}, or {name} cannot send UDP, or they are off"
+            f" Either {', or '.join(causes)}, or the other hosts are off"
         )
+    steps = (
+        f"Check that {name} is up, and run `shoal doctor` there" if member.is_silent else "",
+        _how_to_open(closed) if closed else "",
+        f"If IP addresses have changed, run `shoal node repair USER@HOST` for {name}",
+    )
     return MeshFinding(
         kind=FindingKind.UNREACHABLE if member.is_silent else FindingKind.NO_PATH,
         level=FindingLevel.ERROR,
@@ -124,8 +154,22 @@ def _cut_off_finding(member: MemberStatus, pairs: Sequence[Pair]) -> MeshFinding
         hosts=names_of((host, *others)),
         title=f"Node {name} has no path to {listed_peers(others)}",
         effect=effect,
-        remedy=f"{_how_to_open(listening)}. If IP addresses have changed, run"
-        f" `shoal node repair USER@HOST` for {name}",
+        remedy=". ".join(filter(None, steps)),
+    )
+
+
+def _relay_drops(relay: MeshPeer, pairs: Sequence[Pair]) -> MeshFinding:
+    name = name_of_peer(relay)
+    ends = {end.address: end for pair in pairs for end in pair.ends}
+    return MeshFinding(
+        kind=FindingKind.NO_PATH,
+        level=FindingLevel.ERROR,
+        address=relay.address,
+        hosts=names_of((relay, *ends.values())),
+        title=f"There is no path between {listed_pairs(pairs)}",
+        effect=f"The relay {name} reaches both, but does not pass their packets on",
+        remedy=f"If this lasts, run `shoal doctor` on {name}: a firewall there may drop"
+        " forwarded packets, or IP forwarding is off",
     )
 
 
@@ -188,6 +232,8 @@ def _closed_port(host: MeshPeer, pairs: Sequence[Pair]) -> MeshFinding:
     remedy = _how_to_open([host])
     if also_closed:
         remedy += f". Check {listed_peers(also_closed)} too: neither direction works"
+    if not is_cut:
+        remedy += ". The hosts then find the direct path within a few minutes"
     return MeshFinding(
         kind=FindingKind.CLOSED_PORT,
         level=FindingLevel.ERROR if is_cut else FindingLevel.WARNING,
@@ -245,6 +291,19 @@ def _narrow(pairs: Sequence[Pair]) -> list[Pair]:
 def _mtu_hole(host: MeshPeer, pairs: Sequence[Pair]) -> MeshFinding:
     name, others = name_of_peer(host), [pair.other(host) for pair in pairs]
     mtu = min(pair.mtu for pair in pairs)
+    relays = first_names(sorted({pair.relay for pair in pairs if pair.relay}), _NAMED_ENDPOINTS)
+    remedy = (
+        "Allow IP fragments and ICMP (fragmentation needed, packet too big) in the firewalls"
+        f" between them, or let the path carry {MESH_MTU + _IPV4_OVERHEAD} bytes"
+        f" ({MESH_MTU + _IPV6_OVERHEAD} over IPv6). "
+    )
+    if relays:
+        remedy += f"`shoal doctor` on the relay {relays} shows which part of the path has it"
+    else:  # a lower MTU on the interface would drop the large packets of other peers
+        remedy += (
+            "If only ICMP is blocked, set the MTU of the route on both ends:"
+            f" `ip route add PEER_IP via GATEWAY mtu {mtu + _IPV4_OVERHEAD}`"
+        )
     return MeshFinding(
         kind=FindingKind.MTU_HOLE,
         level=FindingLevel.ERROR,
@@ -253,8 +312,5 @@ def _mtu_hole(host: MeshPeer, pairs: Sequence[Pair]) -> MeshFinding:
         title=f"The path between {name} and {listed_peers(others)} has an MTU hole",
         effect=f"Packets of {mtu} bytes pass, but the mesh needs {MESH_MTU}: small requests"
         " work, and large transfers hang",
-        remedy="Allow IP fragments and ICMP (fragmentation needed, packet too big) in the"
-        f" firewalls between them, or let the path carry {MESH_MTU + _IPV4_OVERHEAD} bytes"
-        f" ({MESH_MTU + _IPV6_OVERHEAD} over IPv6). If only ICMP is blocked, lower the MTU of"
-        f" the hosts' outer interfaces: `ip link set DEVICE mtu {mtu + _IPV4_OVERHEAD}`",
+        remedy=remedy,
     )

@@ -27,19 +27,23 @@ def forwarded_endpoints(target: MeshPeer, source: MeshPeer) -> list[str]:
 
 
 def lan_endpoints(target: MeshPeer, source: MeshPeer) -> list[str]:
-    """Return `target`'s private endpoints if there is no NAT around either host.
+    """Return `target`'s private endpoints if it has no NAT, and `source` is on its network.
 
-    Similar addresses prove nothing, because many homes use the same. But if their peers see
-    each host only at its own private addresses, all are in one private network.
+    Similar addresses prove nothing, because many homes use the same. But hosts that are seen
+    only at private addresses, their own or their routers', are in one private network.
     """
-    if not (_is_seen_privately(target) and _is_seen_privately(source)):
+    seen = (*target.seen_endpoints, *source.seen_endpoints)
+    if not all(is_private(_host_of(endpoint)) for endpoint in seen):
         return []
-    return [seen for seen in target.seen_endpoints if _can_send(source, _host_of(seen))]
-
-
-def _is_seen_privately(peer: MeshPeer) -> bool:
-    seen = {_host_of(endpoint) for endpoint in peer.seen_endpoints}
-    return bool(seen) and seen <= set(peer.own_addresses) and all(map(is_private, seen))
+    if not all(_host_of(seen) in target.own_addresses for seen in target.seen_endpoints):
+        return []
+    if not all(is_private(own) for own in source.own_addresses if family_of(own) == 4):
+        return []
+    return [
+        endpoint
+        for endpoint in target.seen_endpoints or target.given_endpoints
+        if (host := _host_of(endpoint)) in target.own_addresses and _can_send(source, host)
+    ]
 
 
 def _can_send(source: MeshPeer, address: str) -> bool:

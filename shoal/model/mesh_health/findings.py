@@ -6,9 +6,9 @@ from enum import StrEnum
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.formats.wording import first_names
 from shoal.model.mesh import MeshPeer
-from shoal.model.mesh_health.pairs import name_of_peer
+from shoal.model.mesh_health.pairs import Pair, name_of_peer
 
-_NAMED = 4
+_NAMED, _NAMED_PAIRS = 4, 3
 
 
 class FindingLevel(StrEnum):
@@ -62,3 +62,7 @@ def names_of(peers: Iterable[MeshPeer]) -> tuple[str, ...]:
 
 def listed_peers(peers: Iterable[MeshPeer]) -> str:
     return first_names(names_of(peers), _NAMED)
+
+
+def listed_pairs(pairs: Iterable[Pair]) -> str:
+    return first_names([" and ".join(names_of(pair.ends)) for pair in pairs], _NAMED_PAIRS)

@@ -18,6 +18,7 @@ class Pair(Struct, frozen=True, kw_only=True):
     Attributes:
         relay: the name of a relayed path's relay.
         mtu: the smaller of what both ends measured; 0 if neither did.
+        direct_failed: an end has tried a direct endpoint in vain.
     """
 
     first: MeshPeer
@@ -26,6 +27,7 @@ class Pair(Struct, frozen=True, kw_only=True):
     relay: str = ""
     round_trip_seconds: float | None = None
     mtu: int = 0
+    direct_failed: bool = False
 
     @property
     def ends(self) -> tuple[MeshPeer, MeshPeer]:
@@ -96,6 +98,7 @@ def pairs_of(members: Sequence[MemberStatus]) -> list[Pair]:
                 relay=names.get(best.relay, best.relay),
                 round_trip_seconds=best.round_trip_seconds,
                 mtu=min((p.mtu for p in paths if p.mtu and p.kind == best.kind), default=0),
+                direct_failed=any(path.tried for path in paths),
             )
         )
     return pairs

@@ -2,13 +2,17 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from shoal.model.formats.wording import first_names
 from shoal.model.mesh import MeshPeer
-from shoal.model.mesh_health.findings import FindingKind, FindingLevel, MeshFinding, names_of
+from shoal.model.mesh_health.findings import (
+    FindingKind,
+    FindingLevel,
+    MeshFinding,
+    listed_pairs,
+    names_of,
+)
 from shoal.model.mesh_health.pairs import Pair, name_of_peer
 
 _Neighbors = Mapping[str, set[str]]
-_NAMED_PAIRS = 3
 
 
 def relay_findings(peers: Sequence[MeshPeer], pairs: Sequence[Pair]) -> Iterator[MeshFinding]:
@@ -26,6 +30,20 @@ def relay_findings(peers: Sequence[MeshPeer], pairs: Sequence[Pair]) -> Iterator
         if cut_off := dependent.get(relay.address):
             splits = _splits_quorum(relay.address, managers, direct, relays)
             yield _finding(relay, cut_off, splits_quorum=splits)
+
+
+def unrelayed_pairs(
+    peers: Sequence[MeshPeer], pairs: Sequence[Pair]
+) -> dict[Pair, list[MeshPeer]]:
+    """Return the pairs that have no path although relays reach both ends, with those relays."""
+    direct = _direct_neighbors(peers, pairs)
+    found = {}
+    for pair in pairs:
+        if pair.kind == "none":
+            shared = direct[pair.first.address] & direct[pair.second.address]
+            if relays := [p for p in peers if p.allows_relay and p.address in shared]:
+                found[pair] = relays
+    return found
 
 
 def _direct_neighbors(peers: Sequence[MeshPeer], pairs: Sequence[Pair]) -> _Neighbors:
@@ -58,7 +76,7 @@ def _splits_quorum(lost: str, managers: set[str], direct: _Neighbors, relays: se
 def _finding(relay: MeshPeer, pairs: Sequence[Pair], *, splits_quorum: bool) -> MeshFinding:
     name = name_of_peer(relay)
     ends = {end.address: end for pair in pairs for end in pair.ends}
-    which = first_names([" and ".join(names_of(pair.ends)) for pair in pairs], _NAMED_PAIRS)
+    which = listed_pairs(pairs)
     kind, title = FindingKind.SINGLE_RELAY, f"Node {name} is the only relay between {which}"
     effect = "If it fails, they cannot reach each other"
     if splits_quorum:

@@ -3,6 +3,7 @@
 from itertools import combinations
 
 import pytest
+from msgspec.structs import replace
 
 from shoal.model.api.mesh import MeshPath, MeshStatus
 from shoal.model.mesh_health.diagnosis import diagnose_mesh
@@ -80,8 +81,9 @@ def test_ipv6_only_host_needs_no_open_port_for_ipv4_only_peers() -> None:
     ]
     six = server("six", 6, own_addresses=("2001:db8:6::6",))
     assert causes(mesh_status([*both, C, six], {"c six": "via a"})) == []
-    unrelayed = diagnose_mesh(mesh_status([*both, C, six], {"c six": "none"}))
-    assert [found.kind for found in unrelayed] == ["no-path"]
+    refusing = replace(both[0], allows_relay=False)
+    (found,) = diagnose_mesh(mesh_status([refusing, C, six], {"c six": "none"}))
+    assert "IPv6-only" in found.remedy
 
 
 def test_ipv6_address_at_home_is_not_expected_to_answer() -> None:
@@ -163,3 +165,51 @@ def test_fifty_hosts_have_one_short_finding_for_one_closed_port() -> None:
     assert len(health.paths) == 1225
     row = health.hosts[-1]
     assert (row.direct, row.relayed, row.without_path, row.relays) == (9, 40, 0, ("s1",))
+
+
+def test_port_is_not_called_closed_before_a_direct_path_was_tried() -> None:
+    status = mesh_status([A, B, C, X], {"c x": "via a"}, silent="c")
+    (member,) = (member for member in status.members if member.peer == X)
+    untried = tuple(replace(path, tried=()) for path in member.paths)
+    assert ("warning", "closed-port", "c") in causes(status)
+    assert ("warning", "closed-port", "c") not in causes(
+        with_member(status, "x", paths=untried)
+    )
+
+
+def test_mtu_hole_explains_an_agent_that_does_not_respond() -> None:
+    (found,) = diagnose_mesh(mesh_status([A, B], {"a b": 1216}, silent="b"))
+    assert found.remedy.endswith("mtu 1276`")
+
+
+def test_mtu_hole_in_an_unknown_part_of_a_relayed_path_names_the_relay() -> None:
+    (found,) = diagnose_mesh(mesh_status([A, B, X, Y], {"x y": "via a 1152"}))
+    assert "on the relay a" in found.remedy
+
+
+def test_closed_port_in_a_private_network_is_named_for_a_host_behind_its_own_router() -> None:
+    lan = [
+        server(name, n, own_addresses=(f"10.0.0.{n}",), seen_endpoints=(f"10.0.0.{n}:51822",))
+        for n, name in enumerate("abc", 1)
+    ]
+    inner = at_home("x", 11, seen_endpoints=("10.0.0.11:40000",))
+    (found,) = diagnose_mesh(mesh_status([*lan, inner], {"c x": "via a"}))
+    assert found.title == "UDP port 51822 of c is closed to x"
+
+
+def test_home_host_that_was_added_by_its_private_address_needs_no_open_port() -> None:
+    added = at_home("x", 11, given_endpoints=("192.168.1.2:51822",))
+    assert causes(mesh_status([A, B, added, Y], {"x y": "via a"})) == []
+
+
+def test_relay_that_drops_forwarded_packets_is_named() -> None:
+    (found,) = diagnose_mesh(mesh_status([A, X, Y], {"x y": "none"}))
+    assert (found.level, found.title) == ("error", "There is no path between x and y")
+    assert "`shoal doctor` on a" in found.remedy
+
+
+def test_port_that_another_home_reaches_is_not_blamed_for_a_home_that_is_off() -> None:
+    status = mesh_status([A, X, Y], {"a x": "none", "x y": "none"}, silent="x")
+    (found,) = diagnose_mesh(status)
+    assert found.effect == "Either x is off, or the network of x blocks outgoing UDP"
+    assert "Allow incoming" not in found.remedy
