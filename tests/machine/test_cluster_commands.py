@@ -32,6 +32,7 @@ Hosts = dict[str, ScratchSystem]
 SYSTEMS = {"m1": "bookworm", "m2": "trixie", "m3": "trixie", "w1": "bookworm"}
 # The package installs crun, which cannot run in these namespaces.
 _WITHOUT_CRUN = "echo path-exclude=/usr/bin/crun >/etc/dpkg/dpkg.cfg.d/tests"
+_FORBID_RESTARTS = "echo 'exit 101' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d"
 _BREAK = """
 mkdir /etc/systemd/system/shoal.service.d; cd /etc/systemd/system/shoal.service.d
 printf '[Service]\\nExecStartPre=false\\nRestart=no\\n' >broken.conf
@@ -39,7 +40,7 @@ printf '[Service]\\nExecStartPre=false\\nRestart=no\\n' >broken.conf
 
 
 @pytest.fixture(scope="module")
-def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
+def hosts(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     place = tmp_path_factory.mktemp("hosts")
     with ExitStack() as stack:
         found = {
@@ -51,6 +52,8 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
         connect(list(found.values()))
         for host in found.values():
             host.run(_WITHOUT_CRUN)
+        found["m3"].bring(package)  # a failed attempt with dpkg, which lacks the dependencies
+        found["m3"].run(f"! dpkg -i {package.name}")
         yield found
 
 
@@ -111,6 +114,7 @@ def test_upgrade_continues_one_host_at_a_time_and_keeps_containers(
     hosts, laptop, newer
 ) -> None:
     hosts["m3"].run("rm -r /etc/systemd/system/shoal.service.d")
+    hosts["w1"].run(_FORBID_RESTARTS)
     said = laptop.shoal("cluster", "upgrade", "--package", newer)
     assert f"All nodes run Shoal {NEXT}." in said
     assert versions(hosts) == [NEXT] * 4
@@ -122,6 +126,13 @@ def test_upgrade_continues_one_host_at_a_time_and_keeps_containers(
         assert host.run(f"ls {PACKAGE_CACHE}/*") == newer.name
     assert laptop.shoal("cluster", "upgrade", "--package", newer).count("Current") == 4
     assert away == sorted((downtime(host), name) for name, host in hosts.items())
+
+
+def test_upgrade_starts_a_cluster_whose_managers_are_all_stopped(hosts, laptop, newer) -> None:
+    for name in ("m1", "m2", "m3"):
+        hosts[name].run("systemctl stop shoal")
+    said = laptop.shoal("cluster", "upgrade", *hosts, "--package", newer)
+    assert f"All nodes run Shoal {NEXT}." in said
 
 
 def test_older_command_does_not_downgrade_the_cluster(laptop: Laptop) -> None:

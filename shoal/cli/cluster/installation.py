@@ -169,11 +169,12 @@ class Installer:
         start: tuple[str, ...] = ("shoal", "install", "--yes")
         if not self.is_installed(target):
             apt = RemoteApt(host, self._progress, what)
-            if target.status in ("unpacked", "half-configured"):
-                await apt.configure("shoal")
-            else:
+            is_unpacked = target.status in ("unpacked", "half-configured")
+            if not (is_unpacked and await apt.configure()):
                 path = self._path(target.facts.architecture)
-                await apt.install("--reinstall", "--allow-downgrades", str(path))
+                await apt.install(
+                    "--reinstall", "--allow-downgrades", "--fix-broken", str(path)
+                )
             target.status, target.is_packaged = "installed", True
             prune = ("sh", "-c", _PRUNE, "sh", str(PACKAGE_CACHE), self._cache.name)
             await host.run(prune, as_root=True)

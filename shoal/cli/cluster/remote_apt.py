@@ -45,6 +45,9 @@ class RemoteApt:
         """Install packages. The package lists are updated only if they do not suffice."""
         await self._wait_for_cloud_init()
         status, output = await self._run((*_INSTALL, *arguments))
+        if status and "dpkg was interrupted" in output:
+            await self.configure()
+            status, output = await self._run((*_INSTALL, *arguments))
         notes = ""
         if status and "Sub-process /usr/bin/dpkg" not in output:
             _, updated = await self._run(("apt-get", "update", "-q"))
@@ -56,11 +59,14 @@ class RemoteApt:
             )
             raise _failure(f"apt-get could not install {self._detail}", cause)
 
-    async def configure(self, package: str) -> None:
-        """Complete the installation of an unpacked package."""
-        status, output = await self._run(("dpkg", "--force-confold", "--configure", package))
-        if status:
+    async def configure(self) -> bool:
+        """Complete interrupted installations. Return False if they lack dependencies."""
+        status, output = await self._run(
+            ("dpkg", "--force-confold", "--configure", "--pending")
+        )
+        if status and "dependency problems" not in output:
             raise _failure(f"dpkg could not set up {self._detail}", _cause(output))
+        return not status
 
     async def _wait_for_cloud_init(self) -> None:
         """At the first boot, cloud-init rewrites apt's sources and then runs apt itself."""

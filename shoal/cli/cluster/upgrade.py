@@ -46,6 +46,7 @@ from shoal.model.releases import UpgradeStatus
 
 _ANSWER_SECONDS = 60
 _HEALTH_SECONDS = 180
+_REMEDY = "The upgrade stops here. See `journalctl -u shoal` there, then run it again."
 _NOT_A_NODE = "it is not in a cluster: add it with `shoal node add`"
 
 
@@ -127,10 +128,10 @@ class _Upgrade:
             with self._progress.about(target.name):
                 await self._installer.install(target)
         for target in self._targets:
-            client = await self._stack.enter_async_context(target.host.api())
-            self._clients[target.name] = client
-            with self._progress.about(target.name):
-                self._states[target.name] = (await host_info(client)).swarm
+            self._clients[target.name] = await self._stack.enter_async_context(
+                target.host.api()
+            )
+        await self._progress.on_each(self._targets, self._identify)
 
     def own_manager(self) -> Client | None:
         """Return a manager among the hosts, if possible one that has a quorum."""
@@ -140,6 +141,11 @@ class _Upgrade:
 
     async def run(self, manager: Client) -> None:
         """Upgrade the hosts that need it. Stop at the first that does not become healthy."""
+        started = {
+            self._states[t.name].node_id for t in self._targets if not t.facts.is_running
+        }
+        if started:
+            await wait_while(partial(_unhealthy, manager, started), _HEALTH_SECONDS, _REMEDY)
         nodes = await _read_nodes(manager)
         targets = self._by_node_id(nodes, manager)
         chosen = [node for node in nodes if node.id in targets]
@@ -177,6 +183,17 @@ class _Upgrade:
         self._progress.step(host.name, "Checked", f"has Shoal {facts.shoal_version}")
         return target
 
+    async def _identify(self, target: Target) -> None:
+        async def obstacle() -> str:
+            state = (await host_info(self._clients[target.name])).swarm
+            self._states[target.name] = state
+            if state.local_node_state == "locked":
+                raise FailedPrecondition("it is locked: run `docker swarm unlock` there")
+            is_starting = state.local_node_state == "pending" and not target.facts.is_running
+            return "it has not reached a manager" if is_starting else ""
+
+        await wait_while(obstacle, _HEALTH_SECONDS, _REMEDY)
+
     def _by_node_id(self, nodes: Sequence[ClusterNode], manager: Client) -> dict[str, Target]:
         found: dict[str, Target] = {}
         for target in self._targets:
@@ -211,17 +228,20 @@ class _Upgrade:
 
     async def _await_health(self, manager: Client, node_id: str, target: Target) -> None:
         async def obstacle() -> str:
-            if not await self._runs(target):
-                reason = "the new version is not running"
-            elif any(n.id == node_id and n.is_healthy for n in await _read_nodes(manager)):
-                return ""
-            else:
-                reason = "the node is not ready"
-            self._progress.step(target.name, "Waiting", reason)
+            reason = "the new version is not running"
+            if await self._runs(target):
+                reason = await _unhealthy(manager, {node_id})
+            if reason:
+                self._progress.step(target.name, "Waiting", reason)
             return reason
 
-        remedy = "The upgrade stops here. See `journalctl -u shoal` there, then run it again."
-        await wait_while(obstacle, _HEALTH_SECONDS, remedy)
+        await wait_while(obstacle, _HEALTH_SECONDS, _REMEDY)
+
+
+async def _unhealthy(manager: Client, node_ids: set[str]) -> str:
+    nodes = await _read_nodes(manager)
+    names = (node.name for node in nodes if node.id in node_ids and not node.is_healthy)
+    return next((f"node {name} is not ready" for name in names), "")
 
 
 async def _read_nodes(manager: Client) -> list[ClusterNode]:

@@ -111,6 +111,12 @@ async def test_failed_install_names_the_cause_and_continues(system, host, tmp_pa
     assert (await read_facts(host)).is_running
 
 
+async def test_install_completes_what_an_interrupted_dpkg_left(system, host, tmp_path) -> None:
+    system.run("touch /var/lib/dpkg/updates/0000")
+    await install(host, small_package(tmp_path, NATIVE))
+    assert system.run("cat /run/configured") == "configured"
+
+
 async def test_keeper_gets_the_package_of_each_architecture(system, host, tmp_path) -> None:
     packages = [small_package(tmp_path, name) for name in ("amd64", "arm64")]
     with pytest.raises(FailedPrecondition, match=f"no package of this Shoal .* for {NATIVE}"):
