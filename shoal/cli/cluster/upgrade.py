@@ -189,8 +189,8 @@ class _Upgrade:
             self._states[target.name] = state
             if state.local_node_state == "locked":
                 raise FailedPrecondition("it is locked: run `docker swarm unlock` there")
-            is_starting = state.local_node_state == "pending" and not target.facts.is_running
-            return "it has not reached a manager" if is_starting else ""
+            is_starting = not state.node_id and not target.facts.is_running
+            return "it has not resumed its membership" if is_starting else ""
 
         await wait_while(obstacle, _HEALTH_SECONDS, _REMEDY)
 
