@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import as_on_macos
 from tests.integration.client.ssh_server import write_program
 from tests.scratch_system import ScratchSystem
 
@@ -30,7 +31,7 @@ usermod -p '*' root
 
 
 class Laptop:
-    """Runs this checkout's `shoal` in the new directory `home`."""
+    """Runs this checkout's `shoal` as on macOS. `home` is a new directory."""
 
     def __init__(self, home: Path) -> None:
         home.mkdir()
@@ -69,7 +70,7 @@ class Laptop:
     def shoal(self, *words: str | Path, status: int = 0) -> str:
         """Run a command, check its exit status, and return its output and errors."""
         done = subprocess.run(
-            [sys.executable, "-m", "shoal.cli", *words],
+            [sys.executable, as_on_macos.__file__, *words],
             env=os.environ | self._variables,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
