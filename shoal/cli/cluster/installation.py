@@ -29,6 +29,7 @@ ls "$1" 2>/dev/null; exit 0
 _BUILD_TOOLS = ("python3-venv", "debian-archive-keyring", "ca-certificates")
 # $1: the cache's directory, $2: the wheel's name, then the flags. The wheel is standard input.
 # The work is done there because /tmp may be small, or mounted with noexec.
+# argparse-manpage has no wheel, but needs no compiler.
 _BUILD = """
 set -e; umask 022; target=$1; work=$1/build; wheel=$work/$2; shift 2
 rm -rf "$work"; mkdir -p "$work/tmp"; trap 'rm -rf "$work"' EXIT; trap 'exit 1' HUP PIPE TERM
@@ -36,7 +37,7 @@ cat >"$wheel"
 export TMPDIR="$work/tmp" UV_CACHE_DIR="$work/cache"
 /usr/bin/python3 -m venv "$work/venv"; python=$work/venv/bin/python
 "$python" -m pip install -q --no-input --no-cache-dir --no-compile --only-binary=:all: \
-    --disable-pip-version-check "$wheel[package]"
+    --no-binary=argparse-manpage --disable-pip-version-check "$wheel[package]"
 if index=$("$python" -m pip config get global.index-url 2>/dev/null); then
     export UV_DEFAULT_INDEX="${UV_DEFAULT_INDEX:-$index}"
 fi
@@ -209,8 +210,8 @@ class Installer:
                 await builder.host.run((*build, *flags), stdin=wheel, as_root=True)
             except FailedPrecondition as error:
                 raise FailedPrecondition(
-                    f"{error}\n  Building the package needs PyPI and deb.debian.org. Or run"
-                    " `make dist` on a Debian or Ubuntu machine, and give --package."
+                    f"{error}\n  The package could not be built. Let this host reach PyPI and"
+                    " deb.debian.org, or run `make dist` on a Debian machine and give --package."
                 ) from error
         builder.cached.update(architectures)
 
