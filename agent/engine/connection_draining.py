@@ -80,7 +80,7 @@ class RequestsInProgress:
     """
 
     def __init__(self) -> None:
-        self._received: dict[object, int] = {}
+        self._received: dict[object, int] = {}  # bytes of each connection's first request
         self._over: set[object] = set()
 
     def count(self, connections: Iterable[Connection]) -> int:
@@ -89,7 +89,9 @@ class RequestsInProgress:
         for client in connections:
             if not client.is_from_client or client.key in self._over:
                 continue
-            has_more = client.received > self._received.setdefault(client.key, client.received)
+            first = self._received.get(client.key) or client.received
+            self._received[client.key] = first
+            has_more = client.received > first
             is_idle = client.idle_seconds >= _IDLE_SECONDS
             if client.is_answered and not client.queued and (is_idle or has_more):
                 self._over.add(client.key)

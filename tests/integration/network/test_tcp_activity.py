@@ -66,6 +66,15 @@ def test_busy_pooled_connection_counts_only_for_first_request(pair: Pair) -> Non
     assert requests.count([served(pair[0])]) == 0
 
 
+def test_first_request_of_a_new_connection_counts_while_it_is_answered(pair: Pair) -> None:
+    requests = RequestsInProgress()
+    assert requests.count([replace(served(pair[0]), sent_ago=0.0)]) == 1
+    for sender in (0, 1):  # the request, and the first part of the response
+        send_after_a_pause(pair, sender)
+    answering = eventually(lambda: served(pair[0]), lambda seen: not seen.queued, pause=0.01)
+    assert requests.count([replace(answering, sent_ago=0.0)]) == 1
+
+
 def test_a_reset_reaches_the_client(pair: Pair) -> None:
     connection = served(pair[0])
     reset(os.getpid(), [connection])
