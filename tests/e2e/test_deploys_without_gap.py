@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
-from http.client import HTTPSConnection
+from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
@@ -56,9 +56,12 @@ def ask(cluster: Cluster, name: str) -> str:
     address, trust = cluster.hosts[EDGE]["address"], ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trust.check_hostname, trust.verify_mode = False, ssl.CERT_NONE
     with closing(HTTPSConnection(address, context=trust, timeout=60)) as connection:
-        connection.request("GET", "/", headers={"Host": f"{name}.gap.test"})
-        response = connection.getresponse()
-        return f"{name} {response.status} {response.read().decode().strip()}"
+        try:
+            connection.request("GET", "/", headers={"Host": f"{name}.gap.test"})
+            response = connection.getresponse()
+            return f"{name} {response.status} {response.read().decode().strip()}"
+        except (OSError, HTTPException) as error:
+            return f"{name} {error!r}"
 
 
 def answers_during(
