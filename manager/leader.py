@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from manager.membership.port_probe import Probe
+from manager.membership.port_probe import TIMEOUT_SECONDS, TimedProbe
 from manager.store.election import Candidate, Election, Leader
 from manager.store.kv import KV
 from shoal.common.aio.background_loops import in_own_task
@@ -24,6 +24,8 @@ PROBE_SECONDS = 0.25
 PROBE_LIMIT = 0.7
 """Seconds of silence after which a leader is replaced, if it also missed `MISSED_PROBES`."""
 MISSED_PROBES = 2
+MAX_ROUND_TRIP = 0.5
+"""Each probe also waits for as long as the last answered one took, up to this many seconds."""
 RETRY_SECONDS = 0.1
 
 
@@ -44,13 +46,14 @@ class Leadership:
         kv: KV,
         me: Candidate,
         lead: Callable[[int, float], Awaitable[None]],
-        answers: Probe,
+        answers: TimedProbe,
         rng: random.Random,
     ) -> None:
         self._me = me
         self._lead = lead
         self._answers = answers
         self._last_answer: float | None = None
+        self._round_trip = MAX_ROUND_TRIP
         self.election = Election(kv, me, rng)
 
     async def run(self) -> None:
@@ -96,7 +99,7 @@ class Leadership:
             except Unavailable as error:
                 _log.info("cannot take over yet", reason=str(error))
             await asyncio.sleep(RETRY_SECONDS)
-            if await self._answers(leader.candidate.address):
+            if await self._probe(leader, TIMEOUT_SECONDS):
                 return False
         return False
 
@@ -106,11 +109,13 @@ class Leadership:
         Probes must have been missed too, since this process may itself have been stalled.
         """
         self._last_answer = answered = monotonic()
+        self._round_trip = MAX_ROUND_TRIP
         missed = 0
         while self.election.leader() == leader:
             began = monotonic()
-            if await self._probe(leader, PROBE_SECONDS if missed else None):
+            if await self._probe(leader, PROBE_SECONDS if missed else TIMEOUT_SECONDS):
                 self._last_answer = answered = monotonic()
+                self._round_trip = min(answered - began, MAX_ROUND_TRIP)
                 missed = 0
             else:
                 missed += 1
@@ -118,10 +123,6 @@ class Leadership:
                 return
             await asyncio.sleep(began + PROBE_SECONDS - monotonic())
 
-    async def _probe(self, leader: Leader, seconds: float | None) -> bool:
-        """Whether the leader responds within `seconds` or the probe's own timeout."""
-        try:
-            async with asyncio.timeout(seconds):
-                return await self._answers(leader.candidate.address)
-        except TimeoutError:
-            return False
+    async def _probe(self, leader: Leader, seconds: float) -> bool:
+        """Whether the leader answers a SYN that is sent within `seconds`."""
+        return await self._answers(leader.candidate.address, seconds=seconds + self._round_trip)

@@ -34,7 +34,7 @@ from manager.leader import Leadership
 from manager.membership.etcd_member import EtcdMember, EtcdMembership
 from manager.membership.leader_failover import reset_grace
 from manager.membership.members_service import ManagerList
-from manager.membership.port_probe import Probe
+from manager.membership.port_probe import Probe, TimedProbe
 from manager.membership.secret_files import ManagerFiles
 from manager.membership.upgrade.store_format import require_known_format
 from manager.mesh.reachability import AskIngress
@@ -96,7 +96,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     random: RandomSources
     agents: AgentConnector
     agent_port: int
-    is_listening: Probe
+    is_listening: TimedProbe
     is_host_up: Probe
     save_backup: Save
     deliver_alert: Deliver

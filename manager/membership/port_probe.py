@@ -12,7 +12,7 @@ import socket
 import struct
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from shoal.common.aio.hedged_requests import hedged
 from shoal.model.ids import NodeID
@@ -27,6 +27,12 @@ Connect = Callable[[str], Coroutine[Any, Any, None]]
 """Sends one SYN to an address and waits for the reply; raises `OSError` unless accepted."""
 
 
+class TimedProbe(Protocol):
+    """A `Probe` whose timeout the caller can set."""
+
+    async def __call__(self, address: str, *, seconds: float = ...) -> bool: ...
+
+
 async def _connect(address: str) -> None:
     host, _, port = address.rpartition(":")
     host = host.strip("[]")
@@ -37,10 +43,12 @@ async def _connect(address: str) -> None:
         await asyncio.get_running_loop().sock_connect(probing, (host, int(port)))
 
 
-async def is_listening(address: str, connect: Connect = _connect) -> bool:
+async def is_listening(
+    address: str, connect: Connect = _connect, *, seconds: float = TIMEOUT_SECONDS
+) -> bool:
     """Whether a program listens at host:port."""
     try:
-        await _probe(address, connect)
+        await _probe(address, connect, seconds)
     except (OSError, TimeoutError):
         return False
     return True
@@ -49,7 +57,7 @@ async def is_listening(address: str, connect: Connect = _connect) -> bool:
 async def is_host_up(address: str, connect: Connect = _connect) -> bool:
     """Whether the host's kernel responds at host:port, even if nothing listens there."""
     try:
-        await _probe(address, connect)
+        await _probe(address, connect, TIMEOUT_SECONDS)
     except ConnectionRefusedError:
         return True
     except (OSError, TimeoutError):
@@ -57,8 +65,8 @@ async def is_host_up(address: str, connect: Connect = _connect) -> bool:
     return True
 
 
-async def _probe(address: str, connect: Connect) -> None:
-    async with asyncio.timeout(TIMEOUT_SECONDS):
+async def _probe(address: str, connect: Connect, seconds: float) -> None:
+    async with asyncio.timeout(seconds):
         await hedged(partial(connect, address), RESEND_SECONDS)
 
 

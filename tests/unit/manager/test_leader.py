@@ -21,7 +21,7 @@ class Hosts:
         self.led: list[tuple[str, float]] = []
         self.leads = asyncio.Event()
 
-    async def answers(self, address: str) -> bool:
+    async def answers(self, address: str, *, seconds: float) -> bool:
         await asyncio.sleep(0.01)
         return address not in self.dead
 
@@ -63,11 +63,11 @@ async def test_one_missed_probe_does_not_depose_the_leader() -> None:
         probes = 0
 
         @override
-        async def answers(self, address: str) -> bool:
+        async def answers(self, address: str, *, seconds: float) -> bool:
             self.probes += 1
             if self.probes % 5 == 0:  # as late as in a process that was stalled
                 return await asyncio.sleep(2 * PROBE_LIMIT, False)
-            return await super().answers(address)
+            return await super().answers(address, seconds=seconds)
 
     hosts = LossyHosts()
     async with stoppable_group() as group:
