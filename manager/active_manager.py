@@ -81,7 +81,13 @@ class ActiveManager:
             parts.members, parts.managers, memory, parts.barrier, data_key, host.kv
         )
         registrar = NodeRegistrar(
-            parts.authorities, memory, parts.commit, parts.barrier, host.clock, random.ids
+            parts.authorities,
+            memory,
+            parts.commit,
+            parts.barrier,
+            host.clock,
+            random.ids,
+            config.manager_address,
         )
         self._join_listener = JoiningListener(
             registrar, host.identity, agent_port=config.agent_port

@@ -8,9 +8,10 @@ import msgspec
 from agent.cluster.host_cluster import HostCluster
 from agent.cluster.leave_calls import leave_managers
 from agent.cluster.local_manager import check_force_new_cluster, check_restore_in_place
+from agent.cluster.mesh_entry import entered_mesh
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.cluster import advertise
-from shoal.common.cluster.join_client import JoiningHost, join
+from shoal.common.cluster.join_client import Joined, JoiningHost, MeshRequired, has_mesh, join
 from shoal.common.cluster.known_managers import save_managers
 from shoal.common.engine_http.body import decode
 from shoal.common.host.config import HostConfig
@@ -166,30 +167,12 @@ class JoinAndLeave:
                 data_path=request.data_path_addr,
                 manager=request.remote_addrs[0],
             )
-            config = await self._choose_addresses(wanted)
-            newcomer = JoiningHost(
-                hostname=config.hostname,
-                address=config.address,
-                availability=request.availability or "active",
-            )
             try:
-                async with asyncio.timeout(JOIN_SECONDS):
-                    joined = await join(
-                        request.remote_addrs[0],
-                        request.join_token,
-                        newcomer,
-                        new_key_pem(),
-                        self._take_ports,
-                    )
-            except TimeoutError as error:
-                advertise.forget_addresses(self._config)
-                raise Unavailable(
-                    f"no manager at {request.remote_addrs[0]} responded within"
-                    f" {JOIN_SECONDS:.0f} s"
-                ) from error
-            except ClusterError:
-                advertise.forget_addresses(self._config)
-                raise
+                joined = await self._request_identity(request, wanted)
+            except MeshRequired:
+                mesh, routes = self._cluster.mesh, self._cluster.routes()
+                async with entered_mesh(mesh, wanted, request.join_token, routes) as inside:
+                    joined = await self._request_identity(request, inside)
             await self._cluster.mesh.refresh()  # the manager may have named other ports
             save_managers(self._config.state, joined.managers)
             await asyncio.to_thread(self._cluster.identity_store.save, joined.identity)
@@ -202,6 +185,42 @@ class JoinAndLeave:
             await self._check_data_path(
                 [m.node_id for m in self._cluster.agent.state().managers]
             )
+
+    async def _request_identity(
+        self, request: JoinRequest, wanted: advertise.RequestedAddresses
+    ) -> Joined:
+        """Choose this host's addresses and get its certificate; a failure saves nothing."""
+        try:
+            config = await self._choose_addresses(wanted)
+        except advertise.NeedsIPv4:
+            if not self._cluster.mesh.address and await has_mesh(
+                wanted.manager, request.join_token
+            ):
+                raise MeshRequired from None
+            raise
+        newcomer = JoiningHost(
+            hostname=config.hostname,
+            address=config.address,
+            availability=request.availability or "active",
+            is_in_mesh=bool(self._cluster.mesh.address),
+        )
+        try:
+            async with asyncio.timeout(JOIN_SECONDS):
+                return await join(
+                    wanted.manager,
+                    request.join_token,
+                    newcomer,
+                    new_key_pem(),
+                    self._take_ports,
+                )
+        except TimeoutError as error:
+            advertise.forget_addresses(self._config)
+            raise Unavailable(
+                f"no manager at {wanted.manager} responded within {JOIN_SECONDS:.0f} s"
+            ) from error
+        except ClusterError:
+            advertise.forget_addresses(self._config)
+            raise
 
     def _take_ports(self, agent_port: int) -> None:
         check_free(advertise.follow_agent_port(self._config, agent_port), (AGENT_PORT,))

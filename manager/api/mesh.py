@@ -17,7 +17,7 @@ from manager.mesh.topology import topology_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.mesh import HostMesh, MemberStatus, MeshCandidate, MeshStatus
+from shoal.model.api.mesh import HostMesh, JoinPort, MemberStatus, MeshCandidate, MeshStatus
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshPeer, MeshTopology
@@ -74,6 +74,12 @@ class MeshHandlers:
     @handles(shoal_routes.MESH_MEMBER_REMOVE)
     async def remove_member(self, call: Call) -> web.StreamResponse:
         await self._backend.operations.mesh.withdraw(call.parts["address"])
+        return call.empty()
+
+    @handles(shoal_routes.MESH_JOIN_PORT)
+    async def set_join_port(self, call: Call) -> web.StreamResponse:
+        wanted = await call.body(JoinPort)
+        await self._backend.operations.mesh.set_join_port(is_open=wanted.is_open)
         return call.empty()
 
     async def _topology(self, call: Call) -> MeshTopology | None:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from aiohttp import web
 from msgspec import field
+from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.api.json_cache import JSONCache
@@ -15,7 +16,7 @@ from manager.control.cluster import TLSInfo, node_tls
 from manager.control.list_filters import NODE_FILTERS, list_nodes
 from manager.control.lookup import find_node
 from manager.control.networks import route_conflicts_of
-from manager.view import View
+from manager.view import View, contact_address_of, mesh_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes
@@ -25,6 +26,7 @@ from shoal.model.objects import Cluster, Network, Node
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import Availability
 from shoal.model.subnet_conflicts import RouteConflicts
+from shoal.model.validate.mesh import format_endpoint
 
 _Context = tuple[Cluster | None, NodeID | None, RouteConflicts]
 """Data needed to render a node: the cluster, its leader, and host route conflicts."""
@@ -62,8 +64,9 @@ class NodeHandlers:
     @handles(docker_routes.NODE_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
+        node = find_node(view, call.parts["id"])
         return call.json(
-            _node_with_context(find_node(view, call.parts["id"]), self._context(view))
+            _node_with_context(_with_join_address(view, node), self._context(view))
         )
 
     def _context(self, view: View) -> _Context:
@@ -105,6 +108,19 @@ class NodeHandlers:
         nodes = self._backend.operations.nodes
         await nodes.remove(call.parts["id"], force=call.flag("force"))
         return call.empty(200)
+
+
+def _with_join_address(view: View, node: Node) -> Node:
+    """Give a manager its address outside the mesh while hosts can join there.
+
+    `docker swarm join-token` prints the address that it finds by inspecting the manager.
+    """
+    mesh = mesh_of(view)
+    if mesh is None or not mesh.is_join_port_open or node.manager is None:
+        return node
+    port = int(node.manager.addr.rpartition(":")[2])
+    outside = format_endpoint(contact_address_of(view, node), port)
+    return replace(node, manager=replace(node.manager, addr=outside))
 
 
 def _node_with_context(node: Node, context: _Context) -> Json:

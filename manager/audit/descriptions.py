@@ -1,7 +1,8 @@
 """Describes a group of changes for the audit log. Pure.
 
 Changed fields are listed without values, except these, which cannot be secret: images, replica
-counts, roles, availability, a silence's expiry, and a mesh member's address and public key.
+counts, roles, availability, a silence's expiry, and the mesh's public keys, addresses and join
+port.
 """
 
 from collections.abc import Iterator
@@ -22,7 +23,7 @@ from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.certificates import Certificate
-from shoal.model.mesh import MeshMember
+from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -129,6 +130,7 @@ def _differences(before: StoredObject, after: StoredObject) -> str:
     old, new = _public_values(before), _public_values(after)
     words = {k: f"{k} {old[k]} -> {v}" for k, v in new.items() if old.get(k, v) != v}
     words["sealed"] = "credentials"
+    words["is join port open"] = words.get("join port", "")
     return ", ".join(words.get(field, field.removeprefix("sealed ")) for field in fields)
 
 
@@ -137,6 +139,8 @@ def _public_values(stored: StoredObject) -> dict[str, str]:
         return {"role": stored.spec.role, "availability": stored.spec.availability}
     if isinstance(stored, MeshMember):
         return {"address": stored.address, "public key": stored.public_key}
+    if isinstance(stored, MeshSettings):
+        return {"join port": "open" if stored.is_join_port_open else "closed"}
     if isinstance(stored, User):
         return {"role": stored.role}
     if isinstance(stored, AlertSilence):

@@ -13,7 +13,9 @@ from datetime import datetime
 from itertools import islice
 
 import msgspec
+from msgspec.structs import replace
 
+from manager.mesh.topology import topology_of
 from manager.store import keys
 from manager.store.commit import MAX_BYTES, MAX_OPS
 from manager.store.kv import KV, MAX_REQUEST_BYTES, Compacted, KeyValue, Prefix, Put, pages
@@ -21,7 +23,8 @@ from manager.store.memory import Entry, Memory
 from shoal import __version__
 from shoal.model.backup import Contents
 from shoal.model.errors import Internal, InvalidArgument, Unavailable
-from shoal.model.objects import Cluster
+from shoal.model.mesh import MeshMember, MeshSettings, MeshTopology
+from shoal.model.objects import Cluster, Node
 
 FORMAT = 1
 _GZIP = 31
@@ -39,6 +42,12 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     release: str
     taken_at: datetime
     data_key: bytes
+
+
+class _HeaderWithMesh(Header, frozen=True, kw_only=True, omit_defaults=True):
+    """What is written. `shoal restore` reads `mesh`: a new machine has to enter it first."""
+
+    mesh: MeshTopology | None = None
 
 
 class Record(msgspec.Struct, frozen=True, gc=False):
@@ -72,8 +81,11 @@ async def take_snapshot(kv: KV, data_key: bytes, now: datetime) -> AsyncIterator
     """Yield a snapshot of the store."""
     # Read everything first: the store's history does not last long enough for slow streaming.
     lines = deque[Header | Record](await stored_records(kv))
+    mesh = await _mesh_summary([line for line in lines if isinstance(line, Record)])
     lines.appendleft(
-        Header(format=FORMAT, release=__version__, taken_at=now, data_key=data_key)
+        _HeaderWithMesh(
+            format=FORMAT, release=__version__, taken_at=now, data_key=data_key, mesh=mesh
+        )
     )
     compressor = zlib.compressobj(zlib.Z_BEST_SPEED, wbits=_GZIP)
     while lines:
@@ -82,6 +94,17 @@ async def take_snapshot(kv: KV, data_key: bytes, now: datetime) -> AsyncIterator
             piece += msgspec.json.encode(lines.popleft()) + b"\n"
         yield await asyncio.to_thread(compressor.compress, piece)
     yield compressor.flush()
+
+
+async def _mesh_summary(records: Sequence[Record]) -> MeshTopology | None:
+    """Return the mesh without its endpoints and paths, which could exceed a line."""
+    tables = (MeshSettings.table, MeshMember.table, keys.TABLES[Node])
+    prefixes = tuple(f"{keys.ROOT}{table}/" for table in tables)
+    memory = await memory_of(record for record in records if record.key.startswith(prefixes))
+    if (topology := topology_of(memory)) is None:
+        return None
+    peers = (replace(peer, given_endpoints=(), own_addresses=()) for peer in topology.peers)
+    return replace(topology, peers=tuple(peers))
 
 
 async def stored_records(kv: KV) -> list[Record]:

@@ -4,12 +4,10 @@ import asyncio
 
 from manager.control.store_writer import StoreWriter
 from manager.mesh import admission
-from manager.mesh.topology import topology_of
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.api.mesh import MeshCandidate, MeshMembership
 from shoal.model.changes import Group
-from shoal.model.errors import Unavailable
 from shoal.model.validate.mesh import canonical_candidate
 
 
@@ -32,15 +30,21 @@ class MeshMembers:
 
         async with self._admitting:
             address = await self._writer.write(decide)
-        topology = topology_of(self._memory)
-        if topology is None or all(peer.address != address for peer in topology.peers):
-            raise Unavailable("this manager has not caught up yet; try again", retry_after=1.0)
-        return MeshMembership(address=address, topology=topology)
+        return admission.membership_of(self._memory, address)
 
     async def withdraw(self, address: str) -> None:
         """Remove a member that is not a node."""
 
         def decide() -> tuple[Group, None]:
             return Group((admission.withdraw(self._memory, address),), "member removed"), None
+
+        await self._writer.write(decide)
+
+    async def set_join_port(self, *, is_open: bool) -> None:
+        """Let hosts outside the mesh join with a token, or stop that."""
+
+        def decide() -> tuple[Group, None]:
+            changes = admission.set_join_port(self._memory, self._clock.now(), is_open=is_open)
+            return Group(changes, "join port changed"), None
 
         await self._writer.write(decide)

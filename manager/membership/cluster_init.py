@@ -26,7 +26,7 @@ from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_known_bugs import find_version, known_bugs_of, version_text
-from shoal.common.host.mesh_file import load_membership
+from shoal.common.host.mesh_file import advertised_membership
 from shoal.common.host.restore_request import unfinished_restore_path
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity, IdentityStore, identity_of
@@ -104,8 +104,7 @@ class ClusterInitializer:
 
     def _mesh_records(self, node: NodeID) -> Sequence[StoredObject]:
         """Return the records of a mesh, if this host advertises its mesh address."""
-        membership = load_membership(self._config)
-        if membership is None or membership.address != self._config.address:
+        if (membership := advertised_membership(self._config)) is None:
             return ()
         return initial_records(membership, node, self._clock.now())
 

@@ -1,10 +1,10 @@
 """The join listener: HTTPS for hosts that have no valid certificate yet.
 
 It serves the cluster's root CAs, a certificate in exchange for a join token, and a new
-certificate for a node whose old one expired while it was offline. Anyone can connect, so
-everything is limited: connections in total and per IP address, handshake time, connection time,
-body size, and the request rate per IP address. `JoiningBackend` makes the changes to the
-cluster.
+certificate for a node whose old one expired while it was offline. On a mesh, a token first buys
+a mesh address. Anyone can connect, so everything is limited: connections in total and per IP
+address, handshake time, connection time, body size, and the request rate per IP address.
+`JoiningBackend` makes the changes to the cluster.
 """
 
 import asyncio
@@ -29,10 +29,13 @@ from shoal.common.clock import monotonic
 from shoal.common.cluster.join_wire import (
     CERTIFICATES_PATH,
     MAX_REQUEST_BYTES,
+    MESH_MEMBERS_PATH,
     RENEWALS_PATH,
     ROOTS_PATH,
     CertificateAnswer,
     CertificateRequest,
+    MemberAnswer,
+    MemberRequest,
     RenewalRequest,
     Roots,
     encode_error,
@@ -40,6 +43,7 @@ from shoal.common.cluster.join_wire import (
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.tls import joining_context
+from shoal.model.api.mesh import MeshCandidate
 from shoal.model.errors import (
     ClusterError,
     Internal,
@@ -83,6 +87,14 @@ class JoiningBackend(Protocol):
 
     async def roots_pem(self) -> bytes:
         """Return the cluster's root CA certificates, including the join tokens' root."""
+        ...
+
+    def mesh_subnet(self) -> str:
+        """Return the subnet of the cluster's mesh; empty if it has none."""
+        ...
+
+    async def admit(self, candidate: MeshCandidate) -> MemberAnswer:
+        """Give a host with a valid token a mesh address, if the join port is open."""
         ...
 
     async def role_of(self, token: str) -> Role:
@@ -233,6 +245,7 @@ class JoiningListener:
         application.router.add_get(ROOTS_PATH, self._roots)
         application.router.add_post(CERTIFICATES_PATH, self._certificate)
         application.router.add_post(RENEWALS_PATH, self._renewal)
+        application.router.add_post(MESH_MEMBERS_PATH, self._member)
         return application
 
     @web.middleware
@@ -267,8 +280,13 @@ class JoiningListener:
             )
 
     async def _roots(self, _request: web.Request) -> web.StreamResponse:
-        roots = await self._backend.roots_pem()
-        return _json(Roots(roots=roots.decode(), agent_port=self._agent_port))
+        roots, subnet = (await self._backend.roots_pem()).decode(), self._backend.mesh_subnet()
+        return _json(Roots(roots=roots, agent_port=self._agent_port, mesh_subnet=subnet))
+
+    async def _member(self, request: web.Request) -> web.StreamResponse:
+        body = _decoded(await request.read(), MemberRequest)
+        await self._backend.role_of(body.token)
+        return _json(await self._backend.admit(body.candidate))
 
     async def _certificate(self, request: web.Request) -> web.StreamResponse:
         body = _decoded(await request.read(), CertificateRequest)

@@ -1,26 +1,35 @@
 """Registers joining nodes in the store, and signs their certificates."""
 
+import asyncio
+from collections.abc import Callable
+from typing import TypeVar
+
 import structlog
 
 from manager.ca.authorities import Authorities
 from manager.ca.authority import requested_key
 from manager.ca.tokens import role_of_token
 from manager.membership.join_listener import JoiningHost, SignedCertificate
-from manager.mesh.admission import bind
+from manager.mesh import admission
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
+from manager.view import mesh_of
 from shoal.common.clock import Clock
+from shoal.common.cluster.join_wire import MemberAnswer
 from shoal.common.pki.certificates import Role, find_root, load_chain, peer_of, public_key_bytes
+from shoal.model.api.mesh import MeshCandidate
 from shoal.model.changes import Create, Group
 from shoal.model.errors import NotFound, PermissionDenied, Unauthenticated, Unavailable
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Node
 from shoal.model.spec.node import NodeSpec
+from shoal.model.validate.mesh import canonical_candidate
 
 _log = structlog.get_logger(__name__)
 
 ATTEMPTS = 5
+T = TypeVar("T")
 
 
 class NodeRegistrar:
@@ -34,6 +43,7 @@ class NodeRegistrar:
         barrier: ReadBarrier,
         clock: Clock,
         ids: IdSource,
+        manager_address: str,
     ) -> None:
         self._authorities = authorities
         self._memory = memory
@@ -41,6 +51,8 @@ class NodeRegistrar:
         self._barrier = barrier
         self._clock = clock
         self._ids = ids
+        self._manager_address = manager_address
+        self._admitting = asyncio.Lock()  # concurrent admissions would pick the same address
 
     async def roots_pem(self) -> bytes:
         return self._authorities.roots_pem()
@@ -49,21 +61,47 @@ class NodeRegistrar:
         await self._barrier.wait()
         return role_of_token(token, self._authorities.secrets().tokens())
 
+    def mesh_subnet(self) -> str:
+        settings = mesh_of(self._memory)
+        return settings.subnet if settings is not None else ""
+
+    async def admit(self, candidate: MeshCandidate) -> MemberAnswer:
+        candidate = canonical_candidate(candidate)
+
+        def decide() -> tuple[Group, str]:
+            admission.check_token_holder(self._memory, candidate)
+            changes, address = admission.admit(self._memory, candidate, self._clock.now())
+            return Group(changes, "host admitted to the mesh"), address
+
+        async with self._admitting:
+            address = await self._write(decide)
+        _log.info("host admitted to the mesh", host=candidate.name, address=address)
+        membership = admission.membership_of(self._memory, address)
+        return MemberAnswer(membership=membership, manager=self._manager_address)
+
     async def register(self, host: JoiningHost) -> NodeID:
-        for _ in range(ATTEMPTS):
-            await self._barrier.wait()
-            for node in self._memory.nodes():
-                if node.key_digest == host.key_digest:
-                    return node.id
+        def decide() -> tuple[Group, NodeID]:
+            for known in self._memory.nodes():
+                if known.key_digest == host.key_digest:
+                    return Group((), "node has joined"), known.id
             node = self._new_node(host)
-            bound = bind(
+            bound = admission.bind(
                 self._memory, host.hostname, host.address, host.source, node.id, node.created_at
             )
-            outcome = await self._commit.commit([Group((Create(node), *bound), "node joins")])
+            return Group((Create(node), *bound), "node joins"), node.id
+
+        return await self._write(decide)
+
+    async def _write(self, decide: Callable[[], tuple[Group, T]]) -> T:
+        for _ in range(ATTEMPTS):
+            await self._barrier.wait()
+            group, result = decide()
+            if not group.changes:
+                return result
+            outcome = await self._commit.commit([group])
             await self._memory.wait_for(outcome.revision)
             if not outcome.conflicts:
-                _log.info("node joined", node=node.id, role=host.role.value)
-                return node.id
+                return result
         raise Unavailable("the cluster is too busy to add a node, try again", retry_after=1.0)
 
     def _new_node(self, host: JoiningHost) -> Node:

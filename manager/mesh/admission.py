@@ -4,14 +4,21 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.mesh.topology import is_removed
+from manager.mesh.topology import is_removed, topology_of
 from manager.view import View, mesh_of
 from shoal.model.api.mesh import MeshCandidate, MeshMembership
 from shoal.model.changes import Change, Create, Delete, Update
-from shoal.model.errors import Conflict, FailedPrecondition, NotFound, ResourceExhausted
+from shoal.model.errors import (
+    Conflict,
+    FailedPrecondition,
+    NotFound,
+    ResourceExhausted,
+    Unavailable,
+)
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MESH_SETTINGS, MeshMember, MeshPeer, MeshSettings
-from shoal.model.mesh_addresses import free_address, overlapping_route
+from shoal.model.mesh_addresses import free_address
+from shoal.model.validate.mesh import check_routes
 
 NO_MESH = (
     "this cluster has no mesh, because it was created with `docker swarm init`: add hosts with"
@@ -57,38 +64,62 @@ def admit(
 ) -> tuple[tuple[Change, ...], str]:
     """Return the changes that make a validated candidate a member, and its mesh address.
 
-    A known key keeps its address. Until its host has joined, it gets the new options.
+    A known key keeps its address and its node, and gets the new options.
     """
-    settings = mesh_of(view)
-    if settings is None:
-        raise FailedPrecondition(NO_MESH)
-    members = view.all_keyed(MeshMember)
-    known = next((m for m in members if m.public_key == candidate.public_key), None)
-    if known is not None and _has_connected(view, known):
-        return (), known.address
+    settings = _settings(view)
+    known = _member_with_key(view, candidate.public_key)
     address = known.address if known is not None else _new_address(view, settings, candidate)
-    peer = MeshPeer(
-        address=address,
-        public_key=candidate.public_key,
-        name=candidate.name,
-        port=candidate.options.port,
-        allows_relay=candidate.options.allows_relay,
-        given_endpoints=candidate.options.given_endpoints,
-        own_addresses=candidate.own_addresses,
-    )
-    member = member_of(peer, "", now)
+    peer = candidate.as_peer(address)
     if known is None:
-        return (Create(member),), address
+        return (Create(member_of(peer, "", now)),), address
+    member = member_of(peer, "" if is_removed(view, known) else known.node_id, now)
     return (Update(replace(member, guard=known.guard, created_at=known.created_at)),), address
 
 
-def _new_address(view: View, settings: MeshSettings, candidate: MeshCandidate) -> str:
-    if route := overlapping_route(settings.subnet, candidate.routes):
+def check_token_holder(view: View, candidate: MeshCandidate) -> None:
+    """Check a host that asks with a join token alone: it may not change a node's member."""
+    if not _settings(view).is_join_port_open:
         raise FailedPrecondition(
-            f"{candidate.name} has a route to {route}, which overlaps the mesh's subnet"
-            f" {settings.subnet}: remove or narrow that route (see `ip route` there), or move"
-            " that network to other addresses"
+            f"this cluster has a mesh, and its join port is closed: add {candidate.name} with"
+            " `shoal node add USER@HOST`, or run `shoal cluster join-port open` first"
         )
+    known = _member_with_key(view, candidate.public_key)
+    if known is not None and _has_connected(view, known):
+        raise Conflict(
+            f"the WireGuard key of {candidate.name} belongs to node {known.node_id}: remove"
+            " that node with `shoal node rm`. If this host is a copy of it, join again instead:"
+            " the host then creates a new key"
+        )
+
+
+def set_join_port(view: View, now: datetime, *, is_open: bool) -> tuple[Change, ...]:
+    """Return the changes that open or close the managers' join port to other hosts."""
+    settings = _settings(view)
+    if settings.is_join_port_open == is_open:
+        return ()
+    return (Update(replace(settings, is_join_port_open=is_open, updated_at=now)),)
+
+
+def membership_of(view: View, address: str) -> MeshMembership:
+    """Return the membership of a host that was just admitted."""
+    topology = topology_of(view)
+    if topology is None or all(peer.address != address for peer in topology.peers):
+        raise Unavailable("this manager has not caught up yet; try again", retry_after=1.0)
+    return MeshMembership(address=address, topology=topology)
+
+
+def _settings(view: View) -> MeshSettings:
+    if (settings := mesh_of(view)) is None:
+        raise FailedPrecondition(NO_MESH)
+    return settings
+
+
+def _member_with_key(view: View, key: str) -> MeshMember | None:
+    return next((m for m in view.all_keyed(MeshMember) if m.public_key == key), None)
+
+
+def _new_address(view: View, settings: MeshSettings, candidate: MeshCandidate) -> str:
+    check_routes(settings.subnet, candidate)
     taken = {member.address for member in view.all_keyed(MeshMember)}
     taken.update(address for node in view.nodes() for address in (node.addr, node.joined_from))
     address = free_address(settings.subnet, taken)

@@ -155,12 +155,9 @@ def guard_keys(obj: StoredObject) -> frozenset[str]:
                     held.add(port_key(port.protocol, port.published_port))
             held.update(prefix + obj.id for prefix in references(obj).values())
             return frozenset(held)
-        case Network() if obj.pending_delete:
-            return frozenset()
-        case Secret() | Config() if obj.replaced:
-            return frozenset()
         case Network() | Secret() | Config():
-            return frozenset({name_key(TABLES[type(obj)], obj.name)})
+            is_released = obj.pending_delete if isinstance(obj, Network) else obj.replaced
+            return frozenset(() if is_released else {name_key(TABLES[type(obj)], obj.name)})
         case Task() if obj.attached is not None:
             return frozenset(prefix + obj.id for prefix in references(obj).values())
         case Node():

@@ -71,6 +71,8 @@ SHARED_MODULES = (
     "shoal.model.stack_labels",
     "shoal.model.task_labels",
     "shoal.model.validate.cluster",
+    "shoal.model.mesh_addresses",
+    "shoal.model.validate.mesh",
     "shoal.model.validate.mounts",
     "shoal.model.validate.network",
     "shoal.model.validate.node",

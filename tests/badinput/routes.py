@@ -196,6 +196,8 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     docker_routes.CONFIG_CREATE: Example(body=PAYLOAD),
     docker_routes.CONFIG_UPDATE: Example(given=_VERSION, body=PAYLOAD),
     docker_routes.NETWORK_CREATE: Example(body=NETWORK),
+    shoal_routes.MESH_MEMBER_ADD: Example(body={"PublicKey": "A" * 43 + "=", "Name": "a"}),
+    shoal_routes.MESH_JOIN_PORT: Example(body={"IsOpen": False}),
     shoal_routes.APP_LIST: Example(query=("all",)),
     shoal_routes.APP_BINDS: _DOCUMENT,
     shoal_routes.APP_PLAN: _DOCUMENT,

@@ -16,17 +16,21 @@ HOSTS = ("m1", "m2", "w1")
 PAST = "-120d"  # certificates are valid for 90 days
 
 
+def shoal_in_the_past(directory: Path) -> Path:
+    program = directory / "shoal"
+    shoal = Path(sys.executable).with_name("shoal")
+    program.write_text(f'#!/bin/sh\nexec faketime -f {PAST} {shoal} "$@"\n')
+    program.chmod(0o755)
+    return program
+
+
 @pytest.fixture
 def old(images: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
     """Two managers and a worker whose clocks are set four months back."""
     found = Cluster(f"o{os.getpid() % 100000}")
-    program = tmp_path / "shoal"
-    shoal = Path(sys.executable).with_name("shoal")
-    program.write_text(f'#!/bin/sh\nexec faketime -f {PAST} {shoal} "$@"\n')
-    program.chmod(0o755)
     try:
         with monkeypatch.context() as then:
-            then.setenv("SHOAL_SANDBOX_PROGRAM", str(program))
+            then.setenv("SHOAL_SANDBOX_PROGRAM", str(shoal_in_the_past(tmp_path)))
             found.up(2, 1)
         found.load("busybox-latest")
         yield found

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from manager.backup.restore.takeover import States
 from manager.backup.restore.volumes import lost_disk
 from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
-from manager.view import View, is_returning
+from manager.view import View, has_mesh, is_returning
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState
@@ -33,6 +33,9 @@ def notes(
         "managers that discard their store and join this one": returning.values(),
         "former managers, workers now (`docker node promote` or `docker node rm`)": (
             name_of(node) for node in others if node.manager and node.id not in returning
+        ),
+        "may not know this host's key; run `shoal node repair USER@HOST` if they still run": (
+            name_of(node) for node in others if node.id in failures and has_mesh(view)
         ),
         "joined since the backup, and have no labels": (
             name_of(node)

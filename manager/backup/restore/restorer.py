@@ -10,7 +10,7 @@ import structlog
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.backup.restore import adoption, conflicts, report, takeover, volumes
+from manager.backup.restore import adoption, conflicts, mesh_members, report, takeover, volumes
 from manager.backup.restore.node_choice import NodeChoice
 from manager.backup.snapshot import Record, Snapshot, write_records
 from manager.backup.verification import checked_snapshot
@@ -33,6 +33,7 @@ from shoal.common.cluster.advertise import follow_agent_port
 from shoal.common.cluster.known_managers import save_managers
 from shoal.common.host.config import HostConfig
 from shoal.common.host.force_new_cluster_request import clear_force_new_cluster_request
+from shoal.common.host.mesh_file import advertised_membership
 from shoal.common.host.restore_request import unfinished_restore_path
 from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
@@ -120,10 +121,13 @@ class Restorer(Struct, frozen=True):
         backup = snapshot.memory
         authorities = Authorities(backup, Sealer(snapshot.header.data_key))
         choice = NodeChoice(backup, self.config, partial(self._identity, authorities), own)
+        if present is not None:
+            _check_same_cluster(present, authorities)
+        membership = advertised_membership(self.config)
+        mesh_members.check_host(backup, membership)
         if present is None:
             survey = await choice.choose(force=force)
         else:
-            _check_same_cluster(present, authorities)
             survey = await choice.survey_as(present.node_id)
         me, now = survey.identity.node_id, self.clock.now()
         states = {me: own, **survey.states}
@@ -135,8 +139,14 @@ class Restorer(Struct, frozen=True):
         )
         await write_records(self.kv, reports)
         survivors = takeover.surviving_managers(backup, states, survey.certified) - {me}
+        running = {node: survey.addresses[node] for node in survey.states}
+        peers = mesh_members.current_peers(membership, running | {me: self.config.address})
         view = await self._apply(
-            steps(backup, states, survivors, me, info, incarnation, self.clock.now())
+            (
+                *steps(backup, states, survivors, me, info, incarnation, self.clock.now()),
+                lambda view: mesh_members.remove_replaced(view, peers),
+                lambda _: mesh_members.add_running(peers, now),
+            )
         )
         await asyncio.to_thread(self._finish, survey.identity)
         _log.warning("cluster restored from a backup", node=me, incarnation=incarnation)

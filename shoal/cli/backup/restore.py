@@ -1,13 +1,32 @@
 """`shoal restore FILE`."""
 
 import argparse
+import gzip
+import io
+import zlib
+
+import msgspec
 
 from shoal.cli.backup import files
+from shoal.cli.backup.restore_mesh import inside_mesh, open_nodes
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.cluster.forming import node_info
 from shoal.common.error_text import printable
+from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.api.shoal_routes import BACKUP_RESTORE
 from shoal.model.backup import Contents, RestoreReport
+from shoal.model.errors import InvalidArgument
+from shoal.model.mesh import DEFAULT_MESH_PORT, MeshTopology
+from shoal.model.validate.mesh import canonical_options
+
+_HEADER_BYTES = 1 << 20
+
+
+class _Header(msgspec.Struct):
+    """The needed part of a snapshot's first line."""
+
+    mesh: MeshTopology | None = None
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -17,7 +36,22 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--advertise-addr",
         default="",
         metavar="ADDRESS",
-        help="same as for `docker swarm init`",
+        help="same as for `docker swarm init`; on a mesh, the IP address or DNS name at which"
+        " the nodes reach this host",
+    )
+    parser.add_argument(
+        "--node",
+        action="append",
+        default=[],
+        dest="nodes",
+        metavar="USER@HOST",
+        help="on a mesh, a node that still runs; it gets this host's key over ssh (repeatable)",
+    )
+    parser.add_argument(
+        "--mesh-port",
+        type=int,
+        metavar="PORT",
+        help=f"on a mesh, this host's UDP port (default: {DEFAULT_MESH_PORT})",
     )
     parser.add_argument(
         "--force",
@@ -42,13 +76,50 @@ def describe(contents: Contents) -> str:
 
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     snapshot = await files.read_cluster_backup(arguments)
-    query = {"advertise": arguments.advertise_addr, "force": str(int(arguments.force))}
-    report = await client.call(
-        "POST", BACKUP_RESTORE.path(), RestoreReport, body=snapshot, query=query
-    )
+    mesh = mesh_in(snapshot)
+    if mesh is not None and not (await node_info(client)).node_id:
+        report = await _restore_on_new_host(client, arguments, snapshot, mesh)
+    elif arguments.nodes or arguments.mesh_port is not None:
+        why = "the backup's cluster has no mesh" if mesh is None else "this host is a node"
+        raise InvalidArgument(
+            f"--node and --mesh-port connect a new host to a mesh, and {why}: leave them out"
+        )
+    else:
+        report = await _send(client, snapshot, arguments.advertise_addr, force=arguments.force)
     print(describe(report.contents))
     print(f"Restored: this host is manager {report.node_id}, incarnation {report.incarnation}.")
     print(f"  running tasks adopted: {report.kept_tasks}")
     for note in report.notes:
         print(f"  {printable(note)}")
     return 0
+
+
+async def _restore_on_new_host(
+    client: Client, arguments: argparse.Namespace, snapshot: bytes, mesh: MeshTopology
+) -> RestoreReport:
+    options = canonical_options(
+        MeshHostOptions(
+            port=DEFAULT_MESH_PORT if arguments.mesh_port is None else arguments.mesh_port,
+            given_endpoints=(arguments.advertise_addr,) if arguments.advertise_addr else (),
+        )
+    )
+    async with (
+        open_nodes(arguments.nodes) as nodes,
+        inside_mesh(client, mesh, nodes, options, force=arguments.force) as address,
+    ):
+        return await _send(client, snapshot, address, force=arguments.force)
+
+
+async def _send(client: Client, snapshot: bytes, address: str, *, force: bool) -> RestoreReport:
+    query = {"advertise": address, "force": str(int(force))}
+    path = BACKUP_RESTORE.path()
+    return await client.call("POST", path, RestoreReport, body=snapshot, query=query)
+
+
+def mesh_in(snapshot: bytes) -> MeshTopology | None:
+    """Return the mesh in the snapshot's header. The host explains one that is unreadable."""
+    try:
+        with gzip.open(io.BytesIO(snapshot)) as lines:
+            return msgspec.json.decode(lines.readline(_HEADER_BYTES), type=_Header).mesh
+    except (OSError, EOFError, zlib.error, msgspec.MsgspecError, UnicodeError):
+        return None

@@ -3,7 +3,7 @@
 import argparse
 
 from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.cluster import create, saved, status, upgrade
+from shoal.cli.cluster import create, join_port, saved, status, upgrade
 from shoal.cli.subcommands import add_subcommands
 
 
@@ -13,6 +13,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     status.add_commands(commands)
     upgrade.add_commands(commands)
     saved.add_commands(commands)
+    join_port.add_commands(commands)
     add_connection_arguments(parser)
 
 

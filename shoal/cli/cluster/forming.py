@@ -9,6 +9,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from shoal.cli.client.api import Client
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
@@ -79,7 +81,7 @@ async def create_cluster(
     address = first_address(subnet)
     topology = MeshTopology(
         subnet=subnet,
-        peers=(_first_peer(candidate, address),),
+        peers=(replace(candidate.as_peer(address), is_manager=True),),
         is_join_port_open=is_join_port_open,
     )
     undo = {f"on {candidate.name}": partial(_reset_host, client, address)}
@@ -143,19 +145,6 @@ async def join_without_mesh(manager: Client, client: Client, role: str) -> None:
             "JoinToken": tokens.manager if role == "manager" else tokens.worker,
         }
         await client.send("POST", docker_routes.SWARM_JOIN.path(), body=request)
-
-
-def _first_peer(candidate: MeshCandidate, address: str) -> MeshPeer:
-    return MeshPeer(
-        address=address,
-        public_key=candidate.public_key,
-        name=candidate.name,
-        is_manager=True,
-        port=candidate.options.port,
-        allows_relay=candidate.options.allows_relay,
-        given_endpoints=candidate.options.given_endpoints,
-        own_addresses=candidate.own_addresses,
-    )
 
 
 async def _apply(client: Client, membership: MeshMembership, seconds: float) -> HostMesh:

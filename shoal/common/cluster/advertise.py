@@ -68,6 +68,10 @@ class Advertised(msgspec.Struct, frozen=True, kw_only=True):
         return self.local_address or self.address
 
 
+class NeedsIPv4(InvalidArgument):
+    """The host would have an IPv6 data path. Inside a mesh it gets an IPv4 address."""
+
+
 class RequestedAddresses(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses in an init or join request; `manager` is the one to join, "" for init."""
 
@@ -93,6 +97,11 @@ def mesh_address(config: HostConfig) -> str:
     """Return the advertised address if the host's cluster has a mesh, else ""."""
     chosen = load_choice(config)
     return chosen.address if chosen and chosen.interface == mesh_device(config) else ""
+
+
+def requested_address(wanted: RequestedAddresses) -> str:
+    """Return the IP address that `--advertise-addr` names; "" if it was not given."""
+    return _parse_address(wanted.advertise, "AdvertiseAddr", DEFAULT_MANAGER_PORT)
 
 
 def follow_agent_port(config: HostConfig, port: int) -> HostConfig:
@@ -151,7 +160,7 @@ def choose_addresses(config: HostConfig, wanted: RequestedAddresses) -> HostConf
     chosen = _check_request(config, wanted)
     merged = _merge(config, chosen)
     if ":" in merged.data_path:
-        raise InvalidArgument(
+        raise NeedsIPv4(
             f"DataPathAddr: traffic between containers needs an IPv4 address, and"
             f" {merged.data_path} is IPv6: give an IPv4 address of this host as"
             " --advertise-addr or --data-path-addr (127.0.0.1 for a cluster of one node)",

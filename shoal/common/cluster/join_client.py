@@ -3,12 +3,14 @@
 The first connection is unverified and transfers only the root, whose digest must match the join
 token. The second sends the token, and requires a manager certificate signed by that root. A
 node whose certificate expired while it was offline gets a new one the same way
-(`renew_expired`). The agent calls both functions and handles retries.
+(`renew_expired`). A host outside a cluster's mesh first gets a mesh address
+(`request_membership`). The agent calls these functions and handles retries.
 """
 
 import asyncio
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -20,14 +22,19 @@ from shoal.common.cluster.join_token import JoinToken, parse_token, root_digest
 from shoal.common.cluster.join_wire import (
     CERTIFICATES_PATH,
     MAX_ANSWER_BYTES,
+    MAX_TOPOLOGY_BYTES,
+    MESH_MEMBERS_PATH,
     RENEWALS_PATH,
     ROOTS_PATH,
     CertificateAnswer,
     CertificateRequest,
+    MemberAnswer,
+    MemberRequest,
     RenewalRequest,
     Roots,
     decode_error,
     joining_address,
+    split_address,
 )
 from shoal.common.engine_http.client import Client, Streams
 from shoal.common.engine_http.client_request import Request
@@ -35,10 +42,23 @@ from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL
 from shoal.common.pki.certificates import Role, load_chain, new_csr_pem, role_name, to_pem
 from shoal.common.pki.identity import Identity, identity_of
 from shoal.common.pki.tls import anonymous_client_context
-from shoal.model.errors import Internal, InvalidArgument, Unauthenticated, Unavailable
+from shoal.model.api.mesh import MeshCandidate
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    Internal,
+    InvalidArgument,
+    Unauthenticated,
+    Unavailable,
+)
+from shoal.model.validate.mesh import format_endpoint
 
 CALL_SECONDS = 10.0
 CONNECT_SECONDS = 5.0
+_MESH_HINT = (
+    ". If `shoal cluster create` made the cluster, add this host with `shoal node add`, or run"
+    " `shoal cluster join-port open` and then `docker swarm join-token` again"
+)
 
 Answer = TypeVar("Answer")
 
@@ -49,6 +69,23 @@ class JoiningHost(Struct, frozen=True, kw_only=True):
     hostname: str
     address: str = ""
     availability: str = "active"
+    is_in_mesh: bool = False
+
+
+class Contact(Struct, frozen=True, kw_only=True):
+    """A manager whose root certificate matches the join token."""
+
+    manager: str
+    root: x509.Certificate
+    agent_port: int
+    mesh_subnet: str
+
+
+class MeshRequired(FailedPrecondition):
+    """The cluster has a mesh, which the host has to enter before it joins."""
+
+    def __init__(self) -> None:
+        super().__init__("this cluster has a mesh: add the host with `shoal node add`")
 
 
 class Joined(Struct, frozen=True, kw_only=True):
@@ -75,17 +112,49 @@ async def join(
         InvalidArgument: the token is malformed.
         Unauthenticated: the token or the root's digest is wrong.
         Unavailable, ResourceExhausted: temporary; retry.
+        MeshRequired: the host is outside the cluster's mesh.
         ClusterError: any other rejection, with the manager's message.
     """
     parsed = parse_token(token)
-    root, agent_port = await _fetch_root(manager, parsed)
+    contact = await contact_manager(manager, parsed)
+    if contact.mesh_subnet and not host_info.is_in_mesh:
+        raise MeshRequired
     if check_port is not None:
-        check_port(agent_port)
-    return await request_certificate(manager, root, parsed, host_info, key_pem)
+        check_port(contact.agent_port)
+    return await request_certificate(contact.manager, contact.root, parsed, host_info, key_pem)
 
 
-async def _fetch_root(manager: str, token: JoinToken) -> tuple[x509.Certificate, int]:
-    """Return the root certificate that has the token's digest, and the agents' port."""
+async def has_mesh(manager: str, token: str) -> bool:
+    """Whether the manager responds, matches the token, and says that its cluster has a mesh."""
+    try:
+        return bool((await contact_manager(manager, parse_token(token))).mesh_subnet)
+    except ClusterError:
+        return False
+
+
+async def request_membership(
+    contact: Contact, token: JoinToken, candidate: MeshCandidate
+) -> MemberAnswer:
+    """Get a mesh address and the mesh's peers in exchange for the token."""
+    body = msgspec.json.encode(MemberRequest(token=str(token), candidate=candidate))
+    context = anonymous_client_context(to_pem([contact.root]))
+    return await _call(contact.manager, "POST", MESH_MEMBERS_PATH, body, context, MemberAnswer)
+
+
+async def contact_manager(manager: str, token: JoinToken) -> Contact:
+    """Verify the manager's root certificate. Port 2378 is first taken as its join port."""
+    host, port = split_address(manager, USUAL.port)
+    if port != USUAL.join_port:
+        return await _fetch_root(manager, token)
+    try:
+        return await _fetch_root(format_endpoint(host, USUAL.port), token)
+    except (Unavailable, Internal):
+        with suppress(Unavailable):
+            return await _fetch_root(manager, token)
+        raise
+
+
+async def _fetch_root(manager: str, token: JoinToken) -> Contact:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -96,7 +165,12 @@ async def _fetch_root(manager: str, token: JoinToken) -> tuple[x509.Certificate,
         raise Internal(str(error)) from error
     for root in roots:
         if root_digest(root) == token.digest:
-            return root, answer.agent_port
+            return Contact(
+                manager=manager,
+                root=root,
+                agent_port=answer.agent_port,
+                mesh_subnet=answer.mesh_subnet,
+            )
     raise Unauthenticated(
         f"remote CA does not match fingerprint. Expected: {token.digest}, "
         f"got {root_digest(roots[0])}"
@@ -170,12 +244,14 @@ async def _call(
     answer_type: type[Answer],
 ) -> Answer:
     host, port = joining_address(manager)
-    authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    authority = format_endpoint(host, port)
+    mesh_hint = _MESH_HINT if path == ROOTS_PATH else ""
+    limit = MAX_TOPOLOGY_BYTES if path == MESH_MEMBERS_PATH else MAX_ANSWER_BYTES
     try:
         async with asyncio.timeout(CALL_SECONDS):
             client = Client("it", partial(_connect, host, port, context))
             request = Request(method, path, body=body)
-            status, content = await client.fetch(request, MAX_ANSWER_BYTES)
+            status, content = await client.fetch(request, limit)
     except ssl.SSLCertVerificationError as error:
         raise Unauthenticated(_certificate_error(authority, error)) from error
     except ssl.SSLError as error:
@@ -185,12 +261,14 @@ async def _call(
         ) from error
     except TimeoutError as error:
         raise Unavailable(
-            f"Timeout was reached before node joined: no answer from {authority}"
+            f"Timeout was reached before node joined: no answer from {authority}{mesh_hint}"
         ) from error
     except (Unavailable, OSError, ValueError) as error:  # ValueError: an invalid domain
         hint = f"; beside a Docker Swarm, managers have port {BESIDE_SWARM.port}"
         hint = hint if port == USUAL.join_port else ""
-        raise Unavailable(f"cannot reach the manager at {authority}: {error}{hint}") from error
+        raise Unavailable(
+            f"cannot reach the manager at {authority}: {error}{hint}{mesh_hint}"
+        ) from error
     if status != 200:
         raise decode_error(status, content)
     try:

@@ -11,24 +11,43 @@ import msgspec
 from msgspec import Struct
 
 from shoal.model import errors
+from shoal.model.api.mesh import MeshCandidate, MeshMembership
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 
 ROOTS_PATH = "/v1/roots"
 CERTIFICATES_PATH = "/v1/certificates"
 RENEWALS_PATH = "/v1/renewals"
+MESH_MEMBERS_PATH = "/v1/mesh-members"
 DEFAULT_MANAGER_PORT = 2377
 MAX_REQUEST_BYTES = 16 * 1024
 MAX_ANSWER_BYTES = 256 * 1024
+MAX_TOPOLOGY_BYTES = 32 << 20
 
 
 class Roots(Struct, frozen=True, kw_only=True):
     """Response of `ROOTS_PATH`: the root certificates in PEM.
 
     `agent_port` is the port on which managers contact agents; older versions omit it.
+    `mesh_subnet` is empty unless the cluster has a WireGuard mesh.
     """
 
     roots: str
     agent_port: int = 0
+    mesh_subnet: str = ""
+
+
+class MemberRequest(Struct, frozen=True, kw_only=True):
+    """Request to `MESH_MEMBERS_PATH`: a host outside the mesh asks for a mesh address."""
+
+    token: str
+    candidate: MeshCandidate
+
+
+class MemberAnswer(Struct, frozen=True, kw_only=True):
+    """The host's membership; `manager` is the responder's gRPC address inside the mesh."""
+
+    membership: MeshMembership
+    manager: str
 
 
 class CertificateRequest(Struct, frozen=True, kw_only=True):

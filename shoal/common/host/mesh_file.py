@@ -41,6 +41,12 @@ def load_membership(config: HostConfig) -> MeshMembership | None:
         ) from error
 
 
+def advertised_membership(config: HostConfig) -> MeshMembership | None:
+    """Return the membership, if the host's address is its mesh address."""
+    membership = load_membership(config)
+    return membership if membership and membership.address == config.address else None
+
+
 def save_membership(config: HostConfig, membership: MeshMembership) -> None:
     """Save the membership; it is durable when this returns."""
     mesh_directory(config).mkdir(mode=0o700, exist_ok=True)

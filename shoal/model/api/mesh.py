@@ -39,6 +39,18 @@ class MeshCandidate(FullJSON, frozen=True, kw_only=True):
     own_addresses: tuple[str, ...] = ()
     routes: tuple[str, ...] = ()
 
+    def as_peer(self, address: str) -> MeshPeer:
+        """Return this host's entry in a topology."""
+        return MeshPeer(
+            address=address,
+            public_key=self.public_key,
+            name=self.name,
+            port=self.options.port,
+            allows_relay=self.options.allows_relay,
+            given_endpoints=self.options.given_endpoints,
+            own_addresses=self.own_addresses,
+        )
+
 
 class MeshMembership(FullJSON, frozen=True, kw_only=True):
     """A host's mesh address, and its peers."""
@@ -50,6 +62,12 @@ class MeshMembership(FullJSON, frozen=True, kw_only=True):
     def own_peer(self) -> MeshPeer:
         """The host's own entry; `check_membership` makes sure that there is one."""
         return next(peer for peer in self.topology.peers if peer.address == self.address)
+
+
+class JoinPort(FullJSON, frozen=True, kw_only=True):
+    """Whether hosts outside the mesh can join with `docker swarm join` and a token."""
+
+    is_open: bool
 
 
 class MeshPath(FullJSON, frozen=True, kw_only=True):

@@ -87,6 +87,7 @@ INVENTORY = Route("GET", "/shoal/v1/inventory/{kind}", VIEWER, stream=True)
 MESH_STATUS = Route("GET", "/shoal/v1/mesh", VIEWER, stream=True)
 MESH_HEALTH = Route("GET", "/shoal/v1/mesh/health", VIEWER, stream=True)
 MESH_TOPOLOGY = Route("GET", "/shoal/v1/mesh/topology", ADMIN)
+MESH_JOIN_PORT = Route("PUT", "/shoal/v1/mesh/join-port", ADMIN)
 MESH_MEMBER_ADD = Route("POST", "/shoal/v1/mesh/members", ADMIN)
 MESH_MEMBER_REMOVE = Route("DELETE", "/shoal/v1/mesh/members/{address}", ADMIN)
 

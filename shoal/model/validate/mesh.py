@@ -11,7 +11,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_address
 from msgspec.structs import replace
 
 from shoal.model.api.mesh import MeshCandidate, MeshHostOptions, MeshMembership
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.addresses import is_subnet, network_of
 from shoal.model.mesh import (
     DEFAULT_MESH_PORT,
@@ -21,6 +21,7 @@ from shoal.model.mesh import (
     MeshTopology,
     SeenEndpoint,
 )
+from shoal.model.mesh_addresses import overlapping_route
 
 MAX_ENDPOINTS = 8
 """Per host, of given endpoints and of seen endpoints."""
@@ -105,6 +106,16 @@ def canonical_candidate(candidate: MeshCandidate) -> MeshCandidate:
         options=canonical_options(candidate.options),
         own_addresses=usable_addresses(candidate.own_addresses),
     )
+
+
+def check_routes(subnet: str, candidate: MeshCandidate) -> None:
+    """Refuse a host that uses addresses of the mesh's subnet for something else."""
+    if route := overlapping_route(subnet, candidate.routes):
+        raise FailedPrecondition(
+            f"{candidate.name} has a route to {route}, which overlaps the mesh's subnet"
+            f" {subnet}: remove or narrow that route (see `ip route` there), or move that"
+            " network to other addresses"
+        )
 
 
 def usable_addresses(addresses: Iterable[str]) -> tuple[str, ...]:

@@ -37,6 +37,9 @@ class FakeBackend:
             raise self.error
         return self.roots
 
+    def mesh_subnet(self) -> str:
+        return ""
+
     async def role_of(self, token: str) -> Role:
         self.told.append(token)
         return role_of_token(token, self.tokens)

@@ -74,7 +74,7 @@ async def scene(*nodes: Node) -> AsyncIterator[Scene]:
         authorities = Authorities(store.memory, sealer)
         barrier = ReadBarrier(store.kv, store.memory.wait_for)
         joining = NodeRegistrar(
-            authorities, store.memory, store.commit, barrier, clock, store.ids
+            authorities, store.memory, store.commit, barrier, clock, store.ids, "10.0.0.1:2377"
         )
         yield Scene(store, trust, authorities, joining, clock)
 

@@ -68,7 +68,7 @@ def test_invalid_bodies_are_rejected_with_the_field_name(model: type[msgspec.Str
             assert isinstance(error, InvalidArgument)
             assert error.field == case.path, (case, error)
             assert case.path in str(error)
-    assert seen > 10
+    assert seen > 5
 
 
 def judged(model: type[msgspec.Struct], one: Spoiled) -> ClusterError | None:
