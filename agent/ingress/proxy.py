@@ -23,6 +23,7 @@ from agent.ingress.traefik_config import LONG_UPLOAD_FLAGS, configuration_of, wi
 from agent.network.desired_state import GWBRIDGE
 from agent.network.host_network import HostNetwork
 from agent.network.proxy_access import Backends, route_through_gateway
+from agent.network.quic_mtu import fit_quic_handshake
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError
 from shoal.model.ingress.certificates import KeyPair
@@ -174,6 +175,7 @@ class Proxy:
         netns, endpoint = f"/proc/{pid}/ns/net", container.record.endpoint
         if endpoint is not None and (interface := endpoint.on(GWBRIDGE)) is not None:
             await asyncio.to_thread(route_through_gateway, netns, interface)
+            await asyncio.to_thread(fit_quic_handshake, netns, interface)
         async with open_loopback(netns, self._challenges, self._held) as traefik:
             while pid == self._pid:
                 if self.wanted is not None and self.is_behind:

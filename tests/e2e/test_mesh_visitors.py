@@ -6,6 +6,7 @@ This file has its own cluster: w1 is the only host that the test machine can rea
 import hashlib
 import json
 import shlex
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
@@ -14,14 +15,17 @@ from pathlib import Path
 
 import pytest
 
+from agent.network.container_namespace import open_namespace
+from agent.network.netns import in_namespace
 from tests.acme_server import ORDERS, Pebble
-from tests.e2e.cluster import container_of, eventually
+from tests.e2e.cluster import container_of, eventually, pid_of
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 DOMAIN, PORT = "shop.example.com", 18200
+IPV6_MTU_DISCOVER, IGNORE_ROUTE_MTU = 23, 3
 TLS_FILES = (("cacert", "ca"), ("cert", "cert"), ("key", "key"))
 SERVER = r"""
 mkdir -p /www/cgi-bin; cd /www; echo shop >index.html
@@ -98,7 +102,7 @@ def test_deploy_prints_only_the_address_that_visitors_reach(
     assert f"DNS A records that point your domains to one or more nodes ({public})" in deployed
     assert f"{public}:{PORT}/tcp" in deployed
     shown = deployed + shoal(home, "ingress", "status")
-    assert "not for the DNS: it is behind NAT" in shown
+    assert "not for the DNS: it has no public IP" in shown
     words = shown.translate(str.maketrans("(),:", "    ")).split()
     hidden = {manager.address, manager.public_address, *map(home.mesh_address, home.hosts)}
     assert hidden.isdisjoint(words)
@@ -130,6 +134,33 @@ def test_encrypted_network_with_ipv6_uses_the_mesh_alone(home: MeshCluster) -> N
         links = home.on(host, "ip", "-brief", "link", "show").stdout
         assert home.device(host) in links
         assert f"{home.plan.host(host).instance}-w" not in links
+
+
+def socket_in(netns: str, family: int, kind: int = socket.SOCK_DGRAM) -> socket.socket:
+    with open_namespace(netns) as (_, descriptor), in_namespace(descriptor):
+        return socket.socket(family, kind)
+
+
+@pytest.mark.usefixtures("deployed")
+def test_ingress_can_send_a_quic_handshake_over_ipv6(home: MeshCluster) -> None:
+    """Traefik sends 1280 bytes of UDP that may not be fragmented, whatever the MTU is."""
+    host, visitor = f"/run/netns/{home.hosts['w1']['netns']}", "fd00:77::1"
+    traefik = f"/proc/{pid_of(home, 'w1', 'shoal-ingress')}/ns/net"
+    assert home.on("w1", "ip", "address", "add", visitor, "dev", "lo").returncode == 0
+    with (
+        socket_in(host, socket.AF_INET6) as receiver,
+        socket_in(traefik, socket.AF_INET6) as sender,
+    ):
+        receiver.bind((visitor, 0))
+        receiver.settimeout(60)
+        sender.setsockopt(socket.IPPROTO_IPV6, IPV6_MTU_DISCOVER, IGNORE_ROUTE_MTU)
+        sender.sendto(bytes(1280), receiver.getsockname())
+        assert len(receiver.recv(2000)) == 1280
+    for family in ("-4", "-6"):  # TCP keeps the network's MTU
+        route = home.on(
+            "w1", "nsenter", f"--net={traefik}", "ip", family, "route", "show", "default"
+        )
+        assert " mtu 1310" in route.stdout
 
 
 def test_docker_context_of_a_user_names_the_manager_outside_the_mesh(

@@ -2,7 +2,7 @@
 
 import errno
 
-from agent.network.netlink.channel import CREATE, REPLACE, Request, attribute, u32
+from agent.network.netlink.channel import CREATE, REPLACE, Request, attribute, nested, u32
 from agent.network.netlink.rtnetlink_format import (
     ADDRESS,
     AF_BRIDGE,
@@ -55,12 +55,14 @@ def delete_address(index: int, address: str) -> Request:
     )
 
 
-def default_route(index: int, gateway: str) -> Request:
+def default_route(index: int, gateway: str, mtu: int = 0) -> Request:
     """Set a container's default route; gateway 0.0.0.0 or :: means directly over the link."""
     family, packed = packed_address(gateway)
     body = _route(family, 0) + u32(4, index)
     if any(packed):
         body += attribute(5, packed)
+    if mtu:
+        body += nested(8, u32(2, mtu))
     return Request(f"add default route by {gateway}", NEWROUTE, CREATE | REPLACE, body)
 
 
