@@ -64,7 +64,7 @@ def _host(view: View, node: Node, state: str, message: str) -> IngressHost:
     is_unchecked = not record.is_checked if record else has_mesh(view)
     if record and record.is_checked and is_serving and not public:
         closed = ", ".join(ip for ip, responds in record.checks.items() if not responds)
-        reason = f"port 80 is not reachable at {closed}" if closed else "it is behind NAT"
+        reason = f"port 80 is not reachable at {closed}" if closed else "it has no public IP"
         message = "; ".join(filter(None, (message, f"not for the DNS: {reason}")))
     return IngressHost(
         name=node.hostname,

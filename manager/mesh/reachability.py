@@ -193,7 +193,10 @@ def _changes(
     for peer in peers:
         found = public[peer.address]
         contact = contact_address(peer, found or estimates[peer.address])
-        new = replace(records[peer.address], public=found, contact=contact)
+        record, estimate = records[peer.address], estimates[peer.address]
+        # Nobody expects a response from a home's router, so its silence is not worth a note.
+        checks = {ip: ok for ip, ok in record.checks.items() if ok or ip in estimate}
+        new = replace(record, public=found, contact=contact, checks=checks)
         if new != (before := stored.pop(peer.node_id, None)):
             changes.append(Update(new) if before else Create(new))
     return [*changes, *map(Delete, stored.values())]

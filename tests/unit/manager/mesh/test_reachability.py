@@ -133,7 +133,7 @@ async def test_dns_advice_names_the_nodes_that_visitors_reach(leader: Leader) ->
         A_RECORDS.format(SERVER6).replace(" A ", " AAAA "),
         "Visitors cannot reach m1 directly; the other nodes forward requests there.",
     ]
-    assert leader.note("m1") == "not for the DNS: it is behind NAT"
+    assert leader.note("m1") == "not for the DNS: it has no public IP"
 
 
 @pytest.mark.parametrize("response", ["", "200 router text/html"])
