@@ -9,7 +9,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.migrate.inventory import Inventory, Labelled, Node, read, read_inventory
 from shoal.cli.migrate.progress import with_job_labels
 from shoal.model.api.shoal_routes import MESH_TOPOLOGY
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshPeer, MeshTopology
 from shoal.model.public_addresses import known_addresses
@@ -108,7 +108,7 @@ class Clusters(Struct, frozen=True, kw_only=True):
     async def _mesh_peers(self) -> Sequence[MeshPeer]:
         try:
             return (await self.shoal.get(MESH_TOPOLOGY.path(), MeshTopology)).peers
-        except NotFound:  # the cluster has no mesh
+        except (NotFound, PermissionDenied):  # no mesh, or no admin: names still match
             return ()
 
 
