@@ -129,6 +129,9 @@ class Membership(Protocol):
         """Whether a manager runs on this host."""
         ...
 
+    @property
+    def mesh_error(self) -> str: ...
+
     def swarm_section(self) -> dict[str, Any]:
         """Return the `Swarm` section of `info`, from local state only."""
         ...
@@ -238,6 +241,15 @@ class ClusterGateway:
 
     async def info(self) -> ClusterInfo:
         section = self._membership.swarm_section()
+        if error := self._membership.mesh_error:  # a manager may be waiting for the mesh
+            return ClusterInfo(
+                {
+                    **section,
+                    "Error": section["Error"]
+                    if section["LocalNodeState"] == "error"
+                    else error,
+                }
+            )
         if not section["ControlAvailable"]:
             return ClusterInfo(section, [*self._subnet_warnings(), *self._other_ports()])
         try:

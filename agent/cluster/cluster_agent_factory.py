@@ -23,9 +23,11 @@ from agent.images.store import ImageStore
 from agent.ingress.proxies import Proxies
 from agent.network.host_network import HostNetwork
 from shoal.common.clock import Clock
+from shoal.common.cluster.advertise import mesh_address
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import Assignments, ManagerAddress
+from shoal.model.mesh import MESH_MTU
 
 
 class InMemorySecrets:
@@ -96,7 +98,10 @@ class ClusterAgentFactory:
             proxies,
             in_memory_secrets,
             HostClusterNetwork(
-                self._network, host.direct(host.data_path), current.get().node_id
+                self._network,
+                host.direct(host.data_path),
+                current.get().node_id,
+                MESH_MTU if mesh_address(host) else 0,
             ),
             Reports(),
             self._clock,

@@ -95,6 +95,11 @@ class HostCluster:
         """The reason this node was removed from the cluster; empty if it is a member."""
         return self._removed
 
+    @property
+    def mesh_error(self) -> str:
+        """Why this host's mesh does not work; empty if it does, or there is none."""
+        return self.mesh.error
+
     async def wait_for_identity(self) -> CurrentIdentity:
         """Wait until this host is a node, and return its identity."""
         while self._current is None:
@@ -227,7 +232,8 @@ class HostCluster:
             return
         self._has_identity.clear()
         if self._node_tasks is not None:
-            self._node_tasks.stop()
+            if not self._removed:  # else they have ended, and are being cleaned up
+                self._node_tasks.stop()
             await self._ended.wait()
         if not self._removed:
             await announce_leave(agent, current)

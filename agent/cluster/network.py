@@ -22,16 +22,24 @@ class HostNetworkPart(Protocol):
 
 
 class HostClusterNetwork:
-    """The cluster's network on this host; other hosts' packets arrive at `underlay`."""
+    """The cluster's network on this host; other hosts' packets arrive at `underlay`.
 
-    def __init__(self, host_network: HostNetworkPart, underlay: str, node: NodeID) -> None:
+    `underlay_mtu` is given for the WireGuard mesh, whose device may be missing for a while.
+    """
+
+    def __init__(
+        self, host_network: HostNetworkPart, underlay: str, node: NodeID, underlay_mtu: int = 0
+    ) -> None:
+        self._underlay_mtu = underlay_mtu
         self._host_network = host_network
         self._underlay = underlay
         self._node = node
 
     async def set_mesh(self, mesh: MeshPart) -> None:
         """Join the mesh as assigned; leave it if the subnet is empty."""
-        await self._host_network.set_gateway_network(mesh_of(mesh, self._underlay))
+        await self._host_network.set_gateway_network(
+            mesh_of(mesh, self._underlay, self._underlay_mtu)
+        )
 
     async def set_networks(self, assignments: Assignments) -> None:
         """Set up the cluster networks of this host's containers, synchronously."""
@@ -50,13 +58,16 @@ class HostClusterNetwork:
         await self._host_network.set_ingress(ingress_of(ingress))
 
 
-def mesh_of(mesh: MeshPart, underlay: str) -> desired_state.GatewayNetwork | None:
+def mesh_of(
+    mesh: MeshPart, underlay: str, underlay_mtu: int = 0
+) -> desired_state.GatewayNetwork | None:
     """Convert the mesh assignment to the host network's desired state."""
     if not mesh.subnet:
         return None
     return desired_state.GatewayNetwork(
         subnet=mesh.subnet,
         underlay=underlay,
+        underlay_mtu=underlay_mtu,
         peers=tuple(
             desired_state.Peer(
                 node=peer.node_id,

@@ -100,6 +100,7 @@ class MeshDevice:
     def close(self) -> None:
         """Close all descriptors; the device keeps working."""
         with self._lock:
+            self._peers, self._rules = {}, None  # a late call from `paths` then does nothing
             self._channel.close()
             self._nft.close()
 

@@ -13,7 +13,7 @@ from functools import partial
 
 import structlog
 
-from agent.mesh.host_setup import HostSetup
+from agent.mesh.host_setup import HostSetup, check_route
 from agent.mesh.kernel_changes import watch_kernel
 from agent.mesh.own_addresses import own_addresses
 from agent.mesh.paths.keeper import PathKeeper
@@ -58,6 +58,7 @@ class Mesh:
     """Owns this host's WireGuard key, membership, device and paths.
 
     Attributes:
+        error: why the device does not work, with the remedy; "" if it works.
         removal: why the cluster removed this node; "" if it is a member.
         report_changed: called when `report` has changed.
     """
@@ -82,7 +83,7 @@ class Mesh:
         self._on_device = MeshMembership(address="", topology=MeshTopology(subnet=""))
         self._keeper: PathKeeper | None = None
         self._report: MeshReport | None = None
-        self._error = ""
+        self.error = ""
 
     @property
     def address(self) -> str:
@@ -144,10 +145,15 @@ class Mesh:
         async with self._lock:
             self._key = await asyncio.to_thread(self._files.load_key)
             self._check_is_own(membership)
-            await asyncio.to_thread(self._files.save_removal, "")
+            try:
+                await asyncio.to_thread(self._files.save_removal, "")
+                await asyncio.to_thread(save_membership, self._config, membership)
+            except OSError as error:
+                raise Unavailable(f"cannot save the mesh's peers: {error}") from error
             if self.address != membership.address:
                 await self._stop("paths", "kernel events")
-            self._membership, self.removal = membership, ""
+            self._membership = self._saved = membership
+            self.removal = ""
             await self._reconcile()
 
     def _check_is_own(self, membership: MeshMembership) -> None:
@@ -184,8 +190,8 @@ class Mesh:
 
     def require_working(self) -> None:
         """Raise FailedPrecondition unless the device is set up."""
-        if self._error:
-            raise FailedPrecondition(self._error)
+        if self.error:
+            raise FailedPrecondition(self.error)
 
     async def disconnect(self, reason: str) -> None:
         """Delete the device of a removed node. The guards stay, as its containers still run."""
@@ -193,7 +199,8 @@ class Mesh:
             return
         self.removal = reason
         try:
-            await asyncio.to_thread(self._files.save_removal, reason)
+            async with self._lock:
+                await asyncio.to_thread(self._files.save_removal, reason)
         except OSError as error:
             _log.warning("reason for the removal not saved", reason=str(error))
         await self.refresh()
@@ -211,7 +218,7 @@ class Mesh:
             await asyncio.to_thread(self._files.remove)
             self._key = self._membership = self._saved = self._report = None
             self._endpoints = self._saved_endpoints = {}
-            self._error = self.removal = ""
+            self.error = self.removal = ""
 
     # -- status
 
@@ -219,8 +226,8 @@ class Mesh:
         """Return the mesh as this host sees it; NotFound if it has none."""
         membership, keeper = self._membership, self._keeper
         if membership is None:
-            if self._error:
-                raise FailedPrecondition(self._error)
+            if self.error:
+                raise FailedPrecondition(self.error)
             raise NotFound("this host is in no mesh")
         if keeper is None:
             others = (p for p in membership.topology.peers if p.address != membership.address)
@@ -233,7 +240,7 @@ class Mesh:
             device=self.device,
             is_userspace=self._setup.is_userspace,
             paths=paths,
-            error=self._error,
+            error=self.error,
         )
 
     async def wait_for_manager(self, seconds: float) -> None:
@@ -255,9 +262,9 @@ class Mesh:
 
     async def _keep_device(self) -> None:
         while True:
-            if not self._error or self.removal:
+            if not self.error or self.removal:
                 await wait_for_event(self._changed, _CHECK_SECONDS)
-            await asyncio.sleep(_RETRY_SECONDS if self._error else _SETTLE_SECONDS)
+            await asyncio.sleep(_RETRY_SECONDS if self.error else _SETTLE_SECONDS)
             await self.refresh()
 
     async def _reconcile(self) -> None:
@@ -271,14 +278,19 @@ class Mesh:
         error = ""
         try:
             await self._set_up(membership)
-            await self._save()
-        except (ClusterError, OSError) as failure:
+        except ClusterError as failure:
             error = str(failure)
-        if error != self._error:
+        except OSError as failure:
+            error = f"cannot set up {self.device}: {failure}"
+        try:
+            await self._save()
+        except OSError as failure:  # the device works, and the next check tries again
+            _log.warning("mesh peers not saved", reason=str(failure))
+        if error != self.error:
             if error:
                 _log.error("mesh does not work", reason=error)
                 self._changed.set()
-            self._error = error
+            self.error = error
 
     async def _set_up(self, membership: MeshMembership | None) -> None:
         if membership is None:
@@ -305,6 +317,7 @@ class Mesh:
             self._start("paths", self._keep_paths)
         elif self._keeper is not None:
             self._keeper.update(membership)
+        check_route(membership)
 
     async def _keep_paths(self) -> None:
         device = self._setup.device

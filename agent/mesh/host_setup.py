@@ -1,5 +1,6 @@
 """Connects the mesh's device to this host's configuration, addresses and ports. Blocking."""
 
+import socket
 from ipaddress import IPv4Network
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.mesh_file import mesh_directory
 from shoal.common.host.swarm_ports import beside_swarm, is_swarm_here
 from shoal.model.api.mesh import MeshMembership
+from shoal.model.errors import FailedPrecondition
 from shoal.model.mesh import MESH_PREFIX_LENGTH, MeshPeer, MeshTopology
 
 
@@ -71,3 +73,17 @@ class HostSetup:
         if self._device is not None:
             self._device.close()
             self._device = None
+
+
+def check_route(membership: MeshMembership) -> None:
+    """Raise FailedPrecondition if another route takes the mesh's packets. Sends nothing."""
+    for peer in membership.topology.peers:
+        with socket.socket(type=socket.SOCK_DGRAM) as probe:
+            probe.connect_ex((peer.address, peer.port))
+            if probe.getsockname()[0] != membership.address:
+                subnet = membership.topology.subnet
+                raise FailedPrecondition(
+                    f"another route, such as a VPN's, takes the packets for the mesh address"
+                    f" {peer.address} (see `ip route get {peer.address}`): remove it, or exempt"
+                    f" the mesh with `ip rule add to {subnet} lookup main priority 100`"
+                )

@@ -215,10 +215,12 @@ class GatewayNetwork(msgspec.Struct, frozen=True, kw_only=True):
         underlay: this host's own address that peers send to.
         prefix6: the cluster's IPv6 /96. An IPv6 address is this prefix with the IPv4 address in
             its last 32 bits. "": there is no IPv6.
+        underlay_mtu: 0 means that of the link that has `underlay`.
     """
 
     subnet: str
     underlay: str
+    underlay_mtu: int = 0
     peers: tuple[Peer, ...] = ()
     prefix6: str = ""
     vni: int = DEFAULT_VNI

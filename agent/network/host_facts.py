@@ -7,6 +7,7 @@ MTUs of our devices stay as they are.
 import socket
 from collections.abc import Collection, Mapping, Sequence
 
+from agent.network.desired_state import GatewayNetwork
 from agent.network.link_plan import ETHERNET_MTU, VXLAN_OVERHEAD, HostFacts, KernelNames
 from agent.network.netlink import rtnetlink as rt
 from agent.network.sysctls import has_bridge_netfilter, has_ipv6
@@ -20,16 +21,18 @@ def read_host_facts(
     names: KernelNames,
     links: Mapping[str, rt.Link],
     addresses: Sequence[rt.Address],
-    underlay: str,
+    cluster: GatewayNetwork | None,
     mtu_setting: int,
 ) -> HostFacts:
-    """Read the host's properties. `underlay` is its data path address, or ""."""
+    """Read the host's properties. `cluster` is None outside of a cluster."""
+    underlay, fixed_mtu = (cluster.underlay, cluster.underlay_mtu) if cluster else ("", 0)
     indexes = {a.index for a in addresses if a.address.partition("/")[0] == underlay}
     vxlan, bridge = links.get(names.vxlan), links.get(names.local_bridge)
     addressed = {a.index for a in addresses if not a.address.startswith("fe80:")}
     outside_mtu = _default_route_mtu() or (bridge.mtu if bridge else ETHERNET_MTU)
     return HostFacts(
-        underlay_mtu=min(
+        underlay_mtu=fixed_mtu
+        or min(
             (link.mtu for link in links.values() if link.index in indexes),
             default=vxlan.mtu + VXLAN_OVERHEAD if vxlan else ETHERNET_MTU,
         ),

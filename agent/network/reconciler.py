@@ -387,9 +387,8 @@ class NetworkReconciler:
         return replace(assigned, prefix6="")
 
     def _read_host_facts(self) -> HostFacts:
-        underlay = self._gateway_network.underlay if self._gateway_network else ""
         links, addresses = self._link_reconciler.links(), self._link_reconciler.addresses()
-        return read_host_facts(self._names, links, addresses, underlay, self._mtu)
+        return read_host_facts(self._names, links, addresses, self._gateway_network, self._mtu)
 
     def _apply_encryption(self) -> bool:
         """Set up or remove WireGuard; return whether any peer's tunnel address changed."""

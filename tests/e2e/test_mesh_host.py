@@ -21,6 +21,7 @@ from shoal.model.errors import ClusterError
 from shoal.model.mesh import MeshPeer, MeshTopology
 from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
+from tests.e2e.mesh_network import ip
 from tests.integration.network.lab import inside
 
 pytestmark = pytest.mark.root
@@ -98,6 +99,13 @@ def test_failed_setup_names_the_port_and_plain_init_removes_it(hosts: MeshCluste
         apply(hosts, "w1", MeshMembership(address=manager.address, topology=topology))
     with pytest.raises(ClusterError, match=r"no response from a manager.*open port 4500/udp"):
         apply(hosts, "w1", membership, wait="0.5")
+    vpn = ("route add default dev eth0 table 52", "rule add lookup 52 priority 5270")
+    ip(hosts.hosts["w1"]["netns"], *vpn)
+    with pytest.raises(ClusterError, match=r"another route.* `ip rule add to 10.63.0.0/22"):
+        apply(hosts, "w1", membership)
+    ip(hosts.hosts["w1"]["netns"], "rule add to 10.63.0.0/22 lookup main priority 100")
+    assert apply(hosts, "w1", membership).error == ""
+    ip(hosts.hosts["w1"]["netns"], "rule del priority 5270", "rule del priority 100")
     outside = ("--data-path-addr", hosts.hosts["w1"]["address"])
     refused = hosts.run("w1", "swarm", "init", "--advertise-addr", own.address, *outside)
     assert "uses the mesh address 10.63.0.2" in refused.stderr
@@ -122,6 +130,8 @@ def test_node_recovers_from_lock_and_damage_and_remembers_removal(hosts: MeshClu
     hosts.on_all("start")
     with pytest.raises(ClusterError, match="shoal node repair"):
         call(hosts, "w1", "GET", STATUS, HostMesh)
+    assert "shoal node repair" in hosts.docker("w1", "info", "-f", "{{.Swarm.Error}}")
+    assert "mtu 1310" in hosts.on("w1", "ip", "link", "show", "type", "vxlan").stdout
     assert "unreachable" in hosts.on("w1", "ip", "route").stdout
     assert hosts.docker("w1", "info", "-f", "{{.Swarm.NodeAddr}}").strip() == membership.address
     assert apply(hosts, "w1", membership, wait="90").paths[0].kind == "direct"

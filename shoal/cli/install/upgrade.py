@@ -11,6 +11,7 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.tables import print_table
 from shoal.common.host.config import HostConfig, check_keys_known_to
+from shoal.common.host.mesh_file import check_mesh_known_to
 from shoal.common.host.release_files import REFUSED_STATUS, check_release, load_last_start
 from shoal.common.host.systemd_unit import require_root, unit_config, unit_config_file
 from shoal.model import releases
@@ -84,6 +85,7 @@ def _check(arguments: argparse.Namespace) -> int:
     try:
         check_host(unit_config(), arguments.version, Format(arguments.format, etcd))
         check_keys_known_to(arguments.version, unit_config_file())
+        check_mesh_known_to(arguments.version, unit_config())
     except FailedPrecondition as error:
         print(f"shoal: {error}", file=sys.stderr)
         return REFUSED_STATUS

@@ -91,6 +91,8 @@ async def test_relay_carries_containers_traffic_as_ciphertext(mesh: MeshHosts) -
             connection = await connect(namespace(OUTSIDE), ADDRESSES["b"], 8080, 30)
             assert await connection.echo(b"still here" * 5000, within=30)
             await connection.close()
+        mesh["c"].run(f"ip link del {mesh['c'].device}")
+        await await_answer(namespace(OUTSIDE), ADDRESSES["b"], 8080)
     assert at_target.holds(b"still here")
     assert sum(map(len, on_relay.frames)) > 100_000
     assert not on_relay.holds(b"still here")
@@ -157,6 +159,8 @@ async def test_device_outlives_the_agent_and_returns_after_damage(mesh: MeshHost
 
     b.run("nft flush ruleset")
     await eventually(lambda: "chain leaks" in b.run("nft list ruleset"))
+    b.run(f"ip route flush {SUBNET}")
+    await eventually(lambda: b.run("ip route").count(SUBNET) == 2)
     b.run(f"ip address flush {b.device}")
     await eventually(b.has_address)
     assert b.run(f"ip -o link show {b.device}") == link

@@ -146,6 +146,10 @@ class Membership:
     def config(self) -> HostConfig:
         return HostConfig(state="/nonexistent")
 
+    @property
+    def mesh_error(self) -> str:
+        return ""
+
     def swarm_section(self) -> dict[str, Any]:
         state = "active" if self.node else "inactive"
         return {

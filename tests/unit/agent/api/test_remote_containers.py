@@ -53,6 +53,10 @@ class Node:
     def config(self) -> HostConfig:
         return HostConfig(state="/nonexistent")
 
+    @property
+    def mesh_error(self) -> str:
+        return ""
+
     def swarm_section(self) -> dict[str, Any]:
         return {"ControlAvailable": self.is_manager, "NodeID": "n", "LocalNodeState": "active"}
 
