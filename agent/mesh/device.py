@@ -140,8 +140,8 @@ class MeshDevice:
     def _write_rules(self) -> None:
         if self._rules is None:
             return
-        wanted = self._rules(self._not_relayed_to)
-        if (wanted, self._listing()) != (self._written_rules, self._listed_rules):
+        wanted, listed = self._rules(self._not_relayed_to), self._listing()
+        if not listed or (wanted, listed) != (self._written_rules, self._listed_rules):
             self._nft.apply(wanted)
             self._written_rules, self._listed_rules = wanted, self._listing()
 

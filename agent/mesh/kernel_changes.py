@@ -16,11 +16,12 @@ from agent.network.netlink.channel import (
     Message,
 )
 from shoal.common.aio.waiting import wait_until_readable
+from shoal.model.validate.mesh import is_in_mesh
 
 
 async def watch_kernel(names: KernelNames, subnet: str, changed: asyncio.Event) -> None:
     """Set `changed` after each such event, until cancelled."""
-    groups = (fmt.GROUP_LINK, fmt.GROUP_IPV4_ROUTE)  # a deleted address takes its route along
+    groups = (fmt.GROUP_LINK, fmt.GROUP_IPV4_ADDRESS, fmt.GROUP_IPV4_ROUTE)
 
     async def watch(events: Events, is_relevant: Callable[[Message], bool]) -> None:
         while True:
@@ -44,4 +45,6 @@ def _concerns_mesh(event: Message, names: KernelNames, subnet: str) -> bool:
         if link.name in (names.mesh, names.vxlan) or link.alias == names.table:
             return True
         return link.kind == "vxlan" and not names.owns(link.name)
+    if event.kind == fmt.DELADDR:
+        return is_in_mesh(rt.parse_address(event).address.partition("/")[0], subnet)
     return event.kind == fmt.DELROUTE and rt.parse_destination(event)[1] == subnet
