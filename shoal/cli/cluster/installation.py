@@ -211,7 +211,7 @@ class Installer:
             except FailedPrecondition as error:
                 raise FailedPrecondition(
                     f"{error}\n  The package could not be built. Let this host reach PyPI and"
-                    " deb.debian.org, or run `make dist` on a Debian machine and give --package."
+                    " deb.debian.org, or run `make dist` on Debian and give --package."
                 ) from error
         builder.cached.update(architectures)
 
