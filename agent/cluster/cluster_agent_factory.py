@@ -27,6 +27,7 @@ from shoal.common.cluster.advertise import mesh_address
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import Assignments, ManagerAddress
+from shoal.model.ids import NodeID
 from shoal.model.mesh import MESH_MTU
 
 
@@ -97,12 +98,7 @@ class ClusterAgentFactory:
             Journal(self._config.state, self._files),
             proxies,
             in_memory_secrets,
-            HostClusterNetwork(
-                self._network,
-                host.direct(host.data_path),
-                current.get().node_id,
-                MESH_MTU if mesh_address(host) else 0,
-            ),
+            self._cluster_network(host, current.get().node_id),
             Reports(),
             self._clock,
             self.rng,
@@ -125,3 +121,7 @@ class ClusterAgentFactory:
         self._network.report_changed = agent.description_changed
         self._engine.plugins.changed = agent.description_changed
         return agent
+
+    def _cluster_network(self, host: HostConfig, node: NodeID) -> HostClusterNetwork:
+        mtu = MESH_MTU if mesh_address(host) else 0
+        return HostClusterNetwork(self._network, host.direct(host.data_path), node, mtu)

@@ -103,8 +103,8 @@ class Mesh:
                     await self._restore()
                 yield self
             finally:
-                for task in self._tasks.values():
-                    task.cancel()
+                await self._stop("device")  # first, because it starts the others
+                await self._stop(*self._tasks)
         self._setup.close()
 
     async def _restore(self) -> None:
@@ -143,7 +143,7 @@ class Mesh:
 
     async def _apply(self, membership: MeshMembership) -> None:
         async with self._lock:
-            self._key = await asyncio.to_thread(self._files.load_key)
+            self._key = self._key or await asyncio.to_thread(self._files.load_key)
             self._check_is_own(membership)
             try:
                 await asyncio.to_thread(self._files.save_removal, "")
