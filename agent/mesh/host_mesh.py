@@ -70,6 +70,7 @@ class Mesh:
         self._config = config
         self._files = MeshFiles(config)
         self._setup = HostSetup(config)
+        self._last_subnet = ""  # of a removed mesh; cached routes may still have it
         self._lock = asyncio.Lock()
         self._changed = asyncio.Event()
         self._group = asyncio.TaskGroup()
@@ -127,7 +128,7 @@ class Mesh:
         async with self._lock:
             await asyncio.to_thread(self._setup.device.check_usable, options.port)
             key = self._key = await asyncio.to_thread(self._files.load_or_create_key)
-        left_over = self._membership.topology.subnet if self._membership is not None else ""
+        left_over = self._membership.topology.subnet if self._membership else self._last_subnet
         return MeshCandidate(
             public_key=public_key(key),
             name=self._config.hostname,
@@ -216,6 +217,8 @@ class Mesh:
             await self._stop(*self._tasks)
             await asyncio.to_thread(self._setup.remove)
             await asyncio.to_thread(self._files.remove)
+            if self._membership is not None:
+                self._last_subnet = self._membership.topology.subnet
             self._key = self._membership = self._saved = self._report = None
             self._endpoints = self._saved_endpoints = {}
             self.error = self.removal = ""

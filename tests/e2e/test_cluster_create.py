@@ -4,6 +4,7 @@ The tests run in order on one sandbox: m1 to m3 are reachable, and w1 is behind 
 """
 
 import json
+import os
 import signal
 import subprocess
 from contextlib import ExitStack
@@ -74,7 +75,7 @@ def test_create_names_blocked_udp_before_it_changes_a_host(hosts, laptop):
 
 def test_create_continues_after_an_interruption(hosts, laptop):
     with subprocess.Popen(
-        ["shoal", *CREATE],
+        ["env", "--default-signal=INT", "shoal", *CREATE],
         env=laptop.environment,
         stdin=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
@@ -85,7 +86,7 @@ def test_create_continues_after_an_interruption(hosts, laptop):
         for line in first.stderr:
             lines.append(line)
             if "Joining" in line:
-                first.send_signal(signal.SIGINT)
+                os.killpg(first.pid, signal.SIGINT)  # like Ctrl-C
                 break
         lines += first.stderr
     assert first.returncode == 128 + signal.SIGINT, "".join(lines)
