@@ -5,6 +5,7 @@ import argparse
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.cluster import create, join_port, saved, status, upgrade
 from shoal.cli.subcommands import add_subcommands
+from shoal.model.errors import InvalidArgument
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -18,5 +19,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
+    flags = vars(arguments)
+    if not flags.get("takes_connection", True) and flags.keys() & {
+        "docker_host",
+        "docker_context",
+    }:
+        raise InvalidArgument("this command takes neither -H nor --context")
     code: int = arguments.action(arguments)
     return code

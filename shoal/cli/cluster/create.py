@@ -16,7 +16,7 @@ from shoal.cli.cluster import forming, layout
 from shoal.cli.cluster.checks import check_hosts, same_machines
 from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
 from shoal.cli.cluster.host_options import add_host_arguments, find_host, options_of_hosts
-from shoal.cli.cluster.nodes import list_nodes, wait_while
+from shoal.cli.cluster.nodes import wait_while
 from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
 from shoal.cli.cluster.udp_probe import Probed, probe_udp
 from shoal.cli.subcommands import Subcommands
@@ -47,6 +47,7 @@ def add_commands(commands: Subcommands) -> None:
         )
     add_host_arguments(parser)
     parser.set_defaults(action=lambda arguments: run_command(partial(_create, arguments)))
+    parser.set_defaults(takes_connection=False)
 
 
 async def _create(arguments: argparse.Namespace) -> int:
@@ -80,6 +81,11 @@ class _Creation:
         self._earlier = next((c for c in saved.clusters if _is_resumed(c, recruits)), None)
         self._nodes = [r for r in recruits if self._earlier and _is_node_of(self._earlier, r)]
         self._new = [recruit for recruit in recruits if not recruit.is_node]
+        if self._earlier and name and saved.find(name) is not self._earlier:
+            raise FailedPrecondition(
+                f"{self._nodes[0].name} is already a node of the cluster {self._earlier.name}:"
+                " leave out --name to continue with it"
+            )
         self._name = (
             self._earlier.name
             if self._earlier
@@ -116,6 +122,11 @@ class _Creation:
                 f"{self._nodes[0].name} is a node of {self._name}, but none of these hosts is"
                 " a running manager: name that one too"
             )
+        if self._nodes:
+            names = ", ".join(node.name for node in self._nodes)
+            self._progress.display.note(
+                f"Already joined, with their roles and options: {names}"
+            )
         workers = {node.name for node in self._nodes} - set(leading)
         eligible = {name: heard for name, heard in senders.items() if name not in workers}
         managers = layout.choose_managers(eligible, count, [*leading, *named])
@@ -140,7 +151,9 @@ class _Creation:
             try:
                 await self._progress.on_each([self._recruits[name] for name in wave], join)
             except FailedPrecondition as error:
-                raise await _unfinished(error, first) from error
+                raise FailedPrecondition(
+                    f"{error}\nThe cluster exists. To finish it, run the command again."
+                ) from error
         with edit_clusters() as saved:
             saved.named(self._name).first_key = ""
             return saved.named(self._name)
@@ -166,13 +179,6 @@ class _Creation:
 
         await wait_while(obstacle, _LEADER_SECONDS, "Run `shoal doctor` there.")
         return SavedClusters.load(os.environ).named(self._name).id
-
-
-async def _unfinished(error: FailedPrecondition, first: Recruit) -> FailedPrecondition:
-    names = ", ".join(sorted(node.name for node in await list_nodes(first.client)))
-    return FailedPrecondition(
-        f"{error}\nThe cluster runs on {names}. Run the command again to add the other hosts."
-    )
 
 
 def _probed(recruit: Recruit) -> Probed:

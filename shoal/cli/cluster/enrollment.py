@@ -24,7 +24,7 @@ from shoal.cli.cluster.remote_host import RemoteHost, open_hosts
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions
-from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.errors import ClusterError, FailedPrecondition
 
 _START_SECONDS = 120
 # The agent gives its socket to the group only when it starts.
@@ -111,7 +111,7 @@ class Enrollment:
             recruit.state = info.swarm
             saved = SavedClusters.load(os.environ).clusters
             recruit.was_removed = any(info.swarm.node_id in c.removed for c in saved)
-            with suppress(NotFound, FailedPrecondition):
+            with suppress(ClusterError):  # it has no mesh, or a Shoal that knows none
                 recruit.mesh = await client.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
         return recruit
 

@@ -25,7 +25,8 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 
 def add_commands(commands: Subcommands) -> None:
-    commands.add_parser("ls", help="list the saved clusters").set_defaults(action=_list)
+    listing = commands.add_parser("ls", help="list the saved clusters")
+    listing.set_defaults(action=_list)
     use = commands.add_parser("use", help="choose the default cluster of shoal")
     choice = use.add_mutually_exclusive_group(required=True)
     choice.add_argument("name", nargs="?", metavar="NAME", help="a saved cluster")
@@ -43,6 +44,8 @@ def add_commands(commands: Subcommands) -> None:
     forget = commands.add_parser("forget", help="delete a saved cluster; no host is changed")
     forget.add_argument("name", metavar="NAME", help="a saved cluster")
     forget.set_defaults(action=_forget)
+    for command in (listing, use, parser, forget):
+        command.set_defaults(takes_connection=False)
 
 
 def add_name_argument(parser: argparse.ArgumentParser) -> None:
@@ -73,8 +76,8 @@ def announce_default(cluster: SavedCluster) -> None:
     if url := next((node.url for node in cluster.nodes if node.is_manager), ""):
         host = printable(shlex.quote(f"host={url}"))
         print(" To use `docker` with it too:\n")
-        print(f"  docker context create {cluster.name} --docker {host}")
-        print(f"  docker --context {cluster.name} node ls")
+        print(f"  docker context create shoal-{cluster.name} --docker {host}")
+        print(f"  docker --context shoal-{cluster.name} node ls")
     print(flush=True)
     _warn_of_variables()
 

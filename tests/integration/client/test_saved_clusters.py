@@ -36,13 +36,11 @@ def test_flags_and_variables_override_the_default_cluster(environment):
 
 def test_default_cluster_can_be_switched_unset_and_forgotten(environment, capsys):
     assert main(["cluster", "use", "Staging"]) == 0
-    assert (
-        "docker context create staging --docker host=ssh://root@staging"
-        in capsys.readouterr().out
-    )
+    assert "shoal-staging --docker host=ssh://root@staging" in capsys.readouterr().out
     assert find_default_cluster("", "", environment).name == "staging"
     assert main(["cluster", "use", "--none"]) == 0
     assert find_default_cluster("", "", environment) is None
+    assert main(["-H", "ssh://prod", "cluster", "forget", "prod"]) == 1
     assert main(["cluster", "forget", "prod"]) == 0
     assert main(["cluster", "use", "prod"]) == 1
     assert "no saved cluster is named 'prod'" in capsys.readouterr().err
