@@ -42,7 +42,7 @@ def open_socket(path: str) -> socket.socket:
             "Access requires root or the group shoal: usermod --append --groups shoal USER"
             if isinstance(error, PermissionError)
             else "Is Shoal running (systemctl status shoal)? For another host, set"
-            " DOCKER_HOST=ssh://USER@HOST"
+            " DOCKER_HOST=ssh://USER@HOST, or run `shoal cluster create` or `connect`"
         )
         reason = (error.strerror or str(error)).lower()
         raise Unavailable(f"cannot connect to {path}: {reason}. {advice}") from error
