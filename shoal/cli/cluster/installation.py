@@ -55,15 +55,15 @@ class Target(Struct, kw_only=True):
     """A host, and what it has of the build that is being installed.
 
     Attributes:
-        status: dpkg's status of that build, such as `installed`; empty if it has another.
-        is_packaged: dpkg has any build.
+        status: dpkg's status of the package, such as `installed`; empty if it has none.
+        has_build: that package is the build that is being installed.
         cached: the architectures whose packages are in its cache.
     """
 
     host: RemoteHost
     facts: HostFacts
     status: str
-    is_packaged: bool
+    has_build: bool
     cached: set[str]
 
     @property
@@ -127,15 +127,15 @@ class Installer:
         return Target(
             host=host,
             facts=facts,
-            status=status if is_packaged and digest == self._source.digest else "",
-            is_packaged=is_packaged,
+            status=status if is_packaged else "",
+            has_build=is_packaged and digest == self._source.digest,
             cached={name for name in ARCHITECTURES if self._path(name).name in files},
         )
 
     def is_installed(self, target: Target) -> bool:
         """Whether the host has this build, or this version from pip or a checkout."""
-        if target.is_packaged:
-            return target.status == "installed"
+        if target.status:
+            return target.has_build and target.status == "installed"
         return target.facts.shoal_version == self._source.version
 
     async def deliver(self, targets: Sequence[Target], keepers: Sequence[Target]) -> None:
@@ -169,19 +169,23 @@ class Installer:
             raise FailedPrecondition(f"systemd is not running, so {what} cannot be started")
         start: tuple[str, ...] = ("shoal", "install", "--yes")
         if not self.is_installed(target):
-            apt = RemoteApt(host, self._progress, what)
-            is_unpacked = target.status in ("unpacked", "half-configured")
-            if not (is_unpacked and await apt.configure()):
-                path = self._path(target.facts.architecture)
-                await apt.install(
-                    "--reinstall", "--allow-downgrades", "--fix-broken", str(path)
-                )
-            target.status, target.is_packaged = "installed", True
+            await self._install_package(target, RemoteApt(host, self._progress, what))
             prune = ("sh", "-c", _PRUNE, "sh", str(PACKAGE_CACHE), self._cache.name)
             await host.run(prune, as_root=True)
             start = ("sh", "-c", _START_UNLESS_DONE)
         await host.run(start, as_root=True)
         self._progress.step(host.name, "Installed", what)
+
+    async def _install_package(self, target: Target, apt: RemoteApt) -> None:
+        path = str(self._path(target.facts.architecture))
+        if target.status in ("", "installed"):
+            await apt.install("--reinstall", "--allow-downgrades", path)
+        else:  # apt cannot reinstall a package that dpkg has not finished
+            if not target.has_build or target.status == "half-installed":
+                await apt.unpack(path)
+            if not await apt.configure():
+                await apt.install("--fix-broken", "shoal")
+        target.status, target.has_build = "installed", True
 
     def _path(self, architecture: str) -> Path:
         return self._cache / package_name(self._source.version, architecture)

@@ -59,6 +59,12 @@ class RemoteApt:
             )
             raise _failure(f"apt-get could not install {self._detail}", cause)
 
+    async def unpack(self, path: str) -> None:
+        """Replace a package's files; `configure` completes that."""
+        status, output = await self._run(("dpkg", "--unpack", path))
+        if status:
+            raise _failure(f"dpkg could not unpack {self._detail}", _cause(output))
+
     async def configure(self) -> bool:
         """Complete interrupted installations. Return False if they lack dependencies."""
         status, output = await self._run(

@@ -155,7 +155,7 @@ class _Upgrade:
         await self._deliver(
             self._targets, keepers=[targets[node.id] for node in chosen if node.is_manager]
         )
-        begun = {key for key, target in targets.items() if target.status}
+        begun = {key for key, target in targets.items() if target.has_build}
         for node in upgrade_order(chosen, begun):
             target = targets[node.id]
             with self._progress.about(target.name):
@@ -222,7 +222,7 @@ class _Upgrade:
                 running = await self._clients[target.name].get(path, HostPackages)
         except (NotFound, Unavailable, TimeoutError):  # 0.2 lacks the route
             return False
-        if target.is_packaged:
+        if target.status:
             return running.source == self._source.digest
         return running.version == self._source.version
 

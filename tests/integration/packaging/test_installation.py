@@ -106,9 +106,12 @@ async def test_failed_install_names_the_cause_and_continues(system, host, tmp_pa
     system.run("touch /run/refuse")
     with pytest.raises(FailedPrecondition, match=r"(?s)^a: .*port 2377 is taken.*again"):
         await install(host, package)
+    with pytest.raises(FailedPrecondition, match=r"(?s)^a: dpkg could not set up.*port 2377"):
+        await install(host, package)
     system.run("rm /run/refuse")
-    assert await install(host, package) == ["Installing", "Installed"]
-    assert (await read_facts(host)).is_running
+    await install(host, small_package(tmp_path, NATIVE, source="e" * 16))
+    said = system.run("dpkg-query -W -f '${db:Status-Status} ${Shoal-Source}' shoal")
+    assert said == f"installed {'e' * 16}"
 
 
 async def test_install_completes_what_an_interrupted_dpkg_left(system, host, tmp_path) -> None:
