@@ -26,7 +26,7 @@ mkdir -p /run/sshd /etc/ssh; echo '{key}' >/etc/ssh/laptop.pub; rm -f /etc/ssh/l
 ssh-keygen -qt ed25519 -N '' -f /etc/ssh/laptop-host
 printf '%s\\n' 'HostKey /etc/ssh/laptop-host' 'AuthorizedKeysFile /etc/ssh/laptop.pub' \
     'StrictModes no' 'UsePAM no' >/etc/ssh/laptop.conf
-usermod -p '*' root
+usermod -p '*' -s /bin/sh root
 """
 
 
