@@ -184,7 +184,7 @@ class Installer:
             if not target.has_build or target.status == "half-installed":
                 await apt.unpack(path)
             if not await apt.configure():
-                await apt.install("--fix-broken", "shoal")
+                await apt.install("--fix-broken")
         target.status, target.has_build = "installed", True
 
     def _path(self, architecture: str) -> Path:
