@@ -95,7 +95,9 @@ def addresses_to_check(peer: MeshPeer, checker: MeshPeer) -> tuple[str, ...]:
     """
     own = _usable(checker.own_addresses)
     subnets = [ip_network(f"{ip}/64", strict=False) for ip in own if family_of(ip) == 6]
-    is_translated = _is_translated(peer)
+    in_reach = set(_seen(peer))
+    if _is_translated(peer):
+        in_reach = in_reach.union(_given(peer)).difference(_usable(peer.own_addresses))
     has_global_ipv6 = any(family_of(ip) == 6 and not is_private(ip) for ip in own)
     return tuple(
         address
@@ -103,12 +105,7 @@ def addresses_to_check(peer: MeshPeer, checker: MeshPeer) -> tuple[str, ...]:
         if address not in own
         and (has_global_ipv6 or family_of(address) == 4 or is_private(address))
         and not any(ip_address(address) in subnet for subnet in subnets)
-        and (
-            not is_private(address)
-            or (
-                address in _seen(peer) and not (is_translated and address in peer.own_addresses)
-            )
-        )
+        and (not is_private(address) or address in in_reach)
     )
 
 

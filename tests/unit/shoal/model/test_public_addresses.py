@@ -91,6 +91,11 @@ def test_check_overrules_the_estimate(host, checks, expected):
     assert public_addresses([SERVER, host], {HOST: checks})[HOST] == expected
 
 
+def test_former_outer_address_on_a_private_network_is_checked_again():
+    moved = peer("192.168.77.2", "10.77.0.2", "10.77.0.3")
+    assert addresses_to_check(moved, ON_LAN) == ("10.77.0.2", "10.77.0.3")
+
+
 def test_strangers_and_neighbours_are_not_checked():
     assert addresses_to_check(HOME, peer("2001:db8::1")) == ("203.0.113.9", "2001:db8:5::5")
     assert addresses_to_check(HOME, SERVER) == ("203.0.113.9",)
