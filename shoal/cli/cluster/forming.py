@@ -84,7 +84,7 @@ async def create_cluster(
         peers=(replace(candidate.as_peer(address), is_manager=True),),
         is_join_port_open=is_join_port_open,
     )
-    undo = {f"on {candidate.name}": partial(_reset_host, client, address)}
+    undo: dict[str, _Undo] = {f"on {candidate.name}": partial(_reset_host, client, address)}
     async with (
         _undo_on_failure(undo),
         _time_limit(f"{candidate.name} did not create the cluster", _STEP_SECONDS),
