@@ -7,8 +7,10 @@ import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, contextmanager
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
+
+from typing_extensions import override
 
 from shoal.cli.client.api import Client
 from shoal.cli.cluster.forming import join_cluster, prepare_host
@@ -28,11 +30,6 @@ class MeshCluster(Cluster):
     @cached_property
     def plan(self) -> SandboxPlan:
         return Registry(self.run_directory("m1").parents[2]).get(self.name)
-
-    def up_behind_nat(
-        self, managers: int, workers: int, behind_nat: Sequence[str], *flags: str
-    ) -> None:
-        self.up(managers, workers, "--mesh", *(f"--behind-nat={h}" for h in behind_nat), *flags)
 
     def form(self, options: Mapping[str, MeshHostOptions] | None = None) -> None:
         """Form the cluster of a sandbox that was started with `--bare`."""
@@ -68,6 +65,15 @@ class MeshCluster(Cluster):
         inside = ["nsenter", f"--net=/run/netns/{self.hosts[host]['netns']}", *command]
         return subprocess.run(inside, capture_output=True, text=True, timeout=120, check=False)
 
+    @override
+    def get(self, host: str, port: int) -> str:
+        """Fetch a host's published port; from its router if it is behind NAT."""
+        ours = self.plan.host(host)
+        if not ours.is_behind_nat:
+            return super().get(host, port)
+        fetch = ("curl", "-s", "-m", "5", "--noproxy", "*", f"http://{ours.address}:{port}/")
+        return self.on(host, "nsenter", f"--net=/run/netns/{ours.router_netns}", *fetch).stdout
+
     def device(self, host: str) -> str:
         return f"{self.plan.host(host).instance}-mesh"
 
@@ -97,6 +103,20 @@ class MeshCluster(Cluster):
             for path in status["Paths"]
         }
 
+    def await_relays(self) -> None:
+        """Wait until every host knows that each reachable host has direct paths to all."""
+        wanted = {host.name for host in self.plan.hosts if not host.is_behind_nat}
+        for host in self.hosts:
+            eventually(partial(self._relays_known_to, host), wanted.__le__, 120)
+
+    def _relays_known_to(self, host: str) -> set[str]:
+        status = self.call(host, shoal_routes.MESH_HOST_STATUS.path())
+        peers = status["Membership"]["Topology"]["Peers"] if status else []
+        return {peer["Name"] for peer in peers if len(peer["DirectPeers"]) == len(peers) - 1}
+
+    def pings(self, host: str, address: str) -> bool:
+        return self.on(host, "busybox", "ping", "-c", "1", "-W", "2", address).returncode == 0
+
     def await_paths(self, seconds: float = 120) -> dict[tuple[str, str], str]:
         """Wait until every host has a path to every other one; return the paths by pair."""
 
@@ -107,20 +127,24 @@ class MeshCluster(Cluster):
 
         return eventually(look, lambda paths: "none" not in paths.values(), seconds)
 
-    def await_ready(self, manager: str = "m1") -> None:
-        """Wait until the cluster consists of all hosts, and all are ready."""
+    def await_ready(self, manager: str = "m1", without: Sequence[str] = ()) -> None:
+        """Wait until the cluster consists of all hosts but `without`, and all are ready."""
         listing = ("node", "ls", "--format", "{{.Hostname}} {{.Status}}")
-        wanted = sorted(f"{host} Ready" for host in self.hosts)
+        wanted = sorted(f"{host} Ready" for host in self.hosts if host not in without)
         eventually(
             lambda: self.run(manager, *listing),
             lambda done: sorted(done.stdout.splitlines()) == wanted,
             120,
         )
 
-    def on_all(self, verb: str) -> None:
-        """Run `shoal sandbox VERB HOST` for all hosts at once."""
+    def on_all(self, verb: str, hosts: Sequence[str] = ()) -> None:
+        """Run `shoal sandbox VERB HOST` for these hosts at once, by default for all."""
         with ThreadPoolExecutor(len(self.hosts)) as pool:
-            list(pool.map(lambda host: self.sandbox(verb, host), self.hosts))
+            list(pool.map(lambda host: self.sandbox(verb, host), hosts or self.hosts))
+
+
+def mesh_flags(behind_nat: Sequence[str]) -> list[str]:
+    return ["--mesh", *(f"--behind-nat={host}" for host in behind_nat)]
 
 
 @contextmanager
@@ -131,7 +155,7 @@ def running_mesh(
     build_images()
     cluster = MeshCluster(f"w{os.getpid() % 100000}x{next(_sandboxes)}")
     try:
-        cluster.up_behind_nat(managers, workers, behind_nat, *(["--bare"] if bare else []))
+        cluster.up(managers, workers, *mesh_flags(behind_nat), *(["--bare"] if bare else []))
         for image in ("busybox-latest", "demo-web-1"):
             cluster.load(image)
         yield cluster

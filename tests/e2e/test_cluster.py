@@ -1,8 +1,13 @@
 """A five-node cluster through the docker CLI: updates, failures and membership."""
 
+import re
+import subprocess
+
 import pytest
 
+from shoal.model.mesh import DEFAULT_MESH_PORT
 from tests.e2e.cluster import Cluster, create_during_election, eventually
+from tests.e2e.leftovers import things
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -21,6 +26,21 @@ def test_service_answers_on_every_node_and_scales(cluster: Cluster) -> None:
         )
     cluster.docker("m3", "service", "scale", "-d", "web=20")
     cluster.await_running("m1", "web", 20)
+
+
+def test_cluster_without_mesh_has_no_mesh_device_port_rule_or_file(cluster: Cluster) -> None:
+    for host in HOSTS:
+        netns = cluster.hosts[host]["netns"]
+        present = things(cluster, host)
+        listing = ["ip", "netns", "exec", netns, "ss", "-Hanuw"]
+        sockets = subprocess.run(listing, capture_output=True, text=True, check=True).stdout
+        assert ":4789 " in sockets
+        assert f":{DEFAULT_MESH_PORT} " not in sockets
+        assert "icmp" not in sockets
+        assert not [name for name in present["links"] if name.endswith("-mesh")]
+        assert not [line for line in present["rules"] if re.search("^table .*mesh", line)]
+        assert not [line for line in present["routes"] if line.startswith("unreachable")]
+        assert not (cluster.run_directory(host).with_name("state") / "mesh").exists()
 
 
 def test_service_logs_include_tasks_of_all_nodes(cluster: Cluster) -> None:
