@@ -10,8 +10,9 @@ import time
 from functools import partial
 
 from tests.e2e.cluster import ROOT
-from tests.faults.faults import FAULTS
-from tests.faults.hosts import running_hosts
+from tests.e2e.mesh_cluster import mesh_flags
+from tests.faults.faults import FAULTS, unsuitable_faults
+from tests.faults.hosts import HOSTS, running_hosts
 from tests.faults.instrumented_host import PLANTS
 from tests.faults.trial import Trial
 
@@ -19,7 +20,7 @@ _SECONDS = (1, 4, 8, 20)
 """Fault durations, below and above the leader's lease and the node-down timeout."""
 
 
-def main() -> int:
+def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/faults", description=__doc__)
     parser.add_argument(
         "--seed", type=int, default=1, help="chooses the faults and their hosts"
@@ -27,17 +28,36 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=10, help="no fault begins after that")
     parser.add_argument("--fault", action="append", choices=FAULTS, help="only of these kinds")
     parser.add_argument("--plant", choices=PLANTS, help="a bug that the checks should find")
+    parser.add_argument("--mesh", action="store_true", help="connect the hosts with a mesh")
+    parser.add_argument(
+        "--behind-nat",
+        action="append",
+        default=[],
+        choices=HOSTS,
+        help="put this host behind a NAT router; repeatable; implies --mesh",
+    )
     options = parser.parse_args()
+    options.mesh = options.mesh or bool(options.behind_nat)
+    unsuitable = unsuitable_faults(has_mesh=options.mesh, has_nat=bool(options.behind_nat))
+    for name in unsuitable.keys() & set(options.fault or ()):
+        parser.error(f"--fault {name} {unsuitable[name]}")
+    options.fault = options.fault or [name for name in FAULTS if name not in unsuitable]
     if os.geteuid() != 0:
         parser.error("a sandbox needs root")
+    return options
+
+
+def main() -> int:
+    options = _options()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     records = ROOT / "build" / "faults" / str(options.seed)
     shutil.rmtree(records, ignore_errors=True)
     records.mkdir(parents=True)
     say = partial(print, flush=True)
     say(f"requests, answers and the hosts' logs go to {records}")
-    chance, kinds = random.Random(options.seed), options.fault or list(FAULTS)
-    with running_hosts(records, options.plant) as hosts:
+    chance, kinds = random.Random(options.seed), options.fault
+    flags = mesh_flags(options.behind_nat) if options.mesh else []
+    with running_hosts(records, options.plant, *flags) as hosts:
         try:
             trial = Trial(hosts, options.seed)
             end, deck = time.monotonic() + 60 * options.minutes, list[str]()

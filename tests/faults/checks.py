@@ -62,7 +62,7 @@ def _role(node: dict[str, Any]) -> tuple[str, str, str | None]:
 
 
 def _has_own_address(hosts: Hosts, node: dict[str, Any]) -> bool:
-    return bool(node["Status"]["Addr"] == hosts.hosts[_role(node)[0]]["address"])
+    return bool(node["Status"]["Addr"] == hosts.node_addresses[_role(node)[0]])
 
 
 def unchanging_processes(hosts: Hosts) -> Processes:

@@ -2,14 +2,16 @@
 
 import os
 import random
-import shlex
 import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 
+from shoal.cli.sandbox.plan import HOME_ROUTER_ADDRESS
+from shoal.model.errors import ClusterError
 from tests.e2e.cluster import eventually
+from tests.e2e.mesh_network import change_public_address, ip
 from tests.faults.hosts import BEFORE_BOOT, EARLIER_VERSION, HOSTS, MANAGERS, WORKERS, Hosts
 from tests.faults.instrumented_host import CLOCK_OFFSET, REPLAY
 from tests.upgrade.versions import FIRST
@@ -37,8 +39,11 @@ class Round:
         self.can_start_tasks = True
         self._taken: set[str] = set()
 
+    def free(self, among: Sequence[str]) -> list[str]:
+        return [name for name in among if name not in self._taken]
+
     def victim(self, among: Sequence[str] = HOSTS, *, unreachable: bool = False) -> str:
-        host = self.chance.choice([name for name in among if name not in self._taken])
+        host = self.chance.choice(self.free(among))
         self._taken.add(host)
         if unreachable:
             self.unreachable.add(host)
@@ -84,8 +89,22 @@ def rejoin(now: Round) -> Iterator[None]:
     hosts.docker(host, "swarm", "leave")
     yield
     hosts.insist("m1", "DELETE", f"/nodes/{host}?force=1")
+    if hosts.plan.mesh:
+        eventually(lambda: _join_mesh(hosts, host), lambda error: not error, pause=0.5)
+        hosts.note_node_address(host)
+        return
     token = _until_done(hosts, "m1", "swarm", "join-token", "-q", "worker")
     _until_done(hosts, host, "swarm", "join", "--token", token, hosts.hosts["m1"]["address"])
+
+
+def _join_mesh(hosts: Hosts, host: str) -> str:
+    """Join as `shoal node add` does; return the error."""
+    try:
+        hosts.join(host)
+    except ClusterError as error:
+        hosts.record(host=host, join_error=str(error))
+        return str(error)
+    return ""
 
 
 def upgrade(now: Round) -> Iterator[None]:
@@ -128,7 +147,7 @@ def late_address(now: Round) -> Iterator[None]:
     host = now.victim(unreachable=True)
     now.describe(f"{host} boots without its address")
     now.powerless.add(host)
-    ip = ["ip", "-n", now.hosts.hosts[host]["netns"]]
+    netns = now.hosts.hosts[host]["netns"]
     address = f"{now.hosts.hosts[host]['address']}/24 dev eth0"
     at_boot = (
         f"address del {address}",
@@ -136,12 +155,34 @@ def late_address(now: Round) -> Iterator[None]:
         "address add 198.51.100.10/24 dev public0",
     )
     now.hosts.sandbox("kill", host)
-    script = "\n".join(f"{shlex.join(ip)} {command}" for command in at_boot)
+    script = "\n".join(f"ip -n {netns} {command}" for command in at_boot)
     now.hosts.set_switch(host, BEFORE_BOOT, script)
     now.hosts.sandbox("start", host)
     yield
-    for command in (f"address add {address}", "link del public0"):
-        subprocess.run([*ip, *command.split()], check=True)
+    ip(netns, f"address add {address}", "link del public0")
+    if now.hosts.plan.host(host).is_behind_nat:
+        ip(netns, f"route add default via {HOME_ROUTER_ADDRESS}")
+
+
+def new_public_address(now: Round) -> Iterator[None]:
+    """Give a NAT router another IP address. Its host must stay ready."""
+    plan = now.hosts.plan
+    if not now.free(plan.behind_nat):  # the other fault has taken the only one
+        yield
+        return
+    home = plan.host(now.victim(plan.behind_nat))
+    now.describe(f"the router of {home.name} gets another address")
+    change_public_address(home, f"10.77.{plan.subnet}.{now.chance.randint(201, 250)}")
+    yield
+    change_public_address(home, home.public_address)
+
+
+def lost_device(now: Round) -> Iterator[None]:
+    """Delete a host's WireGuard device, which also ends its `wireguard-go`."""
+    host = now.victim()
+    now.describe(f"{host} loses its WireGuard device")
+    ip(now.hosts.hosts[host]["netns"], f"link delete {now.hosts.device(host)}")
+    yield
 
 
 def packet_loss(now: Round) -> Iterator[None]:
@@ -197,7 +238,8 @@ def partition(now: Round) -> Iterator[None]:
         now.unreachable.update(peers)
     way = now.chance.choice(list(_PARTITIONS))
     now.describe(f"{' and '.join(side)} {way} {', '.join(peers)}")
-    addresses = "{" + ", ".join(now.hosts.hosts[peer]["address"] for peer in peers) + "}"
+    plan = now.hosts.plan
+    addresses = "{" + ", ".join(plan.host(peer).public_address for peer in peers) + "}"
     rules = [f"add rule ip faults {r.format(peers=addresses)} drop" for r in _PARTITIONS[way]]
 
     def filter_packets(script: str) -> None:
@@ -243,6 +285,15 @@ FAULTS: dict[str, Callable[[Round], Iterator[None]]] = {
     for fault in (
         *(rejoin, change_role, upgrade, kill, power_cut, pause, unplug, partition),
         *(full_disk, clock_jump, late_message, late_address, packet_loss),
+        *(new_public_address, lost_device),
     )
 }
 """Faults start in this order and end in reverse: the first two need a quorum."""
+
+
+def unsuitable_faults(*, has_mesh: bool, has_nat: bool) -> dict[str, str]:
+    """Return the faults that a sandbox cannot have, with the reason."""
+    found = {} if has_nat else {"new-public-address": "needs --behind-nat"}
+    if has_mesh:
+        return found | {"upgrade": f"cannot be used with a mesh, which {FIRST} does not have"}
+    return found | {"lost-device": "needs --mesh"}

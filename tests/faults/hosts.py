@@ -18,7 +18,8 @@ from typing import Any, NamedTuple
 from typing_extensions import override
 
 from shoal.common.clock import SystemClock
-from tests.e2e.cluster import ROOT, Cluster, build_images, eventually
+from tests.e2e.cluster import ROOT, build_images, eventually
+from tests.e2e.mesh_cluster import MeshCluster
 from tests.faults.instrumented_host import CLOCK_OFFSET
 from tests.upgrade.versions import FIRST, Version, earlier
 
@@ -55,19 +56,29 @@ class Answer(NamedTuple):
         return 200 <= self.status < 300
 
 
-class Hosts(Cluster):
-    """Three managers and two workers. `records` is kept afterwards, `scratch` is not."""
+class Hosts(MeshCluster):
+    """Three managers and two workers, with or without a mesh.
+
+    Attributes:
+        records: a directory that is kept afterwards, unlike `scratch`.
+        node_addresses: the IP address with which each host joined.
+    """
 
     def __init__(self, scratch: Path, records: Path, cleanup: ExitStack) -> None:
         super().__init__(f"x{os.getpid() % 100000}")
         self.scratch = scratch
         self.records = records
         self.shoal = ("env", f"SHOAL_SANDBOX_PROGRAM={scratch / 'shoal'}", *self.shoal)
+        self.node_addresses: dict[str, str] = {}
         self._cleanup = cleanup
 
     @cached_property
     def earlier_version(self) -> Version:
         return self._cleanup.enter_context(earlier(FIRST))
+
+    def note_node_address(self, host: str) -> None:
+        own = self.mesh_address(host) if self.plan.mesh else self.hosts[host]["address"]
+        self.node_addresses[host] = own
 
     def set_switch(self, host: str, name: str, value: str = "") -> None:
         """Atomically write a switch file for `instrumented_host`."""
@@ -122,8 +133,8 @@ class Hosts(Cluster):
 
 
 @contextmanager
-def running_hosts(records: Path, plant: str | None) -> Iterator[Hosts]:
-    """Start the sandbox, optionally with a bug from `instrumented_host.PLANTS`."""
+def running_hosts(records: Path, plant: str | None, *flags: str) -> Iterator[Hosts]:
+    """Start the sandbox with these flags, and with a bug from `instrumented_host.PLANTS`."""
     build_images()
     with ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-faults-")))
@@ -143,7 +154,9 @@ def running_hosts(records: Path, plant: str | None) -> Iterator[Hosts]:
             if plant:
                 hosts.set_switch(host, plant)
         stack.callback(hosts.sandbox, "down")
-        hosts.up(len(MANAGERS), len(WORKERS))
+        hosts.up(len(MANAGERS), len(WORKERS), *flags)
+        for host in HOSTS:
+            hosts.note_node_address(host)
         for image in ("busybox-latest", "demo-web-1"):
             hosts.load(image)
         yield hosts
