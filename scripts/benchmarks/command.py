@@ -18,6 +18,7 @@ from scripts.benchmarks import (
     ingress,
     logs,
     memory,
+    mesh,
     names,
     network,
     redeploys,
@@ -75,9 +76,9 @@ def main() -> int:
     )
     _add_dashboard_flags(benchmarks.add_parser("dashboard"))
     _add_ingress_flags(benchmarks.add_parser("ingress"))
+    _add_mesh_flags(benchmarks.add_parser("mesh"))
     arguments = parser.parse_args()
-    found = _MEASURES[arguments.what](arguments)
-    print(json.dumps(found))
+    print(json.dumps(_MEASURES[arguments.what](arguments)))
     return 0
 
 
@@ -87,6 +88,15 @@ def _add_failover_benchmarks(
     lost_host.add_argument("--rounds", type=int, default=10)
     loss.add_argument("--percent", type=float, default=3.0)
     loss.add_argument("--seconds", type=float, default=600.0)
+
+
+def _add_mesh_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = mesh.__doc__, argparse.RawTextHelpFormatter
+    parser.add_argument("--parts", nargs="+", choices=mesh.PARTS, default=list(mesh.PARTS))
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
+    parser.add_argument(
+        "--loss-seconds", type=partial(_number_in, range(1, 86_401)), default=600
+    )
 
 
 def _add_image_flags(parser: argparse.ArgumentParser) -> None:
@@ -151,6 +161,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "logs": lambda arguments: logs.logs(arguments.megabytes, arguments.rounds),
     "names": lambda arguments: names.names(
         arguments.services, arguments.askers, arguments.seconds
+    ),
+    "mesh": lambda arguments: mesh.mesh(
+        arguments.parts, arguments.rounds, arguments.loss_seconds
     ),
     "stalls": lambda arguments: stalls.stalls(arguments.parts),
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),

@@ -37,11 +37,11 @@ def failover(rounds: int) -> dict[str, Any]:
         ]
         moved = [cluster.lose_leaders_tasks(("kill",), ("start",)) for _ in range(rounds)]
     return {
-        "worker_killed": _summary(lost),
-        "worker_cut_off": _summary(cut),
-        "leader_killed": _summary(leaders),
-        "leader_cut_off": _summary(alone),
-        "tasks_of_killed_leader": _summary(moved),
+        "worker_killed": summary(lost),
+        "worker_cut_off": summary(cut),
+        "leader_killed": summary(leaders),
+        "leader_cut_off": summary(alone),
+        "tasks_of_killed_leader": summary(moved),
     }
 
 
@@ -51,12 +51,12 @@ def packet_loss(percent: float, seconds: float) -> dict[str, Any]:
         cluster, at = _Cluster(hosts), hosts[0]
         at.create("many", REPLICAS, "demo/sleep:1")
         wait_until(lambda: at.running("many") == REPLICAS, "all run")
-        events, tasks = _node_events(at), _task_ids(at)
+        events, tasks = node_events(at), _task_ids(at)
         cluster.lose_packets(percent)
         time.sleep(seconds)
         cluster.lose_packets(0)
         wait_until(at.serves, "the manager answers")
-        events = _node_events(at) - events
+        events = node_events(at) - events
         return {
             "loss_percent": percent,
             "seconds": seconds,
@@ -66,7 +66,7 @@ def packet_loss(percent: float, seconds: float) -> dict[str, Any]:
         }
 
 
-def _node_events(at: Host) -> Counter[str]:
+def node_events(at: Host) -> Counter[str]:
     entries = at.ask("GET", "/shoal/v1/timeline?kind=node&limit=1000")["Entries"]
     return Counter(entry["Action"] for entry in entries)
 
@@ -75,7 +75,7 @@ def _task_ids(at: Host) -> set[str]:
     return {task["ID"] for task in at.ask("GET", "/tasks")}
 
 
-def _summary(seconds: list[float]) -> dict[str, Any]:
+def summary(seconds: list[float]) -> dict[str, Any]:
     ordered = sorted(seconds)
     return {
         "median_s": round(ordered[len(ordered) // 2], 2),
