@@ -21,6 +21,11 @@ SSH_OPTIONS = {
     "BatchMode": "yes",
     "IdentityAgent": "none",
 }
+_START = """
+import runpy, time
+time.monotonic = lambda real=time.monotonic: real() / {slowdown}
+runpy.run_path({script!r}, run_name="__main__")
+"""
 _SSHD = """
 mkdir -p /run/sshd /etc/ssh; echo '{key}' >/etc/ssh/laptop.pub; rm -f /etc/ssh/laptop-host*
 ssh-keygen -qt ed25519 -N '' -f /etc/ssh/laptop-host
@@ -31,14 +36,19 @@ usermod -p '*' -s /bin/sh root
 
 
 class Laptop:
-    """Runs this checkout's `shoal` as on macOS. `home` is a new directory."""
+    """Runs this checkout's `shoal` as on macOS. `home` is a new directory.
 
-    def __init__(self, home: Path) -> None:
+    Its monotonic clock runs `slowdown` times slower, so that time limits suit an emulated host.
+    """
+
+    def __init__(self, home: Path, slowdown: int = 1) -> None:
         home.mkdir()
+        self._start = _START.format(slowdown=slowdown, script=as_on_macos.__file__)
         self._home = home
         self._config = home / "ssh_config"
         self._config.touch()
-        write_program(home / "bin/ssh", f'exec {shutil.which("ssh")} -F {self._config} "$@"')
+        ssh = f"{shutil.which('ssh')} -F {self._config} -oConnectTimeout=3600"
+        write_program(home / "bin/ssh", f'exec {ssh} -oServerAliveInterval=0 "$@"')
         self._variables = {
             "PATH": f"{home / 'bin'}{os.pathsep}{os.environ['PATH']}",
             "XDG_CONFIG_HOME": str(home),
@@ -70,7 +80,7 @@ class Laptop:
     def shoal(self, *words: str | Path, status: int = 0) -> str:
         """Run a command, check its exit status, and return its output and errors."""
         done = subprocess.run(
-            [sys.executable, as_on_macos.__file__, *words],
+            [sys.executable, "-c", self._start, *words],
             env=os.environ | self._variables,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

@@ -124,6 +124,12 @@ def test_node_add_joins_a_host_behind_nat(hosts, laptop):
     assert "w1 is already a worker" in laptop.shoal("node", "add", "w1")
 
 
+def test_upgrade_finds_the_saved_hosts_and_leaves_current_ones_alone(laptop):
+    said = laptop.shoal("cluster", "upgrade")
+    assert said.count("  Current  ") == 4
+    assert "All nodes run Shoal" in said
+
+
 def test_sudo_user_deploys_a_build_to_the_new_node(hosts, laptop):
     project = laptop.home / "shop"
     project.mkdir()

@@ -125,7 +125,7 @@ def test_cluster_create_installs_the_package_over_ssh(
 ) -> None:
     assert machine.run("stat -fc %T /sys/fs/cgroup") == "cgroup2fs"
     assert machine.run("command -v shoal docker || true") == ""
-    laptop = Laptop(tmp_path / "laptop")
+    laptop = Laptop(tmp_path / "laptop", slowdown=20)
     laptop.add_host("debian", machine.ssh_options)
     said = laptop.shoal("cluster", "create", "root@debian", "--package", package)
     assert f"Installed  Shoal {__version__}" in said

@@ -281,7 +281,7 @@ async def _saved_destinations(manager: Client) -> list[str]:
             f"this machine has no SSH destination for {', '.join(node.name for node in nodes)}."
             " Name the hosts: `shoal cluster upgrade USER@HOST...`"
         )
-    return [url.removeprefix("ssh://") for url in found]
+    return [url if "%" in url else url.removeprefix("ssh://") for url in found]
 
 
 async def _save_destinations(
