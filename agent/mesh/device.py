@@ -14,6 +14,7 @@ from functools import partial
 from ipaddress import IPv4Network
 
 from agent.mesh import rules
+from agent.mesh.relay_blocks import RelayBlocks
 from agent.network.encryption.wireguard import DeviceState, WireGuard
 from agent.network.link_plan import KernelNames
 from agent.network.netlink import link_requests, route_requests
@@ -50,8 +51,8 @@ class MeshDevice:
         self._channel = Channel()
         self._wireguard = WireGuard(self._channel, "the mesh needs")
         self._peers: Mapping[str, str] = {}  # public key -> allowed IPs
-        self._rules: Callable[[frozenset[str]], str] | None = None
-        self._not_relayed_to: frozenset[str] = frozenset()
+        self._rules: Callable[[RelayBlocks], str] | None = None
+        self._blocks = RelayBlocks()
         self._written_rules = ""
         self._listed_rules = ""
 
@@ -122,10 +123,10 @@ class MeshDevice:
                 self._wireguard.change_peers(self.name, "", (public_key,))
                 self._wireguard.change_peers(self.name, self._section(public_key, endpoint), ())
 
-    def stop_relaying_to(self, addresses: frozenset[str]) -> None:
-        """Drop relayed packets for these mesh addresses, and for no others."""
+    def set_relay_blocks(self, blocks: RelayBlocks) -> None:
+        """Drop these relayed packets, and no others."""
         with self._lock:
-            self._not_relayed_to = addresses
+            self._blocks = blocks
             self._write_rules()
 
     def state(self) -> DeviceState:
@@ -140,7 +141,7 @@ class MeshDevice:
     def _write_rules(self) -> None:
         if self._rules is None:
             return
-        wanted, listed = self._rules(self._not_relayed_to), self._listing()
+        wanted, listed = self._rules(self._blocks), self._listing()
         if not listed or (wanted, listed) != (self._written_rules, self._listed_rules):
             self._nft.apply(wanted)
             self._written_rules, self._listed_rules = wanted, self._listing()

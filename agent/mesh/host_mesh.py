@@ -325,7 +325,6 @@ class Mesh:
     async def _keep_paths(self) -> None:
         device = self._setup.device
         try:
-            await asyncio.to_thread(device.stop_relaying_to, frozenset())
             self._keeper = PathKeeper(
                 device,
                 self._on_device,

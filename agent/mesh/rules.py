@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
+from agent.mesh.relay_blocks import RelayBlocks
 from agent.network.link_plan import KernelNames
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.mesh import relay_port
@@ -41,14 +42,11 @@ def ruleset(
     names: KernelNames,
     membership: MeshMembership,
     guarded: Guarded,
-    not_relayed_to: Collection[str],
+    blocks: RelayBlocks,
 ) -> str:
-    """Return nft commands that replace the table in one transaction.
-
-    `not_relayed_to` are the peers that this host itself reaches through a relay. Packets for
-    them could go round in a circle.
-    """
-    chains = _guards(names, membership, guarded) | _relay(names, membership, not_relayed_to)
+    """Return nft commands that replace the table in one transaction."""
+    chains = _guards(names, membership, guarded) | _relay(names, membership, blocks.not_to)
+    chains |= _ignored(names, membership, blocks.not_from)
     lines = [removal(names), f"table inet {names.mesh_table} {{"]
     for name, rules in chains.items():
         lines += [f"chain {name} {{", *rules, "}"]
@@ -151,6 +149,21 @@ def _relay(
                 f" udp sport set ip saddr map {relay_ports} ip saddr set {own}"
             ),
         ],
+    }
+
+
+def _ignored(
+    names: KernelNames, membership: MeshMembership, senders: Collection[str]
+) -> dict[str, list[str]]:
+    if not senders:
+        return {}
+    ports = _set(relay_port(membership.topology.subnet, sender) for sender in senders)
+    port = membership.own_peer.port
+    return {
+        "ignored_relays": [
+            "type filter hook input priority -305;",
+            f'iifname "{names.mesh}" udp sport {ports} udp dport {port} drop',
+        ]
     }
 
 

@@ -1,7 +1,8 @@
 """Decides the endpoints and hellos of all peers of one host. Pure.
 
-For each tick the caller passes in the hellos that have arrived, reads the device if
-`needs_reading`, and carries out the `Step`. Times are monotonic, except `wall`.
+For each tick the caller passes in the hellos that have arrived. If `needs_reading`, it then
+reads the device and does what `decide` says. Last it sends `hellos`.
+Times are monotonic, except `wall`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,6 +14,7 @@ from agent.mesh.paths import candidates
 from agent.mesh.paths.candidates import Rank
 from agent.mesh.paths.greeting import FAST_SECONDS, NEVER, TICK_SECONDS, Hello
 from agent.mesh.paths.peer_path import PeerPath, Write
+from agent.mesh.relay_blocks import RelayBlocks
 from shoal.model.api.mesh import MeshMembership, MeshPath
 
 _READING_SECONDS = 15.0
@@ -31,19 +33,6 @@ class Reading(Struct, frozen=True, kw_only=True):
     received: Mapping[str, int]
 
 
-class Step(Struct, frozen=True, kw_only=True):
-    """What to do, in this order.
-
-    Attributes:
-        not_relayed_to: the peers for which this host must not relay; None without a reading.
-            Two hosts that each take the other as their relay would pass packets in a circle.
-    """
-
-    not_relayed_to: frozenset[str] | None
-    writes: Sequence[Write]
-    hellos: Sequence[Hello]
-
-
 class PathDecider:
     """The paths of one host. `remembered` has the endpoints that last worked, by public key."""
 
@@ -56,6 +45,7 @@ class PathDecider:
         self._own_addresses: Sequence[str] = ()
         self._resolved: Mapping[str, Sequence[str]] = {}
         self._read = NEVER
+        self._written: set[str] = set()
         self.set_membership(membership, now)
 
     def set_membership(self, membership: MeshMembership, now: float) -> None:
@@ -92,20 +82,34 @@ class PathDecider:
             path.is_stale = True
 
     def needs_reading(self, now: float, wall: float) -> bool:
-        """Whether the next `step` needs a reading of the device, which starts a process."""
+        """Whether `decide` is due. It needs a reading of the device, which starts a process."""
         if now - self._read >= _READING_SECONDS:
             return True
         return any(path.needs_reading(now, wall) for path in self._paths.values())
 
-    def step(self, now: float, wall: float, reading: Reading | None) -> Step:
-        writes = {} if reading is None else self._decide(now, wall, reading)
-        hellos = [
+    def decide(
+        self, now: float, wall: float, reading: Reading
+    ) -> tuple[RelayBlocks, list[Write]]:
+        """Return what to change on the device, in this order."""
+        writes = self._writes(now, wall, reading)
+        self._written = set(writes)
+        self._set_intervals()
+        blocks = RelayBlocks(
+            not_to=self._behind_relays(reading, writes),
+            not_from=frozenset(a for a, path in self._paths.items() if path.ignores_relay),
+        )
+        return blocks, list(writes.values())
+
+    def hellos(self, now: float) -> list[Hello]:
+        """Return the hellos to send, after the changes of `decide` were made."""
+        written, self._written = self._written, set()
+        for address in written & self._paths.keys():
+            self._paths[address].on_written(now)
+        return [
             path.greeting.send(address, now, is_relayed=path.is_relayed)
             for address, path in self._paths.items()
-            if address in writes or path.is_hello_due(now)
+            if address in written or path.is_hello_due(now)
         ]
-        closed = None if reading is None else self._close_relay(reading, writes)
-        return Step(not_relayed_to=closed, writes=list(writes.values()), hellos=hellos)
 
     def seconds_to_next_step(self, now: float, wall: float) -> float:
         """Return the time until the next tick of the clock, or the end of a trial."""
@@ -123,7 +127,7 @@ class PathDecider:
         """Return the endpoints of the working direct paths, by mesh address."""
         return {a: p.endpoint for a, p in self._paths.items() if p.works and not p.is_relayed}
 
-    def _decide(self, now: float, wall: float, reading: Reading) -> dict[str, Write]:
+    def _writes(self, now: float, wall: float, reading: Reading) -> dict[str, Write]:
         self._read = now
         for path in self._paths.values():
             key = path.peer.public_key
@@ -139,10 +143,9 @@ class PathDecider:
             relays = partial(candidates.relay_endpoints, path.peer, self._subnet, reached, wall)
             if write := path.decide(now, wall, relays):
                 writes[address] = write
-        self._set_intervals()
         return writes
 
-    def _close_relay(self, reading: Reading, writes: Mapping[str, Write]) -> frozenset[str]:
+    def _behind_relays(self, reading: Reading, writes: Mapping[str, Write]) -> frozenset[str]:
         closed = set()
         for address, path in self._paths.items():
             endpoints = [reading.endpoints.get(path.peer.public_key, "")]

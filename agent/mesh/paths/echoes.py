@@ -9,12 +9,16 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from shoal.common.linux import ping
+from shoal.model.errors import Unavailable
 
 HEADERS = 32
 """The bytes of a packet before its payload: IP, ICMP and the socket's tag."""
 _SO_ATTACH_FILTER, _SO_TIMESTAMP = 26, 29
 _TIMEVAL = struct.Struct("ll")
 _INSTRUCTION = struct.Struct("HBBI")
+_Instruction = tuple[int, int, int, int]
+_DROP = (0x06, 0, 0, 0)
+_ETHERTYPE_IPV4 = 0x0800
 _MAX_PACKET = 2048
 _MAX_BURST = 1024
 
@@ -29,50 +33,77 @@ class Echo(Struct, frozen=True, kw_only=True):
 
 
 class EchoSocket:
-    """Exchanges echoes that begin with a tag of four bytes, and sees no other ICMP packets."""
+    """Exchanges the echoes on a device that begin with a tag of four bytes.
 
-    def __init__(self, tag: bytes) -> None:
-        self._tag = tag
-        self._socket = ping.open_socket()
-        self._socket.setblocking(False)
-        self._socket.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMP, 1)
-        _accept_only(self._socket, tag)
+    It receives them before the firewall, so it also works on a host that drops pings.
+
+    Raises:
+        Unavailable: the device is missing or down.
+    """
+
+    def __init__(self, device: str, tag: bytes) -> None:
+        self._device, self._tag = device, tag
+        with contextlib.ExitStack() as stack:
+            self._sender = stack.enter_context(ping.open_socket())
+            self._sender.setblocking(False)
+            _attach_filter(self._sender, (_DROP,))
+            self._receiver = stack.enter_context(
+                socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+            )
+            self._receiver.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMP, 1)
+            _attach_filter(self._receiver, _only_tagged(tag))
+            try:
+                self._receiver.bind((device, _ETHERTYPE_IPV4))
+            except OSError as error:
+                raise self._failure(error) from error
+            stack.pop_all()
 
     def send(self, address: str, payload: bytes) -> None:
         """Send a request. One that cannot be sent counts as lost, like any other."""
         with contextlib.suppress(OSError):  # such as a peer that has no endpoint yet
-            self._socket.sendto(ping.request(0, self._tag + payload), (address, 0))
+            self._sender.sendto(ping.request(0, self._tag + payload), (address, 0))
 
     def received(self) -> Iterator[Echo]:
         """Return the echoes that have arrived since the last call."""
         for _ in range(_MAX_BURST):
             try:
-                packet, notes, _, (source, _) = self._socket.recvmsg(_MAX_PACKET, 64)
+                packet, notes, _, _ = self._receiver.recvmsg(_MAX_PACKET, 64)
             except BlockingIOError:
                 return
+            except OSError as error:
+                raise self._failure(error) from error
             icmp = packet[(packet[0] & 0xF) * 4 :]
-            if icmp[8:12] == self._tag and icmp[0] in (ping.REQUEST, ping.REPLY):
+            if icmp[0] in (ping.REQUEST, ping.REPLY):
                 seconds, microseconds = _TIMEVAL.unpack(notes[0][2])
                 yield Echo(
-                    source=source,
+                    source=socket.inet_ntoa(packet[12:16]),
                     is_reply=icmp[0] == ping.REPLY,
                     payload=icmp[12:],
                     arrived=seconds + microseconds / 1e6,
                 )
 
     def close(self) -> None:
-        self._socket.close()
+        self._sender.close()
+        self._receiver.close()
+
+    def _failure(self, error: OSError) -> Unavailable:
+        return Unavailable(f"cannot use the WireGuard device {self._device}: {error.strerror}")
 
 
-def _accept_only(raw_socket: socket.socket, tag: bytes) -> None:
-    """Attach a filter, so that a flood of other pings cannot fill the socket's buffer."""
-    program = (
+def _only_tagged(tag: bytes) -> tuple[_Instruction, ...]:
+    return (
+        (0x30, 0, 0, 9),  # A = protocol
+        (0x15, 0, 4, socket.IPPROTO_ICMP),  # drop unless it is ICMP
         (0xB1, 0, 0, 0),  # X = length of the IP header
         (0x40, 0, 0, 8),  # A = the word after the ICMP header
-        (0x15, 0, 1, int.from_bytes(tag)),  # if A is the tag
+        (0x15, 0, 1, int.from_bytes(tag)),  # drop unless it is the tag
         (0x06, 0, 0, _MAX_PACKET),  # accept
-        (0x06, 0, 0, 0),  # else drop
+        _DROP,
     )
+
+
+def _attach_filter(target: socket.socket, program: tuple[_Instruction, ...]) -> None:
+    """Attach a classic BPF program."""
     code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*row) for row in program))
     argument = struct.pack("HP", len(program), ctypes.addressof(code))
-    raw_socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, argument)
+    target.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, argument)

@@ -49,11 +49,12 @@ class Greeting:
         self.round_trip: float | None = None
         self._wait = 0.0 if leads else TICK_SECONDS
         self._peak = self._peak_at = 0.0
-        self._measured_from = NEVER
+        self._measured_from = self._written = NEVER
+        self._is_asked = False
 
     def due(self, interval: float) -> float:
         """Return the time of the next hello on a path that is believed to work."""
-        if self.misses:
+        if self.misses or self._is_asked:
             return self._sent + TICK_SECONDS - _EARLY
         idle = self.proven + interval + (self._wait if self._sent < self.proven else 0)
         return min(idle, self._sent + max(interval, _ROUND_TRIP_SECONDS)) - _EARLY
@@ -66,23 +67,29 @@ class Greeting:
         hello = Hello(peer=peer, sent=now, hears=self._hears, is_relayed=is_relayed)
         if not self.misses:
             self._first_miss = now
-        self._sent, self._hears = now, False
+        self._sent, self._hears, self._is_asked = now, False, False
         self.misses += 1
         return hello
 
     def on_request(self, hello: Hello, at: float) -> None:
         self._hears = True
-        if hello.hears:
+        self._is_asked = not hello.hears  # perhaps this host does not answer pings
+        if hello.hears and at >= self._written:
             self.proven, self.misses = max(self.proven, at), 0
 
     def on_reply(self, hello: Hello, at: float) -> None:
         self._hears = True
-        self.proven, self.misses = max(self.proven, hello.sent), 0
+        if hello.sent >= self._written:
+            self.proven, self.misses = max(self.proven, hello.sent), 0
         if hello.sent >= self._measured_from:
             sample = max(0.0, at - hello.sent)
             average = sample if self.round_trip is None else self.round_trip
             self.round_trip = average + (sample - average) / 4
             self._peak, self._peak_at = max(sample, self.slowest(at)), at
+
+    def on_write(self, now: float) -> None:
+        """The endpoint was just changed, so earlier hellos prove nothing."""
+        self._written = now
 
     def measure_from(self, now: float) -> None:
         """Forget the round trip: the path has changed, or hellos waited for a handshake."""

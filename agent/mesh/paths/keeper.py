@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import socket
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Protocol
 
@@ -12,11 +12,13 @@ import structlog
 from msgspec.structs import replace
 
 from agent.mesh.paths.candidates import host_of, is_address, relay_of
-from agent.mesh.paths.decider import PathDecider, Reading, Step
+from agent.mesh.paths.decider import PathDecider, Reading
 from agent.mesh.paths.echoes import EchoSocket
 from agent.mesh.paths.greeting import NEVER, Hello
 from agent.mesh.paths.mtu_probe import measure_mtus
+from agent.mesh.paths.peer_path import Write
 from agent.mesh.paths.reporting import Reporter
+from agent.mesh.relay_blocks import RelayBlocks
 from agent.network.encryption.wireguard import DeviceState
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.waiting import wait_for_event
@@ -30,7 +32,7 @@ _log = structlog.get_logger(__name__)
 _TAG = b"ShHi"
 _HELLO = struct.Struct("!d??")  # later versions may append fields
 _MAX_ROUND_TRIP_SECONDS = 10.0
-_PUBLISH_SECONDS = 1.0
+_PUBLISH_SECONDS = 0.9
 _ADDRESS_SECONDS = 30.0
 _SEARCH_ADDRESS_SECONDS = 5.0
 _CLOCK = SystemClock()
@@ -39,17 +41,19 @@ _CLOCK = SystemClock()
 class Device(Protocol):
     """The mesh's WireGuard device. All calls block."""
 
+    name: str
+
     def state(self) -> DeviceState: ...
 
     def set_endpoint(self, public_key: str, endpoint: str) -> None: ...
 
     def reset_peer(self, public_key: str, endpoint: str) -> None: ...
 
-    def stop_relaying_to(self, addresses: frozenset[str]) -> None: ...
+    def set_relay_blocks(self, blocks: RelayBlocks) -> None: ...
 
 
 class PathKeeper:
-    """Keeps a path to every peer. A device that was created again needs a new keeper.
+    """Keeps a path to every peer. A keeper runs once, and on one device.
 
     Args:
         remembered: the endpoints that last worked, by public key, as given to `on_remembered`.
@@ -80,7 +84,7 @@ class PathKeeper:
         self._has_new_name = asyncio.Event()
         self._logged: dict[str, tuple[str, str]] = {}
         self._next_publication = NEVER
-        self._not_relayed_to: frozenset[str] | None = None
+        self._blocks: RelayBlocks | None = None
 
     def update(self, membership: MeshMembership) -> None:
         """Follow a new topology; the device must already have its peers."""
@@ -94,7 +98,8 @@ class PathKeeper:
 
     async def measured_paths(self) -> tuple[MeshPath, ...]:
         """Return the paths with their MTU, which takes two seconds if one is too narrow."""
-        mtus = await measure_mtus([path.peer for path in self.paths() if path.kind != "none"])
+        peers = [path.peer for path in self.paths() if path.kind != "none"]
+        mtus = await measure_mtus(self._device.name, peers)
         return tuple(
             path if path.kind == "none" else replace(path, mtu=mtus.get(path.peer, 0))
             for path in self.paths()
@@ -102,30 +107,35 @@ class PathKeeper:
 
     async def run(self) -> None:
         """Run until cancelled, or until the device fails; then this raises its error."""
-        self._lookups.clear()
         await self._refresh_own_addresses()
-        with contextlib.closing(EchoSocket(_TAG)) as echoes:
+        with contextlib.closing(EchoSocket(self._device.name, _TAG)) as echoes:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._follow_addresses(group), name="mesh addresses")
-                while True:
-                    await self._tick(echoes)
-                    await asyncio.sleep(self._decider.seconds_to_next_step(*_times()))
+                await self._keep(echoes)
+
+    async def _keep(self, echoes: EchoSocket) -> None:
+        try:
+            while True:
+                await self._tick(echoes)
+                await asyncio.sleep(self._decider.seconds_to_next_step(*_times()))
+        finally:
+            if self._blocks is not None and self._blocks.not_from:  # rules outlive the agent
+                self._device.set_relay_blocks(replace(self._blocks, not_from=frozenset()))
 
     async def _tick(self, echoes: EchoSocket) -> None:
         now, wall = self._receive(echoes)
-        reading = None
-        if self._decider.needs_reading(now, wall):
+        if needs_reading := self._decider.needs_reading(now, wall):
             state = await run_in_dedicated_thread(self._device.state)
             reading = Reading(
                 endpoints=state.endpoints, handshakes=state.handshakes, received=state.received
             )
-            now, _ = self._receive(echoes)
-        step = self._decider.step(now, wall, reading)
-        if step.writes or step.not_relayed_to not in (None, self._not_relayed_to):
-            await run_in_dedicated_thread(partial(self._write, step))
-        for hello in step.hellos:
-            echoes.send(hello.peer, _HELLO.pack(monotonic(), hello.hears, hello.is_relayed))
-        if reading is not None or now >= self._next_publication:
+            blocks, writes = self._decider.decide(now, wall, reading)
+            if writes or blocks != self._blocks:
+                await run_in_dedicated_thread(partial(self._write, blocks, writes))
+            self._log_changes()
+        for hello in self._decider.hellos(monotonic()):
+            echoes.send(hello.peer, _HELLO.pack(hello.sent, hello.hears, hello.is_relayed))
+        if needs_reading or now >= self._next_publication:
             self._publish(now)
 
     def _receive(self, echoes: EchoSocket) -> tuple[float, float]:
@@ -143,11 +153,11 @@ class PathKeeper:
             self._decider.on_hello(hello, at, is_reply=echo.is_reply)
         return now, wall
 
-    def _write(self, step: Step) -> None:
-        if step.not_relayed_to is not None and step.not_relayed_to != self._not_relayed_to:
-            self._device.stop_relaying_to(step.not_relayed_to)
-            self._not_relayed_to = step.not_relayed_to
-        for write in step.writes:
+    def _write(self, blocks: RelayBlocks, writes: Iterable[Write]) -> None:
+        if blocks != self._blocks:
+            self._device.set_relay_blocks(blocks)
+            self._blocks = blocks
+        for write in writes:
             change = self._device.reset_peer if write.resets else self._device.set_endpoint
             change(write.public_key, write.endpoint)
 
@@ -160,6 +170,8 @@ class PathKeeper:
         if (working := self._decider.last_working()) != self._remembered:
             self._remembered = working
             self._on_remembered(working)
+
+    def _log_changes(self) -> None:
         logged, self._logged = self._logged, {}
         for path in self.paths():
             via = path.relay or host_of(path.endpoint)

@@ -16,13 +16,13 @@ _ROUND_SECONDS = 0.25
 _PAUSE_SECONDS = 0.01
 
 
-async def measure_mtus(peers: Collection[str]) -> dict[str, int]:
+async def measure_mtus(device: str, peers: Collection[str]) -> dict[str, int]:
     """Return the MTU by mesh address; 0 for a peer that does not respond.
 
     The full size is sent in every round, so that packet loss is not taken for an MTU hole.
     """
     largest = dict.fromkeys(peers, 0)
-    with contextlib.closing(EchoSocket(_TAG)) as echoes:
+    with contextlib.closing(EchoSocket(device, _TAG)) as echoes:
 
         async def collect(seconds: float) -> None:
             await asyncio.sleep(seconds)

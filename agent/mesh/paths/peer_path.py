@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
-from agent.mesh.paths.candidates import Rank
+from agent.mesh.paths.candidates import Rank, is_behind_nat
 from agent.mesh.paths.greeting import FAST_SECONDS, NEVER, TICK_SECONDS, Greeting
 from shoal.model.mesh import MeshPeer
 
@@ -74,6 +74,7 @@ class PeerPath:
         self._trial_end = self._next_trial = self._worsened = NEVER
         self._trial_delay = _FIRST_TRIAL_SECONDS
         self._untried: list[str] = []
+        self._last_direct = "" if self.is_relayed else remembered
 
     def set_direct(self, endpoints: tuple[str, ...], now: float) -> None:
         if not set(endpoints) <= set(self.direct):
@@ -120,6 +121,13 @@ class PeerPath:
             return self._end_trial(now) if now >= self._trial_end else None
         return self._start_trial(now) if self._is_trial_due(now, wall) else None
 
+    def on_written(self, now: float) -> None:
+        """The device has the endpoint that `decide` returned; a hello follows at once."""
+        self.greeting.on_write(now)
+        if self._trial:
+            seconds = _TRIAL_MARGIN_SECONDS + 1.5 * (self.greeting.round_trip or 0)
+            self._trial_end = now + min(seconds, _MAX_TRIAL_SECONDS)
+
     def is_hello_due(self, now: float) -> bool:
         if self.works:
             return now >= self.greeting.due(self.interval)
@@ -129,6 +137,15 @@ class PeerPath:
     @property
     def trial_end(self) -> float | None:
         return self._trial_end if self._trial else None
+
+    @property
+    def ignores_relay(self) -> bool:
+        """Whether to drop the peer's relayed packets, without which a busy path cannot move.
+
+        A trial that fails then loses more packets, so its endpoint must be a likely one.
+        """
+        is_likely = self._trial == self._last_direct or not is_behind_nat(self.peer)
+        return bool(self._trial) and self.is_relayed and is_likely
 
     def _found(self, now: float) -> None:
         self.works = True
@@ -143,6 +160,8 @@ class PeerPath:
                 self._trial_delay = _FIRST_TRIAL_SECONDS
             self._worsened, self._next_trial = now, now + self._trial_delay
         self.endpoint, self.is_relayed = self._on_device, rank is Rank.RELAYED
+        if not self.is_relayed:
+            self._last_direct = self.endpoint
         self._steps, self._untried = 0, []
         self.failed.discard(self.endpoint)
         self.greeting.measure_from(now)
@@ -239,8 +258,6 @@ class PeerPath:
     def _start_trial(self, now: float) -> Write:
         """Send to a better endpoint for one round trip. If it fails, those packets are lost."""
         self._trial = self._untried.pop(0)
-        seconds = _TRIAL_MARGIN_SECONDS + 1.5 * (self.greeting.round_trip or 0)
-        self._trial_end = now + min(seconds, _MAX_TRIAL_SECONDS)
         self._next_trial = now + FAST_SECONDS
         if not self._untried:
             self._trial_delay = min(2 * self._trial_delay, _LAST_TRIAL_SECONDS)
@@ -249,12 +266,10 @@ class PeerPath:
 
     def _end_trial(self, now: float) -> Write | None:
         trial, self._trial = self._trial, ""
+        self.is_stale = True  # packets that are under way may still change the endpoint
         if self._on_device == trial and self.greeting.misses:
             self.failed.add(trial)
             return Write(public_key=self.peer.public_key, endpoint=self.endpoint)
         if self._on_device != self.endpoint:
             self._adopt(now)
-        elif self.greeting.misses:  # a packet of the peer has already restored the old one
-            self.failed.add(trial)
-        self.is_stale = True  # packets that were under way may still undo a success
         return None

@@ -11,6 +11,7 @@ from agent.mesh.paths.greeting import NEVER
 from shoal.model.mesh import MeshReport, SeenEndpoint
 
 _FIRST_PAUSE_SECONDS, _LAST_PAUSE_SECONDS = 1.0, 60.0
+_NEW_ADDRESS_SECONDS = 0.8
 _LOST_SECONDS = 30.0
 _NEW_PORT_SECONDS = 600.0
 
@@ -20,7 +21,7 @@ class Reporter:
 
     def __init__(self, reported: Mapping[str, str]) -> None:
         self._seen = dict(reported)
-        self._differs_since: dict[str, float] = {}
+        self._changes: dict[str, tuple[str, float]] = {}  # peer -> new IP address, since
         self._last: MeshReport | None = None
         self._sent = NEVER
         self._pause = _FIRST_PAUSE_SECONDS
@@ -47,13 +48,23 @@ class Reporter:
         return report
 
     def _follow(self, direct: Mapping[str, str], peers: Collection[str], now: float) -> None:
-        seen, differs_since = {}, {}
+        seen, changes = {}, {}
         for peer in peers:
-            old, new = self._seen.get(peer, ""), direct.get(peer, "")
-            if old and old != new and (not new or host_of(old) == host_of(new)):
-                since = self._differs_since.get(peer, now)
-                if now - since < (_NEW_PORT_SECONDS if new else _LOST_SECONDS):
-                    new, differs_since[peer] = old, since
-            if new:
-                seen[peer] = new
-        self._seen, self._differs_since = seen, differs_since
+            endpoint, new = self._seen.get(peer, ""), direct.get(peer, "")
+            if new != endpoint:
+                host, since = self._changes.get(peer, (None, now))
+                since = since if host == host_of(new) else now
+                if now - since >= _delay(endpoint, new):
+                    endpoint = new
+                else:
+                    changes[peer] = (host_of(new), since)
+            if endpoint:
+                seen[peer] = endpoint
+        self._seen, self._changes = seen, changes
+
+
+def _delay(old: str, new: str) -> float:
+    """Return how long a change must last before it is reported."""
+    if not new:
+        return _LOST_SECONDS
+    return _NEW_PORT_SECONDS if host_of(old) == host_of(new) else _NEW_ADDRESS_SECONDS

@@ -8,15 +8,25 @@ import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+import msgspec
+
 from agent.mesh.stored_state import MeshFiles
 from agent.network.desired_state import GatewayNetwork, Peer
 from agent.network.encryption.wireguard import public_key
 from agent.network.host_network import HostNetwork
 from shoal.common.host.config import HostConfig
 from shoal.common.host.mesh_file import mesh_device, save_membership
-from shoal.model.api.mesh import MeshMembership
+from shoal.model.api.mesh import HostMesh, MeshMembership, MeshPath
 from shoal.model.mesh import MeshPeer, MeshTopology
-from tests.integration.network.lab import ADDRESSES, LOCAL, SUBNETS, ask, in_host, namespace
+from tests.integration.network.lab import (
+    ADDRESSES,
+    LOCAL,
+    SUBNETS,
+    ask,
+    eventually,
+    in_host,
+    namespace,
+)
 
 SUBNET = "10.63.0.0/22"
 INNER = {"a": "10.63.0.1", "b": "10.63.0.2", "c": "10.63.1.3"}
@@ -68,6 +78,19 @@ class MeshHost:
             self._process.communicate(timeout=60)
             assert self._process.returncode == 0
             self._process = None
+
+    async def paths(self) -> dict[str, MeshPath]:
+        """Return the paths with their MTUs, by the peer's name."""
+        assert self._process is not None
+        assert self._process.stdin is not None
+        file = Path(self.config.state) / "status.json"
+        file.unlink(missing_ok=True)
+        self._process.stdin.write(f"{file}\n".encode())
+        self._process.stdin.flush()
+        await eventually(file.exists, 90)
+        names = {address: name for name, address in INNER.items()}
+        status = msgspec.json.decode(file.read_bytes(), type=HostMesh)
+        return {names[path.peer]: path for path in status.paths}
 
     def run(self, command: str) -> str:
         """Run a command on the host; return "" if it fails."""

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from agent.mesh.paths.candidates import host_of
 from agent.mesh.paths.decider import PathDecider, Reading
 from agent.mesh.paths.reporting import Reporter
+from agent.mesh.relay_blocks import RelayBlocks
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.mesh import DEFAULT_MESH_PORT as PORT
 from shoal.model.mesh import MeshPeer, MeshReport, MeshTopology, relay_port
@@ -79,13 +80,13 @@ class Host:
         self.is_up, self.stalled_until = False, 0.0
         self.remembered, self.report = {}, MeshReport(own_addresses=peer.own_addresses)
         self.counts = Counter()
-        self.resolved = {}
+        self.resolved, self.answers_pings = {}, True
         self.received = {}  # sender -> times at which its traffic arrived
         self._run = 0
 
     def boot(self):
         """Create the device anew, and start the agent."""
-        self.is_up, self.tunnels, self.closed = True, {}, frozenset()
+        self.is_up, self.tunnels, self.blocks = True, {}, RelayBlocks()
         self.start_agent()
 
     def stop_agent(self):
@@ -116,7 +117,7 @@ class Host:
         decider.set_addresses(self.peer.own_addresses, self.resolved, now)
         for hello, at, is_reply in self.inbox:
             decider.on_hello(hello, at, is_reply=is_reply)
-        self.inbox, reading = [], None
+        self.inbox = []
         if decider.needs_reading(now, wall):
             self.counts["readings"] += 1
             reading = Reading(
@@ -124,7 +125,10 @@ class Host:
                 handshakes={key: t.handshake for key, t in self.tunnels.items()},
                 received={key: t.received for key, t in self.tunnels.items()},
             )
-        self._carry_out(decider.step(now, wall, reading))
+            self._write(*decider.decide(now, wall, reading))
+        for hello in decider.hellos(now):
+            self.counts["hellos"] += 1
+            self.send(hello.peer, ("request", hello))
         self.remembered = decider.last_working()
         peers = [peer.address for peer in network.topology.peers]
         own = self.peer.own_addresses
@@ -135,17 +139,13 @@ class Host:
         pause = decider.seconds_to_next_step(now, wall) + network.random.uniform(0.001, 0.01)
         network.after(pause, self._tick, run)
 
-    def _carry_out(self, step):
-        if step.not_relayed_to is not None:
-            self.closed = step.not_relayed_to
-        for write in step.writes:
+    def _write(self, blocks, writes):
+        self.blocks = blocks
+        for write in writes:
             self.counts["resets" if write.resets else "writes"] += 1
             if write.resets:
                 self.tunnels.pop(write.public_key, None)
             self.tunnels.setdefault(write.public_key, Tunnel()).endpoint = write.endpoint
-        for hello in step.hellos:
-            self.counts["hellos"] += 1
-            self.send(hello.peer, ("request", hello))
 
     # -- WireGuard; a host's public key is its mesh address
 
@@ -205,17 +205,17 @@ class Host:
         if kind in ("request", "reply"):
             hello = replace(content[0], peer=sender)
             self.inbox.append((hello, self.network.now, kind == "reply"))
-            if kind == "request":
+            if kind == "request" and self.answers_pings:
                 self.send(sender, ("reply", hello))
         elif kind == "traffic":
             self.received.setdefault(sender, []).append(self.network.now)
         elif kind == "relay":
             target = f"{_MESH}{content[0] - 52000}"
-            if self.peer.allows_relay and target not in self.closed:
+            if self.peer.allows_relay and target not in self.blocks.not_to:
                 tunnel = self.tunnels.get(target, Tunnel())
                 self.counts["relayed twice"] += tunnel.endpoint.startswith(_MESH)
                 self.send(target, ("relayed", relay_port(SUBNET, sender), content[1]))
-        elif kind == "relayed":
+        elif kind == "relayed" and content[1][0] not in self.blocks.not_from:
             self.receive(f"{sender}:{content[0]}", content[1])
 
 
