@@ -9,7 +9,7 @@ import socket
 import threading
 import time
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv4Network
 
@@ -107,21 +107,21 @@ class MeshDevice:
 
     # -- for `agent.mesh.paths`
 
-    def set_endpoint(self, public_key: str, endpoint: str) -> None:
-        """Send a peer's packets to `IP:PORT` or `[IPv6]:PORT`; ignore a removed peer."""
-        with self._lock:
-            if public_key in self._peers:
-                self._wireguard.change_peers(self.name, self._section(public_key, endpoint), ())
+    def set_endpoints(self, endpoints: Mapping[str, str], reset: Collection[str]) -> None:
+        """Set `IP:PORT` or `[IPv6]:PORT` by public key, in one step; ignore removed peers.
 
-    def reset_peer(self, public_key: str, endpoint: str) -> None:
-        """Like `set_endpoint`, but drop the session and send a handshake at once.
-
-        Otherwise WireGuard sends at most one handshake every five seconds.
+        The peers in `reset` also lose their session and get a handshake at once. Otherwise
+        WireGuard sends at most one handshake every five seconds.
         """
         with self._lock:
-            if public_key in self._peers:
-                self._wireguard.change_peers(self.name, "", (public_key,))
-                self._wireguard.change_peers(self.name, self._section(public_key, endpoint), ())
+            words: list[str] = []
+            for key in endpoints.keys() & self._peers.keys():
+                words += ("peer", key, "remove") if key in reset else ()
+                words += ("peer", key, "allowed-ips", self._peers[key])
+                words += ("endpoint", endpoints[key])
+                words += ("persistent-keepalive", str(KEEPALIVE_SECONDS))
+            if words:
+                self._wireguard.set_peers(self.name, words)
 
     def set_relay_blocks(self, blocks: RelayBlocks) -> None:
         """Drop these relayed packets, and no others."""
@@ -197,13 +197,9 @@ class MeshDevice:
         if text or removed:
             self._wireguard.change_peers(self.name, text, removed)
 
-    def _section(self, public_key: str, endpoint: str = "", *, keepalive: bool = True) -> str:
-        if not endpoint.isprintable():
-            raise Unavailable(f"{endpoint!r} is not an endpoint")
-        return (
-            f"[Peer]\nPublicKey = {public_key}\nAllowedIPs = {self._peers[public_key]}\n"
-            + (f"Endpoint = {endpoint}\n" if endpoint else "")
-            + (f"PersistentKeepalive = {KEEPALIVE_SECONDS}\n" if keepalive else "")
+    def _section(self, public_key: str, *, keepalive: bool) -> str:
+        return f"[Peer]\nPublicKey = {public_key}\nAllowedIPs = {self._peers[public_key]}\n" + (
+            f"PersistentKeepalive = {KEEPALIVE_SECONDS}\n" if keepalive else ""
         )
 
     def _set_address(self, membership: MeshMembership) -> None:

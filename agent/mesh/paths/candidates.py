@@ -5,8 +5,9 @@ from enum import IntEnum
 from functools import lru_cache
 from ipaddress import ip_address, ip_network
 
+from shoal.model.errors import InvalidArgument
 from shoal.model.mesh import MeshPeer, relay_port
-from shoal.model.validate.mesh import format_endpoint, is_in_mesh
+from shoal.model.validate.mesh import canonical_endpoint, format_endpoint, is_in_mesh
 
 _PRIVATE = tuple(
     map(
@@ -40,6 +41,18 @@ def host_of(endpoint: str) -> str:
 def is_address(host: str) -> bool:
     """Whether a host is an IP address, and not a name."""
     return _site(host) is not None
+
+
+def is_usable(endpoint: str) -> bool:
+    """Whether a text is an IP address with a port, as WireGuard accepts it.
+
+    >>> is_usable("192.0.2.1:4500"), is_usable("192.0.2.1"), is_usable("example.com:4500")
+    (True, False, False)
+    """
+    try:
+        return canonical_endpoint(endpoint) == endpoint and is_address(host_of(endpoint))
+    except InvalidArgument:
+        return False
 
 
 def relay_of(endpoint: str, subnet: str) -> str:

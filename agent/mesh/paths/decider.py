@@ -22,7 +22,6 @@ _DOUBT_SECONDS = 1.0
 _BEHIND_NAT_SECONDS = 1.25
 _RARE_SECONDS = 5.0
 _RARE_HELLOS_PER_SECOND = 8
-_DOUBTFUL_MISSES = 3
 
 
 class Reading(Struct, frozen=True, kw_only=True):
@@ -79,7 +78,8 @@ class PathDecider:
             return
         path.greeting.on_request(hello, at)
         if hello.is_relayed != path.is_relayed and at - self._read >= _DOUBT_SECONDS:
-            path.is_stale = True
+            path.is_stale = True  # one of the two has missed a change
+            path.greeting.greet_soon()
 
     def needs_reading(self, now: float, wall: float) -> bool:
         """Whether `decide` is due. It needs a reading of the device, which starts a process."""
@@ -136,7 +136,7 @@ class PathDecider:
         reached = [
             path.peer
             for path in self._paths.values()
-            if path.works and not path.is_relayed and path.greeting.misses < _DOUBTFUL_MISSES
+            if path.works and not path.is_relayed and not path.greeting.is_doubtful
         ]
         writes = {}
         for address, path in self._paths.items():

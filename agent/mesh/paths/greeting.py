@@ -11,7 +11,7 @@ TICK_SECONDS = 0.25
 FAST_SECONDS = 0.5
 _SILENCE_SECONDS = 1.0  # after the first unanswered hello: 1.5 s after the last answer
 _MAX_SILENCE_SECONDS = 5.0
-_MISSES = 4
+_DOUBTFUL_MISSES, _MISSES = 3, 4
 _ROUND_TRIP_SECONDS = 10.0  # between own hellos at most, which measure the round trip
 _PEAK_HALF_LIFE_SECONDS = 30.0
 _EARLY = TICK_SECONDS / 2  # ticks are not exact
@@ -39,13 +39,13 @@ class Greeting:
     Attributes:
         proven: when the path last worked in both directions.
         misses: the hellos that were sent since then.
-        round_trip: a moving average; None before the first reply.
+        round_trip: a moving average; None while the peer sends no replies.
     """
 
     def __init__(self, *, leads: bool) -> None:
         self.proven = self._sent = self._first_miss = NEVER
         self._hears = False
-        self.misses = 0
+        self.misses = self._without_reply = 0
         self.round_trip: float | None = None
         self._wait = 0.0 if leads else TICK_SECONDS
         self._peak = self._peak_at = 0.0
@@ -69,16 +69,20 @@ class Greeting:
             self._first_miss = now
         self._sent, self._hears, self._is_asked = now, False, False
         self.misses += 1
+        self._without_reply += 1
+        if self._without_reply > _MISSES:
+            self.round_trip = None
         return hello
 
     def on_request(self, hello: Hello, at: float) -> None:
         self._hears = True
-        self._is_asked = not hello.hears  # perhaps this host does not answer pings
+        if not hello.hears:  # perhaps this host does not answer pings
+            self.greet_soon()
         if hello.hears and at >= self._written:
             self.proven, self.misses = max(self.proven, at), 0
 
     def on_reply(self, hello: Hello, at: float) -> None:
-        self._hears = True
+        self._hears, self._without_reply = True, 0
         if hello.sent >= self._written:
             self.proven, self.misses = max(self.proven, hello.sent), 0
         if hello.sent >= self._measured_from:
@@ -87,26 +91,40 @@ class Greeting:
             self.round_trip = average + (sample - average) / 4
             self._peak, self._peak_at = max(sample, self.slowest(at)), at
 
+    def greet_soon(self) -> None:
+        """Send the next hello even if the peer's hellos prove the path."""
+        self._is_asked = True
+
     def on_write(self, now: float) -> None:
-        """The endpoint was just changed, so earlier hellos prove nothing."""
-        self._written = now
+        """The endpoint was just changed: only new hellos count, and the peer should greet."""
+        self._written, self._hears = now, False
 
     def measure_from(self, now: float) -> None:
         """Forget the round trip: the path has changed, or hellos waited for a handshake."""
         self.round_trip, self._measured_from = None, now
+        self.greet_soon()
 
     def slowest(self, now: float) -> float:
         """Return the longest round trip of the last minute or so."""
         age = max(0.0, now - self._peak_at)
         return float(self._peak * 0.5 ** (age / _PEAK_HALF_LIFE_SECONDS))
 
-    def is_silent(self, now: float) -> bool:
+    @property
+    def is_write_proven(self) -> bool:
+        return self.proven >= self._written
+
+    @property
+    def is_doubtful(self) -> bool:
+        return self.misses >= _DOUBTFUL_MISSES
+
+    def is_silent(self, now: float, *, is_busy: bool) -> bool:
         """Whether the path is dead.
 
         Counting hellos keeps a host that was itself stalled from blaming the path, and the
-        limit grows with the round trip of a distant or overloaded peer.
+        limit grows with the round trip of a distant or overloaded peer. A busy path
+        may lose hellos only because its queues are full.
         """
         if self.misses < _MISSES:
             return False
         limit = min(max(_SILENCE_SECONDS, 4 * self.slowest(now)), _MAX_SILENCE_SECONDS)
-        return now - self._first_miss >= limit - _EARLY
+        return now - self._first_miss >= (_MAX_SILENCE_SECONDS if is_busy else limit) - _EARLY

@@ -4,14 +4,14 @@ import asyncio
 import contextlib
 import socket
 import struct
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Protocol
 
 import structlog
 from msgspec.structs import replace
 
-from agent.mesh.paths.candidates import host_of, is_address, relay_of
+from agent.mesh.paths.candidates import host_of, is_address, is_usable, relay_of
 from agent.mesh.paths.decider import PathDecider, Reading
 from agent.mesh.paths.echoes import EchoSocket
 from agent.mesh.paths.greeting import NEVER, Hello
@@ -45,9 +45,7 @@ class Device(Protocol):
 
     def state(self) -> DeviceState: ...
 
-    def set_endpoint(self, public_key: str, endpoint: str) -> None: ...
-
-    def reset_peer(self, public_key: str, endpoint: str) -> None: ...
+    def set_endpoints(self, endpoints: Mapping[str, str], reset: Collection[str]) -> None: ...
 
     def set_relay_blocks(self, blocks: RelayBlocks) -> None: ...
 
@@ -72,7 +70,8 @@ class PathKeeper:
     ) -> None:
         self._device = device
         self._membership = membership
-        self._remembered = remembered
+        remembered = {key: e for key, e in remembered.items() if is_usable(e)}
+        self._remembered: Mapping[str, str] = remembered
         self._read_own_addresses = own_addresses
         self._on_report = on_report
         self._on_remembered = on_remembered
@@ -131,7 +130,7 @@ class PathKeeper:
             )
             blocks, writes = self._decider.decide(now, wall, reading)
             if writes or blocks != self._blocks:
-                await run_in_dedicated_thread(partial(self._write, blocks, writes))
+                await run_in_dedicated_thread(partial(self._write, blocks, writes, reading))
             self._log_changes()
         for hello in self._decider.hellos(monotonic()):
             echoes.send(hello.peer, _HELLO.pack(hello.sent, hello.hears, hello.is_relayed))
@@ -153,13 +152,18 @@ class PathKeeper:
             self._decider.on_hello(hello, at, is_reply=echo.is_reply)
         return now, wall
 
-    def _write(self, blocks: RelayBlocks, writes: Iterable[Write]) -> None:
+    def _write(self, blocks: RelayBlocks, writes: Sequence[Write], reading: Reading) -> None:
         if blocks != self._blocks:
             self._device.set_relay_blocks(blocks)
             self._blocks = blocks
-        for write in writes:
-            change = self._device.reset_peer if write.resets else self._device.set_endpoint
-            change(write.public_key, write.endpoint)
+        if any(write.resets for write in writes):
+            # On a busy host the reading may be old by now, and a reset would end a new session.
+            before, now = reading.received, self._device.state().received
+            writes = [w for w in writes if now.get(w.public_key) == before.get(w.public_key)]
+        self._device.set_endpoints(
+            {write.public_key: write.endpoint for write in writes},
+            {write.public_key for write in writes if write.resets},
+        )
 
     def _publish(self, now: float) -> None:
         self._next_publication = now + _PUBLISH_SECONDS

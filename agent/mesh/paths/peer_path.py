@@ -20,6 +20,7 @@ _LIKELY_PERIODS = (1.0, 2.0, 4.0)  # last working endpoint, best relay, best dir
 _OTHER_PERIOD = 10.0
 _FIRST_TRIAL_SECONDS, _LAST_TRIAL_SECONDS = 1.0, 120.0
 _STABLE_SECONDS = 60.0
+_BUSY_BYTES = 1000  # between two readings; more than hellos alone
 _TRIAL_MARGIN_SECONDS, _MAX_TRIAL_SECONDS = 0.05, 0.6
 
 
@@ -62,6 +63,7 @@ class PeerPath:
         self.interval = FAST_SECONDS
         self.is_stale = True
         self._on_device, self._handshake = "", 0.0
+        self._was_doubtful = False
         # the search
         self._since: float | None = None
         self._next_step = NEVER
@@ -92,12 +94,13 @@ class PeerPath:
             return not self.greeting.misses or self._is_step_due(now, wall)
         if self._trial:
             return now >= self._trial_end
-        return self.greeting.is_silent(now) or self._is_trial_due(now, wall)
+        return self.greeting.is_doubtful or self._is_trial_due(now, wall)
 
     def on_reading(self, endpoint: str, handshake: float, received: int, now: float) -> None:
         """Take note of what the device knows about the peer."""
         self._on_device, self._handshake, self.is_stale = endpoint, handshake, False
-        self._received = received
+        is_busy = self._was_doubtful and received - self._received > _BUSY_BYTES
+        self._received, self._was_doubtful = received, self.greeting.is_doubtful
         if self._since is None:
             self._since = now
             if handshake:  # the device is older than this agent, and probably works
@@ -106,7 +109,7 @@ class PeerPath:
         if not self.works:
             if endpoint and not self.greeting.misses and self.greeting.proven > NEVER:
                 self._found(now)
-        elif self.greeting.is_silent(now) or not endpoint:
+        elif self.greeting.is_silent(now, is_busy=is_busy) or not endpoint:
             self._lost(now)
         elif not self._trial and endpoint != self.endpoint:
             self._adopt(now)
@@ -125,7 +128,8 @@ class PeerPath:
         """The device has the endpoint that `decide` returned; a hello follows at once."""
         self.greeting.on_write(now)
         if self._trial:
-            seconds = _TRIAL_MARGIN_SECONDS + 1.5 * (self.greeting.round_trip or 0)
+            round_trip = self.greeting.round_trip  # None if the peer does not answer pings
+            seconds = _TRIAL_MARGIN_SECONDS + 1.5 * (round_trip or _MAX_TRIAL_SECONDS)
             self._trial_end = now + min(seconds, _MAX_TRIAL_SECONDS)
 
     def is_hello_due(self, now: float) -> bool:
@@ -267,7 +271,7 @@ class PeerPath:
     def _end_trial(self, now: float) -> Write | None:
         trial, self._trial = self._trial, ""
         self.is_stale = True  # packets that are under way may still change the endpoint
-        if self._on_device == trial and self.greeting.misses:
+        if self._on_device == trial and not self.greeting.is_write_proven:
             self.failed.add(trial)
             return Write(public_key=self.peer.public_key, endpoint=self.endpoint)
         if self._on_device != self.endpoint:

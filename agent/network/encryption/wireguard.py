@@ -161,6 +161,12 @@ class WireGuard:
         if done.returncode != 0:
             raise Internal(f"wg refused the peers of {name}: {done.stderr.strip()}")
 
+    def set_peers(self, name: str, words: Iterable[str]) -> None:
+        """Run `wg set`, which can remove a peer and add it again in one step."""
+        done = _wg("set", name, *words)
+        if done.returncode != 0:
+            raise Internal(f"wg refused the peers of {name}: {done.stderr.strip()}")
+
     def find(self, name: str) -> DeviceState | None:
         """Return the device's state; None if it does not exist or does not answer."""
         done = _wg("show", name, "dump")

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from shoal.model.api.mesh import MeshPath
 from shoal.model.mesh import MESH_MTU
-from tests.integration.network.lab import ADDRESSES, in_host
+from tests.integration.network.lab import ADDRESSES, ADDRESSES6, in_host
 from tests.integration.network.mesh_lab import (
     INNER,
     PORTS,
@@ -25,6 +26,12 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.usefixtures("lab"),
 ]
+
+_PRINT_OWN_ADDRESSES = """
+from agent.mesh.own_addresses import own_addresses
+from shoal.common.host.config import HostConfig
+print(*own_addresses(HostConfig()))
+"""
 
 
 @contextlib.contextmanager
@@ -72,3 +79,13 @@ async def test_path_moves_between_relay_and_direct_endpoint(tmp_path: Path) -> N
 
         with dropping("icmp type echo-request", "a", "b", "c"):
             await await_path(b, "c", lambda path: (path.kind, path.mtu) == ("direct", 0))
+
+
+def test_addresses_of_a_vpn_are_not_offered_to_peers() -> None:
+    vpn = "ip tuntap add vpn mode tun && ip address add 100.64.0.2/10 dev vpn"
+    in_host("b", "sh", "-c", f"{vpn} && ip link set vpn up")
+    try:
+        found = in_host("b", sys.executable, "-c", _PRINT_OWN_ADDRESSES)
+    finally:
+        in_host("b", "ip", "link", "delete", "vpn")
+    assert found.split() == [ADDRESSES["b"], ADDRESSES6["b"]]

@@ -67,6 +67,7 @@ class Tunnel:
     sessions: tuple = ()  # those that it accepts
     handshake: float = 0.0
     received: int = 0
+    timestamp: float = float("-inf")  # of the last initiation; older ones are refused
     initiation: int = 0
     last_handshake_sent: float = -100.0
     unanswered_since: float | None = None
@@ -159,7 +160,8 @@ class Host:
         is_lost = not tunnel.session or now - tunnel.unanswered_since > 15
         if is_lost and now - tunnel.last_handshake_sent >= 5:
             tunnel.last_handshake_sent, tunnel.initiation = now, next(self.network.numbers)
-            self._transmit(tunnel, (self.address, peer, "initiation", tunnel.initiation, None))
+            wall = now + self.skew
+            self._transmit(tunnel, (self.address, peer, "initiation", tunnel.initiation, wall))
 
     def _transmit(self, tunnel, packet, depth=0):
         if tunnel.endpoint.startswith(_MESH):
@@ -178,9 +180,9 @@ class Host:
         if not self.is_up or receiver != self.address:
             return
         tunnel = self.tunnels.setdefault(sender, Tunnel())
-        if kind == "initiation":
+        if kind == "initiation" and inner > tunnel.timestamp:
             tunnel.initiation, tunnel.last_handshake_sent = 0, now
-            tunnel.received += 1
+            tunnel.received, tunnel.timestamp = tunnel.received + 148, inner
             tunnel.endpoint, tunnel.sessions = source, (tunnel.session, number)
             self._transmit(tunnel, (self.address, sender, "response", number, None))
         elif kind == "response" and number == tunnel.initiation:
@@ -194,7 +196,7 @@ class Host:
     def _accept(self, sender, source, number):
         tunnel = self.tunnels[sender]
         tunnel.endpoint, tunnel.unanswered_since = source, None
-        tunnel.received += 1
+        tunnel.received += 96
         if number == tunnel.sessions[-1] != tunnel.session:
             tunnel.session, tunnel.handshake = number, self.network.now
             staged, tunnel.staged = tunnel.staged, []

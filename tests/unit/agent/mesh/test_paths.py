@@ -145,6 +145,28 @@ def test_host_that_was_off_for_long_is_found_again():
     assert network.seconds_until(network.is_connected) < 6
 
 
+def test_host_that_boots_with_its_clock_in_the_past_is_accepted_again():
+    network = Network()
+    network.add(is_manager=True)
+    home = network.add("symmetric")
+    settle(network)
+    home.skew = -86400
+    home.boot()
+    assert network.seconds_until(network.is_connected) < 10
+
+
+def test_busy_path_that_loses_its_hellos_for_a_while_is_kept():
+    network = Network()
+    (manager, _), (home, _) = two_relays_and_two_homes(network)
+    network.start_traffic(manager, home, every=0.01)
+    manager.stop_agent()
+    network.cuts.add((home, manager))
+    for _ in range(12):
+        network.run(0.25)
+        assert home.path_to(manager).kind == "direct"
+    network.seconds_until(lambda: home.path_to(manager).kind != "direct", limit=5)
+
+
 def test_restarted_agent_changes_neither_endpoint_nor_report():
     network = Network()
     (manager, _), _ = two_relays_and_two_homes(network)
@@ -236,6 +258,19 @@ def test_hosts_that_ignore_pings_keep_their_path(silent):
     network.run(60)
     assert network.is_connected()
     assert (network.count("writes"), network.count("resets")) == before
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_hosts_that_ignore_pings_return_from_their_relay(seed):
+    network = Network(seed)
+    hosts = [network.add() for _ in range(3)]
+    for host in hosts:
+        host.answers_pings = False
+    network.cut(*hosts[:2])
+    settle(network, 3)
+    assert kinds(*hosts[:2]) == {"relayed"}
+    network.cuts.clear()
+    network.seconds_until(lambda: kinds(*hosts[:2]) == {"direct"}, limit=15)
 
 
 def test_idle_worker_of_a_large_mesh_sends_few_hellos_and_rarely_reads_the_device():
