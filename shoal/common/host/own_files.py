@@ -93,7 +93,7 @@ def _metadata(root: Path, info: str) -> bytes:
     for extra, libraries in project["optional-dependencies"].items():
         lines.append(f"Provides-Extra: {extra}")
         lines += (f'Requires-Dist: {library}; extra == "{extra}"' for library in libraries)
-    return "\n".join([*lines, "", ""]).encode() + (root / project["readme"]).read_bytes()
+    return "\n".join([*lines, "", ""]).encode() + Path(root, project["readme"]).read_bytes()
 
 
 def _hash(data: bytes) -> str:
