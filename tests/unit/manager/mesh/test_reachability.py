@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from manager.access.settings import Settings
 from manager.ingress.status import ingress_status
 from manager.mesh import reachability
+from manager.monitoring.alerts.messages import message_of
 from manager.monitoring.problems.hosts import on_host
 from manager.store import keys
 from manager.store.codec import encode
@@ -15,6 +16,7 @@ from manager.store.commit import Commit
 from manager.store.kv import Put
 from shoal.common.deploy_checks.dns_advice import dns_advice
 from shoal.common.random_values import SystemIds
+from shoal.model.alerts import Alert
 from shoal.model.changes import Create, Delete, Update
 from shoal.model.mesh import (
     MESH_SETTINGS,
@@ -194,6 +196,10 @@ async def test_administrators_get_addresses_outside_the_mesh(leader: Leader) -> 
     assert {"192.168.1.5", SERVER, SERVER6} <= set(settings.completed().names)
     worker = leader.memory.node(WORKER)
     assert on_host(leader.memory, worker, "true") == f"ssh root@{CLOUD} true"
+    alert = Alert(
+        id=Alert.id_for("a"), cause="", kind="host-lost", severity="error", title="", reason=""
+    )
+    assert message_of(leader.memory, ME, alert, None).link.startswith(f"https://{SERVER}:2385/")
 
 
 async def test_records_go_with_the_mesh(leader: Leader) -> None:
