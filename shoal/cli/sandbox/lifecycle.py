@@ -178,12 +178,13 @@ class Lifecycle:
         return ", ".join(words)
 
     def _check_same(self, plan: SandboxPlan, layout: Layout) -> None:
+        settings = plan.layout.describe()
         if plan.layout != layout:
             raise AlreadyExists(
-                f"sandbox {plan.name} is up with other settings ({plan.layout}); `shoal sandbox"
+                f"sandbox {plan.name} is up with other settings ({settings}); `shoal sandbox"
                 f" down --name {plan.name}` removes it"
             )
-        self._say(f"sandbox {plan.name} is already up ({plan.layout})")
+        self._say(f"sandbox {plan.name} is already up ({settings})")
         for host in plan.hosts:
             if processes.supervisor(host) is None:
                 self._say(
@@ -247,12 +248,11 @@ class Lifecycle:
         processes.wait_until_ended(left, 10)
 
     def _cut_power(self, plan: SandboxPlan, host: HostPlan) -> None:
-        tunnels = network.tunnel_sockets(host)
         for pid in processes.processes_of(host):  # first, or paused containers would resume
             processes.send_signal(pid, signal.SIGKILL)
         cgroups.thaw(host.container_cgroup)
         processes.kill_until_none(lambda: processes.processes_of(host), host.name)
-        for socket in tunnels:  # a reboot would empty their directory
+        for socket in network.tunnel_sockets(host):  # a reboot would empty their directory
             socket.unlink(missing_ok=True)
         for path in processes.container_namespaces(host):
             network.remove_netns(path.name)

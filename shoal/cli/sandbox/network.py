@@ -40,12 +40,7 @@ def netns_exists(name: str) -> bool:
 
 def tunnel_sockets(host: HostPlan) -> list[Path]:
     """Return this host's wireguard-go sockets from the directory all hosts share."""
-    found = list(_WIREGUARD_SOCKETS.glob("*.sock"))
-    if not found or not netns_exists(host.netns):
-        return []
-    shown = json.loads(_run("ip", "-n", host.netns, "-j", "link"))
-    links = {link["ifname"] for link in shown}
-    return [path for path in found if path.stem in links]
+    return list(_WIREGUARD_SOCKETS.glob(f"{host.instance}-*.sock"))
 
 
 def make_link(plan: SandboxPlan) -> None:

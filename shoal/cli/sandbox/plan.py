@@ -109,7 +109,7 @@ class Layout(msgspec.Struct, frozen=True, kw_only=True):
     mesh: bool = False
     behind_nat: tuple[str, ...] = ()
 
-    def __str__(self) -> str:
+    def describe(self) -> str:
         parts = [f"{self.managers} managers", f"{self.workers} workers"]
         parts += ["with an uplink"] if self.uplink else []
         parts += ["with a mesh"] if self.mesh else []
