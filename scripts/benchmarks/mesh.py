@@ -32,6 +32,7 @@ from scripts.benchmarks.idle import SETTLE
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.mesh import DEFAULT_MESH_PORT
 from tests.e2e import mesh_network
+from tests.e2e.dashboard.test_mesh_status import doctor
 from tests.e2e.mesh_capture import capturing, capturing_hosts, clear_packets, without_power
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.mesh_traffic import Traffic, running_traffic
@@ -198,25 +199,26 @@ def _use_every_pair_once(traffic: Traffic) -> None:
 
 
 def _doctor() -> dict[str, Any]:
-    """Return the lines that `shoal doctor` prints only during each fault."""
+    """Return the warnings and problems that `shoal doctor` reports on w2, behind NAT."""
     with running_mesh(1, 2, ("w2",)) as cluster:
         cluster.await_paths()
         cluster.await_relays()
 
-        def report() -> list[str]:
-            return cluster.run_shoal("m1", "doctor").stdout.splitlines()
+        def findings() -> list[str]:
+            lines = doctor(cluster, "w2").splitlines()
+            return [line for line in lines if line.startswith(("warning", "problem"))]
 
-        healthy = set(report())
+        found = {"healthy": findings()}
         with mesh_network.mtu_hole(cluster.plan, "m1", "w2"):
-            hole = report()
+            found["mtu_hole_between_m1_and_w2"] = findings()
         with mesh_network.closed_udp_port(cluster.plan.host("w1")):
-            cluster.sandbox("kill", "w2")  # its router forgets the flow that w1 had opened
-            cluster.sandbox("start", "w2")
+            mesh_network.change_public_address(  # or the firewall would still know its flow
+                cluster.plan.host("w2"), f"10.77.{cluster.plan.subnet}.201"
+            )
             wait_until(lambda: cluster.paths_of("w2").get("w1") == "via m1", "m1 relays")
-            cluster.await_ready()
-            closed = report()
-    found = {"mtu_hole_between_m1_and_w2": hole, "closed_port_of_w1": closed}
-    return {fault: [n for n in lines if n not in healthy] for fault, lines in found.items()}
+            time.sleep(SETTLE)
+            found["closed_port_of_w1"] = findings()
+    return found
 
 
 def _idle() -> dict[str, Any]:
