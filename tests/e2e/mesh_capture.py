@@ -67,7 +67,7 @@ def without_power(cluster: MeshCluster) -> Iterator[None]:
 
 
 def clear_packets(plan: SandboxPlan, frames: Sequence[bytes]) -> list[str]:
-    """Describe the IP packets for other hosts that are not WireGuard messages.
+    """Describe the IP packets between hosts that are not WireGuard messages.
 
     TCP port 80 is left out: the leader requests it as a visitor would, to find the public
     addresses of the ingress.
@@ -79,6 +79,8 @@ def clear_packets(plan: SandboxPlan, frames: Sequence[bytes]) -> list[str]:
         if kind == _IPV4:
             source, target = IPv4Address(packet[12:16]), IPv4Address(packet[16:20])
             is_for_host = any(target in subnet for subnet in networks)
+            if plan.machine_address in (str(source), str(target)):
+                continue
             if is_for_host and not _is_sealed(packet) and not _is_visit(packet):
                 found.append(f"{source} > {target}: {packet[:48].hex()}")
         elif kind == _IPV6 and not _is_sealed(packet):

@@ -29,7 +29,6 @@ class Traffic:
     def __init__(self, cluster: MeshCluster) -> None:
         self.cluster = cluster
         self.secret = f"plain{secrets.token_hex(6)}"
-        self._containers: dict[str, str] = {}
 
     def text(self, host: str) -> str:
         return f"{self.secret}-of-{host}"
@@ -50,15 +49,15 @@ class Traffic:
 
     def await_servers(self) -> None:
         for host in self.cluster.hosts:
-            running = partial(self.cluster.containers_on, host, f"on-{host}")
-            self._containers[host] = next(iter(eventually(running, bool, 120)))
+            self._container(host)
 
     def remove(self) -> None:
         names = [f"on-{host}" for host in self.cluster.hosts]
         self.cluster.run("m1", "service", "rm", *names)
         for name in names:
             eventually(partial(self.cluster.containers_of, name), lambda left: not left)
-        self.cluster.docker("m1", "network", "rm", _NETWORK)
+        remove = partial(self.cluster.run, "m1", "network", "rm", _NETWORK)
+        eventually(remove, lambda done: done.returncode == 0)
 
     def by_name(self, client: str, server: str) -> None:
         """Fetch a page by service name, from container to container."""
@@ -87,7 +86,7 @@ class Traffic:
 
     def logs_and_exec(self, manager: str, host: str) -> None:
         """Read the server's logs, and pipe its text through a command in its container."""
-        container, text = self._containers[host], self.text(host)
+        container, text = self._container(host), self.text(host)
         for words in (("logs", container), ("service", "logs", "--raw", f"on-{host}")):
             read = partial(self.cluster.run, manager, *words)
             eventually(read, lambda done: text in done.stdout)
@@ -158,8 +157,13 @@ class Traffic:
             running = partial(self.cluster.containers_of, "shoal-ingress")
             eventually(running, lambda left: not left)
 
+    def _container(self, host: str) -> str:
+        label = f"--filter=label=com.docker.swarm.service.name=on-{host}"
+        listing = partial(self.cluster.docker, host, "ps", "-q", label)
+        return eventually(listing, bool, 120).split()[0]
+
     def _shell(self, host: str, script: str) -> str:
-        words = ("exec", self._containers[host], "sh", "-c", script)
+        words = ("exec", self._container(host), "sh", "-c", script)
         return self.cluster.docker(host, *words, check=False).strip()
 
     def _curl(self, host: str, *words: str) -> str:

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from tests.e2e.mesh_capture import capturing, capturing_hosts, clear_packets, wi
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.mesh_network import change_public_address, ip
 from tests.e2e.mesh_traffic import Traffic, running_traffic
+from tests.integration.network.lab import inside
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
@@ -46,13 +48,14 @@ def test_workers_reach_manager_directly_and_each_other_through_it(mesh: MeshClus
     assert [set(host) for host in listed] == [fields] * 3
 
 
-def test_capture_detects_clear_traffic_of_a_visitor(traffic: Traffic) -> None:
-    mesh = traffic.cluster
-    with capturing_hosts(mesh.plan) as seen:
-        eventually(
-            lambda: mesh.get("m1", traffic.port("w1")).strip(), traffic.text("w1").__eq__
-        )
-    assert seen.holds(traffic.secret.encode())
+def test_capture_detects_a_clear_packet_between_hosts(mesh: MeshCluster) -> None:
+    home = f"/run/netns/{mesh.hosts['w1']['netns']}"
+    with (
+        capturing_hosts(mesh.plan) as seen,
+        inside(home, lambda: socket.socket(type=socket.SOCK_DGRAM)) as sender,
+    ):
+        sender.sendto(b"in the clear", (mesh.hosts["m1"]["address"], DEFAULT_MESH_PORT))
+    assert seen.holds(b"in the clear")
     assert clear_packets(mesh.plan, seen.frames)
 
 
