@@ -51,7 +51,7 @@ _KINDS = {
     "w3": "1:1 NAT",
     "w4": "IPv6-only",
 }
-_MTUS = (1500, 1450, 1280)
+_MTUS = (1280, 1450, 1500)
 _MEGABYTES = 20
 _IDLE_SECONDS = 60
 _BEFORE_MESH = "0c8449da"
@@ -109,13 +109,14 @@ def _reach() -> dict[str, Any]:
             for mtu in _MTUS:
                 mesh_network.set_outer_mtu(cluster.plan, mtu)
                 seconds[mtu] = _use_every_pair(traffic)
+                print(f"all pairs work at MTU {mtu}", file=sys.stderr)
             paths = cluster.await_paths()
     return {
         "megabytes": _MEGABYTES,
         "pairs": {
-            f"{_KINDS[one]} to {_KINDS[other]}": {"path": paths[one, other]}
+            f"{_KINDS[one]} and {_KINDS[other]}": {"path": paths[one, other]}
             | {f"mtu_{mtu}_s": seconds[mtu][one, other] for mtu in _MTUS}
-            for one, other in paths
+            for one, other in itertools.combinations(_KINDS, 2)
         },
     }
 
@@ -146,7 +147,8 @@ def _use_every_pair(traffic: Traffic) -> dict[tuple[str, str], float]:
     for pair in itertools.permutations(traffic.cluster.hosts, 2):
         traffic.by_name(*pair)
         traffic.by_published_port(*pair)
-        traffic.image(*pair)
+    for pair in itertools.combinations(traffic.cluster.hosts, 2):
+        traffic.image(*reversed(pair))  # so large packets go in both directions
         seconds[pair] = round(traffic.large_file(*pair, _MEGABYTES), 1)
     return seconds
 
