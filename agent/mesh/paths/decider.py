@@ -128,7 +128,7 @@ class PathDecider:
         return {a: p.endpoint for a, p in self._paths.items() if p.works and not p.is_relayed}
 
     def _writes(self, now: float, wall: float, reading: Reading) -> dict[str, Write]:
-        self._read = now
+        self._read, direct = now, self.direct().keys()
         for path in self._paths.values():
             key = path.peer.public_key
             endpoint, handshake = reading.endpoints.get(key, ""), reading.handshakes.get(key, 0)
@@ -138,8 +138,11 @@ class PathDecider:
             for path in self._paths.values()
             if path.works and not path.is_relayed and not path.greeting.is_doubtful
         ]
+        has_new_relay = any(peer.address not in direct for peer in reached)
         writes = {}
         for address, path in self._paths.items():
+            if has_new_relay:
+                path.end_rest(now)
             relays = partial(candidates.relay_endpoints, path.peer, self._subnet, reached, wall)
             if write := path.decide(now, wall, relays):
                 writes[address] = write

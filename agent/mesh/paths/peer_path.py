@@ -81,10 +81,14 @@ class PeerPath:
     def set_direct(self, endpoints: tuple[str, ...], now: float) -> None:
         if not set(endpoints) <= set(self.direct):
             self._next_trial = min(self._next_trial, now + _FIRST_TRIAL_SECONDS)
-            self._next_step = min(self._next_step, now + _STEP_SECONDS)
+            self.end_rest(now)
         self.direct = endpoints
         self.failed &= set(endpoints)
         self._untried = [endpoint for endpoint in self._untried if endpoint in endpoints]
+
+    def end_rest(self, now: float) -> None:
+        """Go on with a search that rests, because there is a new candidate."""
+        self._next_step = min(self._next_step, now + _STEP_SECONDS)
 
     def needs_reading(self, now: float, wall: float) -> bool:
         """Whether `decide` has something to do."""

@@ -145,6 +145,19 @@ def test_host_that_was_off_for_long_is_found_again():
     assert network.seconds_until(network.is_connected) < 6
 
 
+@pytest.mark.parametrize("seconds", [63, 69, 78])
+def test_relayed_path_returns_soon_after_its_only_relay(seconds):
+    network = Network()
+    relay = network.add(is_manager=True)
+    homes = network.add("symmetric"), network.add("symmetric")
+    settle(network)
+    relay.is_up = network.has_quorum = False
+    network.run(seconds)
+    relay.boot()
+    network.seconds_until(lambda: all(kinds(relay, home) == {"direct"} for home in homes))
+    assert network.seconds_until(network.is_connected) < 2
+
+
 def test_host_that_boots_with_its_clock_in_the_past_is_accepted_again():
     network = Network()
     network.add(is_manager=True)
