@@ -101,6 +101,12 @@ def test_create_continues_after_an_interruption(hosts, laptop):
     assert peers(hosts)["m3"]["GivenEndpoints"] == [f"{hosts.plan.host('m3').address}:51822"]
 
 
+def test_repeated_create_changes_nothing(hosts, laptop):
+    before = hosts.docker("m1", "node", "ls", "--quiet")
+    assert "Cluster m1 is ready" in laptop.shoal(*CREATE)
+    assert hosts.docker("m1", "node", "ls", "--quiet") == before
+
+
 def test_new_cluster_is_the_default_of_shoal_alone(hosts, laptop):
     assert "Managers: 3 of 3 ready" in laptop.shoal("cluster", "status")
     assert [path.name for path in (laptop.home / ".docker").iterdir()] == ["config.json"]
@@ -193,3 +199,16 @@ def test_node_rm_warns_of_volumes_and_the_host_can_return(hosts, laptop):
     laptop.shoal("node", "add", "w1")
     assert roles(hosts, "m2")["w1"] == "worker"
     assert hosts.docker("w1", "volume", "ls", "--quiet").split() == ["orders"]
+
+
+def test_node_add_joins_a_cluster_that_has_no_mesh(hosts, laptop):
+    for name in ("m1", "m3"):
+        hosts.docker(name, "swarm", "leave", "--force")
+    hosts.docker("m1", "swarm", "init", "--advertise-addr", hosts.plan.host("m1").address)
+    add = "-H", "ssh://m1", "node", "add", "m3"
+    assert "this cluster has no mesh" in laptop.refused(*add, "--no-relay")
+
+    laptop.shoal(*add)
+
+    assert roles(hosts) == {"m1": "manager", "m3": "worker"}
+    assert hosts.on("m3", "ip", "link", "show", hosts.device("m3")).returncode != 0

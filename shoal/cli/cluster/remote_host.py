@@ -11,6 +11,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryFile
+from types import FrameType
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error, socket_directory
@@ -172,7 +173,7 @@ class RemoteHost:
         errors = ""
         for _ in range(_PASSWORD_TRIES if has_terminal() else 1):
             if has_terminal() or not passwords:
-                passwords[:] = [self._ask_password()]
+                passwords[:] = [await self._ask_password()]
             self._password = passwords[0]
             tried = await self.attempt(("true",), as_root=True)
             if not tried.status:
@@ -185,12 +186,19 @@ class RemoteHost:
             f" that {printable(self.user)} may use sudo, or log in as root."
         )
 
-    def _ask_password(self) -> str:
-        # asyncio's handler of Ctrl-C cannot interrupt the prompt.
-        handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    async def _ask_password(self) -> str:
+        handler = signal.getsignal(signal.SIGINT)
+
+        def interrupt(number: int, frame: FrameType | None) -> None:
+            if callable(handler):  # asyncio's cancels the command, but does not end the prompt
+                handler(number, frame)
+            raise KeyboardInterrupt
+
+        signal.signal(signal.SIGINT, interrupt)
         try:
             return read_secret(f"sudo password for {self.name}")
         except InvalidArgument:
+            await asyncio.sleep(0)  # raises if the command was cancelled
             raise PermissionDenied(
                 f"{self.name}: sudo needs a password.\n  Enter it as one line, at the prompt of"
                 " a terminal or on standard input."
