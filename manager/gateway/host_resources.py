@@ -15,6 +15,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
 from shoal.model.access.privileges import is_host_volume, of_joined_network
 from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.mesh import MeshMember
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
 from shoal.model.volumes.local_volumes import may_be_same
@@ -54,7 +55,8 @@ class HostResources:
 
     def reserved_ports(self, published: Container[int]) -> list[str]:
         """List the published ports that are Shoal's own, such as the dashboard's."""
-        reserved = (*self._ports, self._backend.access.settings.get().port)
+        mesh = sorted({member.port for member in self._memory.all_keyed(MeshMember)})
+        reserved = (*self._ports, *mesh, self._backend.access.settings.get().port)
         return [f"Shoal's port {port}" for port in reserved if port in published]
 
     async def host_volumes(self, names: Iterable[str]) -> list[str]:

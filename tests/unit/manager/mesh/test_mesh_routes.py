@@ -5,14 +5,17 @@ from pathlib import Path
 
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from manager.audit.descriptions import describe
+from manager.gateway.host_resources import HostResources
 from manager.mesh import admission
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.config import HostConfig
 from shoal.model.api import shoal_routes
-from shoal.model.api.mesh import HostMesh, MeshMembership, MeshPath
+from shoal.model.api.mesh import HostMesh, MeshHostOptions, MeshMembership, MeshPath
 from shoal.model.changes import Group
 from shoal.model.mesh import MeshMember, MeshTopology
 from shoal.model.public_addresses import NodeAddresses
@@ -153,3 +156,13 @@ async def test_audit_log_names_the_admitted_key_and_the_state_of_the_join_port(a
     assert (admitted.kind, admitted.action, admitted.name) == ("mesh-member", "create", "new")
     assert admitted.detail == f"address {NEXT}, public key {key_of('new')}"
     assert opened.detail == "join port closed -> open"
+
+
+async def test_wireguard_ports_are_reserved_only_on_a_mesh(tmp_path: Path) -> None:
+    async with manager_api(tmp_path) as (manager, client):
+        hosts, published = HostResources(manager.backend, HostConfig()), {443, 4500, 51822}
+        assert hosts.reserved_ports(published) == []
+        await add_mesh(manager)
+        options = MeshHostOptions(port=4500)
+        await client.ask("POST", MEMBERS, replace(candidate("new"), options=options))
+        assert hosts.reserved_ports(published) == ["Shoal's port 4500", "Shoal's port 51822"]
