@@ -110,7 +110,9 @@ class Enrollment:
             recruit.facts = replace(recruit.facts, hostname=printable(info.name))
             recruit.state = info.swarm
             saved = SavedClusters.load(os.environ).clusters
-            recruit.was_removed = any(info.swarm.node_id in c.removed for c in saved)
+            is_listed = any(info.swarm.node_id in c.removed for c in saved)
+            # A restore can make it a manager with a quorum again.
+            recruit.was_removed = is_listed and not info.swarm.cluster.id
             with suppress(ClusterError):  # it has no mesh, or a Shoal that knows none
                 recruit.mesh = await client.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
         return recruit

@@ -103,6 +103,11 @@ async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
                 f"{node.name} is {node.status.state}, so its volumes cannot be listed or moved."
                 " The cluster loses their data"
             )
+        elif any(f" of {node.name} are missing: " in notice for notice in volumes.notices):
+            losses.append(
+                f"{node.name} did not list its volumes. If it has any, the cluster loses their"
+                " data"
+            )
         path = shoal_routes.NODE_FORECAST.path(id=node.id)
         forecast = await cluster.get(path, HostForecast, query={"event": "drain"})
         stuck = {service.name: service for service in forecast.services if service.unplaced}

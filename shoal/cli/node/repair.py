@@ -41,6 +41,11 @@ def add_commands(commands: Subcommands) -> None:
 async def _repair(cluster: Client, arguments: argparse.Namespace) -> int:
     endpoints = endpoints_of_hosts(arguments)
     state = (await host_info(cluster)).swarm
+    if not state.control_available:  # its peers may be older than those they would replace
+        raise FailedPrecondition(
+            f"{cluster.url} is not a manager, or is locked: name a running manager with -H"
+            " ssh://USER@HOST"
+        )
     has_quorum = bool(state.cluster.id)
     if arguments.endpoints and not has_quorum:
         raise FailedPrecondition(f"--endpoint needs a manager with a quorum: {state.error}")
