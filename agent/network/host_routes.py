@@ -22,7 +22,7 @@ class HostRoutes(msgspec.Struct, frozen=True, kw_only=True):
     """The subnets that this host reaches without a default route.
 
     Attributes:
-        own: its container subnets: local networks, and its part of the cluster.
+        own: its local networks, its part of the cluster, and the WireGuard mesh.
         others: subnets routed over links that are not ours.
         reported: what the managers should avoid: `others`, and this host's local networks.
     """
@@ -62,6 +62,8 @@ def read_host_routes(
 
 
 def _kind(names: KernelNames, link: rt.Link) -> str:
+    if link.name == names.mesh:
+        return "cluster"
     if not names.owns(link.name, link.alias):
         return "others"
     marked = link.alias == names.table or names.is_user_bridge(link.name)
