@@ -66,7 +66,6 @@ async def create_cluster(
     candidate: MeshCandidate,
     *,
     other_routes: Iterable[str],
-    is_join_port_open: bool = False,
 ) -> NodeInfo:
     """Create a mesh and a cluster with this host as its only manager.
 
@@ -82,7 +81,6 @@ async def create_cluster(
     topology = MeshTopology(
         subnet=subnet,
         peers=(replace(candidate.as_peer(address), is_manager=True),),
-        is_join_port_open=is_join_port_open,
     )
     undo: dict[str, _Undo] = {f"on {candidate.name}": partial(_reset_host, client, address)}
     async with (
@@ -108,12 +106,14 @@ async def join_cluster(
     A failure removes the host's key, so the next attempt starts with `prepare_host`.
     """
     async with _time_limit(f"{candidate.name} or the manager did not respond", _STEP_SECONDS):
-        node = await node_info(client)
+        node, peer = await node_info(client), await _find_peer(manager, candidate)
         if node.node_id:
-            peer = await _find_peer(manager, candidate)
             if peer is None or peer.node_id != node.node_id:
                 raise _in_another_cluster(candidate)
             return node
+        if peer is not None and peer.node_id:  # a copy of a node's disk; that node must stay
+            await client.send("DELETE", shoal_routes.MESH_HOST_REMOVE.path())
+            candidate = await prepare_host(client, candidate.options)
         tokens = (await manager.get(docker_routes.SWARM_INSPECT.path(), _Swarm)).join_tokens
         token = {"manager": tokens.manager, "worker": tokens.worker}[role]
     undo: dict[str, _Undo] = {"in the cluster": partial(_remove_member, manager, candidate)}
