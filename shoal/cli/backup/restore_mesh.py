@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
@@ -30,7 +31,14 @@ from shoal.model.mesh_addresses import free_address
 from shoal.model.validate.mesh import check_routes
 
 HANDSHAKE_SECONDS = 30.0
+_NOTICE_SECONDS = 15.0  # agents notice a lost manager after two heartbeats
 _POLL_SECONDS = 0.25
+
+
+class _Session(Struct):
+    """The needed part of a `HostState`."""
+
+    manager: str = ""
 
 
 class _Node(NamedTuple):
@@ -38,11 +46,6 @@ class _Node(NamedTuple):
 
     client: Client
     membership: MeshMembership
-
-    @property
-    def peer(self) -> MeshPeer:
-        own = self.membership.address
-        return next(peer for peer in self.membership.topology.peers if peer.address == own)
 
 
 @asynccontextmanager
@@ -66,6 +69,7 @@ async def inside_mesh(
     If the block fails, a host that was not in the mesh before is taken out of it again.
     """
     nodes = [await _running_node(other, backup) for other in others]
+    await _check_managers_are_lost(others)
     before = await _membership_in(client, backup)
     if not (nodes or before or force):
         _check_no_worker_is_left_out(backup)
@@ -75,7 +79,9 @@ async def inside_mesh(
         address = before.address if before else _free_address(backup, nodes, candidate)
         own = replace(candidate.as_peer(address), is_manager=True)
         alone = MeshMembership(address=address, topology=replace(backup, peers=()))
-        await _apply(client, _with_peers(before or alone, [*(n.peer for n in nodes), own]))
+        await _apply(
+            client, _with_peers(before or alone, [*(n.membership.own_peer for n in nodes), own])
+        )
         for node in nodes:
             await _apply(node.client, _with_peers(node.membership, [own]))
         await _wait_for_paths(client, own, nodes)
@@ -103,6 +109,19 @@ async def _running_node(client: Client, backup: MeshTopology) -> _Node:
             f"{client.url} is not in the mesh of the backup's cluster: leave it out of --node"
         )
     return _Node(client, membership)
+
+
+async def _check_managers_are_lost(nodes: Sequence[Client]) -> None:
+    """A working manager would take the new key off its nodes, and two clusters would result."""
+    deadline = monotonic() + _NOTICE_SECONDS
+    for node in nodes:
+        while manager := (await node.get(shoal_routes.HOST_STATE.path(), _Session)).manager:
+            if monotonic() > deadline:
+                raise FailedPrecondition(
+                    f"{node.url} still has a working manager at {manager}: stop the managers"
+                    " first, or run `shoal restore --force` on one of them"
+                )
+            await asyncio.sleep(1)
 
 
 def _check_no_worker_is_left_out(backup: MeshTopology) -> None:
@@ -147,7 +166,7 @@ async def _wait_for_paths(client: Client, own: MeshPeer, nodes: Sequence[_Node])
     while True:
         mesh = await client.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
         reached = {path.peer for path in mesh.paths if path.kind != "none"}
-        silent = [node.client.url for node in nodes if node.peer.address not in reached]
+        silent = [node.client.url for node in nodes if node.membership.address not in reached]
         if not silent:
             return
         if monotonic() > deadline:
