@@ -1,10 +1,10 @@
 """The join listener: HTTPS for hosts that have no valid certificate yet.
 
 It serves the cluster's root CAs, a certificate in exchange for a join token, and a new
-certificate for a node whose old one expired while it was offline. On a mesh, a token first buys
-a mesh address. Anyone can connect, so everything is limited: connections in total and per IP
-address, handshake time, connection time, body size, and the request rate per IP address.
-`JoiningBackend` makes the changes to the cluster.
+certificate for a node whose old one expired while it was offline. A host outside a mesh first
+gets a mesh address for its token. Anyone can connect, so everything is limited: connections in
+total and per IP address, handshake time, connection time, body size, and the request rate per
+IP address. `JoiningBackend` makes the changes to the cluster.
 """
 
 import asyncio

@@ -38,8 +38,7 @@ def initial_records(
         subnet=topology.subnet,
         is_join_port_open=topology.is_join_port_open,
     )
-    own = next(peer for peer in topology.peers if peer.address == membership.address)
-    return settings, member_of(own, node, now)
+    return settings, member_of(membership.own_peer, node, now)
 
 
 def member_of(peer: MeshPeer, node: str, now: datetime) -> MeshMember:

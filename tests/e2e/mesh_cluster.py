@@ -35,7 +35,7 @@ class MeshCluster(Cluster):
         """Form the cluster of a sandbox that was started with `--bare`."""
         mesh_cluster.form(self.plan.hosts, lambda _: None, options)
 
-    def join(self, host: str, manager: str = "m1") -> None:
+    def join(self, host: str, manager: str = "m1", role: str = "") -> None:
         """Add a host that is in no cluster, as `shoal node add` does."""
         ours, theirs = self.plan.host(host), self.plan.host(manager)
 
@@ -45,7 +45,9 @@ class MeshCluster(Cluster):
                 aclosing(Client(manager, str(theirs.socket))) as cluster,
             ):
                 candidate = await prepare_host(client, mesh_cluster.default_options(ours))
-                await join_cluster(cluster, client, candidate, ours.role, handshake_seconds=60)
+                await join_cluster(
+                    cluster, client, candidate, role or ours.role, handshake_seconds=60
+                )
 
         asyncio.run(join())
 

@@ -7,14 +7,18 @@ import asyncio
 import re
 from collections.abc import Iterator
 from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from shoal.cli.backup.restore_mesh import inside_mesh
 from shoal.cli.client.api import Client
 from shoal.cli.cluster.forming import create_cluster, prepare_host
 from shoal.cli.sandbox.mesh_cluster import default_options
 from shoal.model.api import shoal_routes
+from shoal.model.api.mesh import HostMesh, MeshHostOptions
+from shoal.model.errors import FailedPrecondition
 from tests.e2e.backup_client import PASSPHRASE, shoal
 from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
@@ -94,12 +98,36 @@ def force_new_cluster_on_promoted_node(hosts: MeshCluster) -> None:
     hosts.sandbox("start", "m1")
     await_nodes(hosts, "w2", "m1 Ready", "w1 Ready", "w2 Ready manager")
 
+    hosts.docker("m1", "swarm", "leave", "--force")
+    eventually(lambda: hosts.run("w2", "node", "rm", "m1").returncode, lambda code: not code)
+
+
+def join_with_copied_key_and_leave(hosts: MeshCluster) -> None:
+    """m1 has the key of w1, as if its disk were a copy, and must not take that node's place."""
+    source, copy = (hosts.plan.host(host).state / "mesh/private-key" for host in ("w1", "m1"))
+    copy.parent.mkdir(exist_ok=True)
+    copy.write_bytes(source.read_bytes())
+    hosts.join("m1", "w2", role="worker")
+    await_nodes(hosts, "w2", "m1 Ready", "w1 Ready", "w2 Ready manager")
     key = hosts.public_key("m1")
+    assert key != hosts.public_key("w1")
+    eventually(lambda: hosts.peer_keys("w1"), lambda keys: key in keys)
     hosts.docker("m1", "swarm", "leave", "--force")
     assert not has_mesh_files(hosts, "m1")
     for host in ("w1", "w2"):
         eventually(lambda host=host: hosts.peer_keys(host), lambda keys: key not in keys)
     eventually(lambda: hosts.run("w2", "node", "rm", "m1").returncode, lambda code: not code)
+
+
+async def fail_inside_mesh(hosts: MeshCluster) -> None:
+    """Connect m1 to w1 as a restore does, and fail as a refused one does."""
+    new, node = (Client(host, str(hosts.plan.host(host).socket)) for host in ("m1", "w1"))
+    async with aclosing(new), aclosing(node):
+        mesh = await node.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
+        topology = mesh.membership.topology
+        with pytest.raises(FailedPrecondition, match="refused"):
+            async with inside_mesh(new, topology, [node], MeshHostOptions(), force=False):
+                raise FailedPrecondition("refused")
 
 
 def restore_on_new_machine(hosts: MeshCluster, file: Path) -> None:
@@ -108,19 +136,34 @@ def restore_on_new_machine(hosts: MeshCluster, file: Path) -> None:
     lost_key, lost_id = hosts.public_key("w2"), hosts.call("w2", "/info")["Swarm"]["NodeID"]
     assert "add --node USER@HOST" in shoal(hosts, "m1", "restore", str(file), status=1)
     with ssh_hosts(hosts.plan) as laptop:
+        restore = ("shoal", "-H", hosts.hosts["m1"]["docker_host"], "restore", str(file))
+        run = partial(laptop.run, *restore, "--node=w1", SHOAL_BACKUP_PASSPHRASE=PASSPHRASE)
+        assert "w1 still has a working manager" in run().stderr
         hosts.sandbox("kill", "w2")
         state = shoal_routes.HOST_STATE.path()
         eventually(lambda: hosts.call("w1", state), lambda found: not found["manager"])
-        restore = ("shoal", "-H", hosts.hosts["m1"]["docker_host"], "restore", str(file))
-        done = laptop.run(*restore, "--node=w1", SHOAL_BACKUP_PASSPHRASE=PASSPHRASE)
+        asyncio.run(fail_inside_mesh(hosts))
+        assert not has_mesh_files(hosts, "m1")
+        eventually(lambda: hosts.peer_keys("w1"), lambda keys: keys == {lost_key})
+        done = run()
     assert f"this host is manager {lost_id}" in done.stdout, done.stderr
     assert "running tasks adopted: 1" in done.stdout
     await_nodes(hosts, "m1", "m1 Ready manager", "w1 Ready")
     eventually(lambda: hosts.peer_keys("w1"), lambda keys: lost_key not in keys)
 
+    # In place: the backup still has the lost key.
+    assert "running tasks adopted: 1" in shoal(hosts, "m1", "restore", "--force", str(file))
+    await_nodes(hosts, "m1", "m1 Ready manager", "w1 Ready")
+    peers = hosts.call("m1", shoal_routes.MESH_TOPOLOGY.path())["Peers"]
+    assert {peer["PublicKey"] for peer in peers} == set(map(hosts.public_key, ("m1", "w1")))
+
 
 def test_mesh_survives_changes_of_its_members(hosts: MeshCluster, tmp_path: Path) -> None:
     join_with_tokens(hosts)
+    for driver in ("bridge", "overlay"):
+        subnet = f"--subnet={hosts.mesh_address('m1').rpartition('.')[0]}.0/24"
+        refused = hosts.run("m1", "network", "create", "-d", driver, subnet, "clash")
+        assert "overlaps with" in refused.stderr
     hosts.on_all("kill")
     hosts.on_all("start")  # all certificates have expired
     await_nodes(hosts, "m1", "m1 Ready manager", "w1 Ready", "w2 Ready")
@@ -130,6 +173,7 @@ def test_mesh_survives_changes_of_its_members(hosts: MeshCluster, tmp_path: Path
     container = hosts.containers_on("w1", "kept")
 
     force_new_cluster_on_promoted_node(hosts)
+    join_with_copied_key_and_leave(hosts)
     hosts.await_running("w2", "kept", 1)
     assert hosts.containers_on("w1", "kept") == container
     restore_on_new_machine(hosts, tmp_path / "cluster.backup")

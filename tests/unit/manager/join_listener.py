@@ -14,10 +14,13 @@ from manager.membership.join_listener import (
     SignedCertificate,
 )
 from shoal.common.aio.background_loops import stoppable_group
+from shoal.common.cluster.join_wire import MemberAnswer
 from shoal.common.pki.certificates import Role, load_chain, peer_of
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.random_values import random_bytes
+from shoal.model.api.mesh import MeshCandidate, MeshMembership
 from shoal.model.ids import NodeID
+from shoal.model.mesh import MeshTopology
 from tests.unit.shoal.common.trusted import Trust
 
 
@@ -30,6 +33,7 @@ class FakeBackend:
         self.roots = trust.authority.roots_pem
         self.told: list[str] = []
         self.nodes: dict[str, JoiningHost] = {}
+        self.subnet = ""
         self.error: Exception | None = None
 
     async def roots_pem(self) -> bytes:
@@ -38,7 +42,12 @@ class FakeBackend:
         return self.roots
 
     def mesh_subnet(self) -> str:
-        return ""
+        return self.subnet
+
+    async def admit(self, candidate: MeshCandidate) -> MemberAnswer:
+        topology = MeshTopology(subnet=self.subnet, peers=(candidate.as_peer("10.0.0.2"),))
+        membership = MeshMembership(address="10.0.0.2", topology=topology)
+        return MemberAnswer(membership=membership, manager="10.0.0.1:2377")
 
     async def role_of(self, token: str) -> Role:
         self.told.append(token)

@@ -12,12 +12,21 @@ from manager.ca.tokens import new_tokens
 from manager.membership import join_listener
 from manager.membership.join_listener import Limits
 from shoal.common.aio.rate_limit import Rate
-from shoal.common.cluster.join_client import JoiningHost, join, renew_expired
+from shoal.common.cluster.join_client import (
+    JoiningHost,
+    MeshRequired,
+    contact_manager,
+    has_mesh,
+    join,
+    renew_expired,
+    request_membership,
+)
 from shoal.common.cluster.join_token import JoinToken
 from shoal.common.pki.certificates import Role, new_key_pem
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.tls import joining_context
 from shoal.common.random_values import random_bytes
+from shoal.model.api.mesh import MeshCandidate
 from shoal.model.errors import (
     Internal,
     InvalidArgument,
@@ -88,6 +97,29 @@ async def test_token_with_wrong_secret_is_rejected(door: RunningListener) -> Non
     wrong = JoinToken(digest=door.backend.tokens.worker.digest, secret="0" * 25)
     with pytest.raises(Unauthenticated, match="A valid join token is necessary"):
         await join(door.manager, str(wrong), NEWCOMER, new_key_pem())
+    assert not door.backend.nodes
+
+
+@with_door
+async def test_mesh_address_is_needed_first_and_given_only_for_a_valid_token(
+    door: RunningListener,
+) -> None:
+    token = door.backend.tokens.worker
+    assert not await has_mesh(door.manager, str(token))
+    door.backend.subnet = "10.0.0.0/22"
+    assert await has_mesh(door.manager, str(token))
+    with pytest.raises(MeshRequired):
+        await join(door.manager, str(token), NEWCOMER, new_key_pem())
+    contact, candidate = (
+        await contact_manager(door.manager, token),
+        MeshCandidate(public_key="k", name="n"),
+    )
+    with pytest.raises(Unauthenticated, match="A valid join token is necessary"):
+        await request_membership(
+            contact, JoinToken(digest=token.digest, secret="0" * 25), candidate
+        )
+    answer = await request_membership(contact, token, candidate)
+    assert answer.membership.own_peer.public_key == "k"
     assert not door.backend.nodes
 
 
