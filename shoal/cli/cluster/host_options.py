@@ -109,8 +109,10 @@ def with_ssh_address(options: MeshHostOptions, address: str) -> MeshHostOptions:
         return options
     if endpoint.startswith("localhost:"):
         return options
-    endpoints = tuple(dict.fromkeys((*options.given_endpoints, endpoint)))
-    return replace(options, given_endpoints=endpoints[:MAX_ENDPOINTS])
+    if endpoint in options.given_endpoints:
+        return options
+    kept = options.given_endpoints[: MAX_ENDPOINTS - 1]
+    return replace(options, given_endpoints=(*kept, endpoint))
 
 
 def find_host(flag: str, name: str, hosts: Sequence[str]) -> str:

@@ -9,6 +9,7 @@ from shoal.cli.node.removal import lost_paths
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.errors import InvalidArgument
 from shoal.model.mesh import MeshPeer
+from shoal.model.validate.mesh import MAX_ENDPOINTS
 
 
 def senders(names, reachable):
@@ -108,6 +109,12 @@ def test_bad_option_is_rejected_before_any_login(word, message):
 )
 def test_address_that_ssh_used_is_an_endpoint_unless_it_is_local(address, endpoints):
     assert with_ssh_address(MeshHostOptions(), address).given_endpoints == endpoints
+
+
+def test_ssh_address_replaces_the_last_endpoint_of_a_full_list():
+    full = tuple(f"192.0.2.{number}:51822" for number in range(1, MAX_ENDPOINTS + 1))
+    options = with_ssh_address(MeshHostOptions(given_endpoints=full), "198.51.100.7")
+    assert options.given_endpoints == (*full[:-1], "198.51.100.7:51822")
 
 
 def test_removal_of_the_last_relay_is_a_loss():
