@@ -11,7 +11,7 @@ from shoal.cli.backup import files
 from shoal.cli.backup.restore_mesh import inside_mesh, open_nodes
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.cluster.forming import node_info
+from shoal.cli.client.host_info import swarm_state
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.api.shoal_routes import BACKUP_RESTORE
@@ -77,7 +77,7 @@ def describe(contents: Contents) -> str:
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     snapshot = await files.read_cluster_backup(arguments)
     mesh = mesh_in(snapshot)
-    if mesh is not None and not (await node_info(client)).node_id:
+    if mesh is not None and not (await swarm_state(client)).node_id:
         report = await _restore_on_new_host(client, arguments, snapshot, mesh)
     elif arguments.nodes or arguments.mesh_port is not None:
         why = "the backup's cluster has no mesh" if mesh is None else "this host is a node"

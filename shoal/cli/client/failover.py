@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.endpoint import Endpoint, ssh_endpoint
-from shoal.cli.client.host_info import SwarmState, host_info
+from shoal.cli.client.host_info import SwarmState, swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
 from shoal.common.error_text import printable
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
@@ -45,7 +45,7 @@ async def connect_to_manager(
                 endpoint = replace(endpoint, connect_seconds=_CONNECT_SECONDS)
             try:
                 client = await stack.enter_async_context(connect(endpoint))
-                state = (await host_info(client)).swarm
+                state = await swarm_state(client)
                 _check_manager(cluster, node, state)
             except ClusterError as error:
                 failures.append(printable(str(error)))

@@ -3,10 +3,14 @@
 import asyncio
 from datetime import datetime
 
+from msgspec.structs import replace
+
 from shoal.cli.client.api import Client
+from shoal.common.error_text import printable
 from shoal.model.api.docker_routes import INFO
 from shoal.model.errors import Unavailable
 from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.spec.cluster import RemoteManager
 
 _ANSWER_SECONDS = 60
 
@@ -26,6 +30,7 @@ class SwarmState(SwarmJSON, frozen=True, kw_only=True):
     control_available: bool = False
     error: str = ""
     cluster: ClusterIdentity = ClusterIdentity()
+    remote_managers: tuple[RemoteManager, ...] | None = None
 
 
 class HostInfo(SwarmJSON, frozen=True, kw_only=True):
@@ -42,3 +47,9 @@ async def host_info(client: Client) -> HostInfo:
             return await client.get(INFO.path(), HostInfo)
     except TimeoutError as error:
         raise Unavailable(f"{client.url} has not responded for {_ANSWER_SECONDS} s") from error
+
+
+async def swarm_state(client: Client) -> SwarmState:
+    """Return the host's view of its cluster, with an `error` that is safe to print."""
+    state = (await host_info(client)).swarm
+    return replace(state, error=printable(state.error))

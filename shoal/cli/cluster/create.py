@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from shoal.cli.client.command import run_command
-from shoal.cli.client.host_info import host_info
+from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, edit_clusters
 from shoal.cli.cluster import forming, layout
 from shoal.cli.cluster.checks import check_hosts, same_machines
@@ -170,7 +170,7 @@ class _Creation:
 
     async def _save_as_default(self, first: Recruit) -> str:
         async def obstacle() -> str:
-            state = (await host_info(first.client)).swarm
+            state = await swarm_state(first.client)
             if not state.cluster.id:
                 return f"its manager does not respond: {state.error}"
             with edit_clusters() as saved:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.api import Client
-from shoal.cli.client.host_info import SwarmState, host_info
+from shoal.cli.client.host_info import SwarmState, host_info, swarm_state
 from shoal.cli.client.saved_clusters import SavedClusters, SavedNode, update_cluster
 from shoal.cli.cluster import forming
 from shoal.cli.cluster.checks import Applicant, Objection
@@ -159,7 +159,7 @@ class Enrollment:
 
     async def finish(self, cluster: Client, cluster_id: str, recruit: Recruit) -> None:
         """Save a host that has become a node, and wait until it has its role."""
-        state = await forming.node_info(recruit.client)
+        state = await swarm_state(recruit.client)
         node = await inspect_node(cluster, state.node_id)
         saved = SavedNode(
             node_id=node.id,

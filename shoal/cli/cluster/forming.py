@@ -12,13 +12,15 @@ from functools import partial
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.host_info import SwarmState, swarm_state
+from shoal.cli.cluster.nodes import set_role
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshPeer, MeshTopology
 from shoal.model.mesh_addresses import choose_subnet, first_address
-from shoal.model.spec.cluster import InitRequest, RemoteManager
+from shoal.model.spec.cluster import InitRequest
 
 HANDSHAKE_SECONDS = 10
 """How long a new host waits for a manager to respond inside the mesh."""
@@ -28,18 +30,6 @@ _UNDO_SECONDS = 30
 _Undo = Callable[[], Awaitable[None]]
 
 
-class NodeInfo(SwarmJSON, frozen=True, kw_only=True):
-    """The `Swarm` section of `docker info`. `node_id` is empty outside a cluster."""
-
-    node_id: str = ""
-    node_addr: str = ""
-    remote_managers: tuple[RemoteManager, ...] | None = None
-
-
-class _Info(SwarmJSON, frozen=True, kw_only=True):
-    swarm: NodeInfo = NodeInfo()
-
-
 class _JoinTokens(SwarmJSON, frozen=True, kw_only=True):
     worker: str
     manager: str
@@ -47,11 +37,6 @@ class _JoinTokens(SwarmJSON, frozen=True, kw_only=True):
 
 class _Swarm(SwarmJSON, frozen=True, kw_only=True):
     join_tokens: _JoinTokens
-
-
-async def node_info(client: Client) -> NodeInfo:
-    """Return the host's view of its cluster."""
-    return (await client.get(docker_routes.INFO.path(), _Info)).swarm
 
 
 async def prepare_host(client: Client, options: MeshHostOptions) -> MeshCandidate:
@@ -66,13 +51,13 @@ async def create_cluster(
     candidate: MeshCandidate,
     *,
     other_routes: Iterable[str],
-) -> NodeInfo:
+) -> SwarmState:
     """Create a mesh and a cluster with this host as its only manager.
 
     `other_routes` are the subnets of the hosts that will join; the mesh must not overlap them.
     """
     async with _time_limit(f"{candidate.name} did not respond", _STEP_SECONDS):
-        node = await node_info(client)
+        node = await swarm_state(client)
         if node.node_id:
             await _require_own_key(client, candidate)
             return node
@@ -90,7 +75,7 @@ async def create_cluster(
         await _apply(client, MeshMembership(address=address, topology=topology), 0)
         request = InitRequest(advertise_addr=address)
         await client.send("POST", docker_routes.SWARM_INIT.path(), body=request)
-        return await node_info(client)
+        return await swarm_state(client)
 
 
 async def join_cluster(
@@ -100,13 +85,13 @@ async def join_cluster(
     role: str,
     *,
     handshake_seconds: float = HANDSHAKE_SECONDS,
-) -> NodeInfo:
+) -> SwarmState:
     """Add the host to the mesh, and join it to the cluster as a `manager` or `worker`.
 
     A failure removes the host's key, so the next attempt starts with `prepare_host`.
     """
     async with _time_limit(f"{candidate.name} or the manager did not respond", _STEP_SECONDS):
-        node, peer = await node_info(client), await _find_peer(manager, candidate)
+        node, peer = await swarm_state(client), await _find_peer(manager, candidate)
         if node.node_id:
             if peer is None or peer.node_id != node.node_id:
                 raise _in_another_cluster(candidate)
@@ -127,11 +112,11 @@ async def join_cluster(
         mesh = await _apply(client, membership, handshake_seconds)
         request = {
             "AdvertiseAddr": membership.address,
-            "RemoteAddrs": [_nearest_manager(await node_info(manager), mesh)],
+            "RemoteAddrs": [_nearest_manager(await swarm_state(manager), mesh)],
             "JoinToken": token,
         }
         await client.send("POST", docker_routes.SWARM_JOIN.path(), body=request)
-        return await node_info(client)
+        return await swarm_state(client)
 
 
 async def join_without_mesh(manager: Client, client: Client, role: str) -> None:
@@ -140,7 +125,7 @@ async def join_without_mesh(manager: Client, client: Client, role: str) -> None:
         tokens = (await manager.get(docker_routes.SWARM_INSPECT.path(), _Swarm)).join_tokens
         request = {
             "RemoteAddrs": [
-                peer.addr for peer in (await node_info(manager)).remote_managers or ()
+                peer.addr for peer in (await swarm_state(manager)).remote_managers or ()
             ],
             "JoinToken": tokens.manager if role == "manager" else tokens.worker,
         }
@@ -153,7 +138,7 @@ async def _apply(client: Client, membership: MeshMembership, seconds: float) -> 
     return await client.call("PUT", path, HostMesh, body=membership, query=query)
 
 
-def _nearest_manager(cluster: NodeInfo, mesh: HostMesh) -> str:
+def _nearest_manager(cluster: SwarmState, mesh: HostMesh) -> str:
     """Return `IP:PORT` of a manager that the host reaches, without a relay if possible."""
     kinds = {path.peer: path.kind for path in mesh.paths}
     addresses = [manager.addr for manager in cluster.remote_managers or ()]
@@ -186,7 +171,7 @@ async def _find_peer(manager: Client, candidate: MeshCandidate) -> MeshPeer | No
 
 async def _reset_host(client: Client, address: str) -> None:
     """Take the host out of the mesh, and out of the cluster if it joined with this address."""
-    node = await node_info(client)
+    node = await swarm_state(client)
     with suppress(NotFound):
         if not node.node_id:
             await client.send("DELETE", shoal_routes.MESH_HOST_REMOVE.path())
@@ -201,32 +186,12 @@ async def _remove_member(manager: Client, candidate: MeshCandidate) -> None:
         if peer is None:
             return
         if peer.node_id:
-            await _remove_node(manager, peer.node_id)
+            await set_role(manager, peer.node_id, "worker")
+            path = docker_routes.NODE_REMOVE.path(id=peer.node_id)
+            await manager.send("DELETE", path, query={"force": "1"})
         else:
             path = shoal_routes.MESH_MEMBER_REMOVE.path(address=peer.address)
             await manager.send("DELETE", path)
-
-
-class _Version(SwarmJSON, frozen=True, kw_only=True):
-    index: int
-
-
-class _Node(SwarmJSON, frozen=True, kw_only=True):
-    version: _Version
-    spec: dict[str, object]
-
-
-async def _remove_node(manager: Client, node_id: str) -> None:
-    node = await manager.get(docker_routes.NODE_INSPECT.path(id=node_id), _Node)
-    if node.spec.get("Role") == "manager":
-        await manager.send(
-            "POST",
-            docker_routes.NODE_UPDATE.path(id=node_id),
-            body=node.spec | {"Role": "worker"},
-            query={"version": str(node.version.index)},
-        )
-    path = docker_routes.NODE_REMOVE.path(id=node_id)
-    await manager.send("DELETE", path, query={"force": "1"})
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect_as_asked, run_command
-from shoal.cli.client.host_info import SwarmState, host_info
+from shoal.cli.client.host_info import SwarmState, swarm_state
 from shoal.cli.client.saved_clusters import (
     SavedCluster,
     SavedClusters,
@@ -185,7 +185,7 @@ class _Upgrade:
 
     async def _identify(self, target: Target) -> None:
         async def obstacle() -> str:
-            state = (await host_info(self._clients[target.name])).swarm
+            state = await swarm_state(self._clients[target.name])
             self._states[target.name] = state
             if state.local_node_state == "locked":
                 raise FailedPrecondition("it is locked: run `docker swarm unlock` there")
@@ -273,7 +273,7 @@ async def _read_nodes(manager: Client) -> list[ClusterNode]:
 
 async def _saved_destinations(manager: Client) -> list[str]:
     nodes = await _read_nodes(manager)
-    cluster_id = (await host_info(manager)).swarm.cluster.id
+    cluster_id = (await swarm_state(manager)).cluster.id
     saved = SavedClusters.load(os.environ).of_cluster_id(cluster_id)
     found = [entry.url for node in nodes if saved and (entry := saved.node(node.id))]
     if not found:
@@ -288,7 +288,7 @@ async def _save_destinations(
     manager: Client, nodes: Sequence[ClusterNode], targets: dict[str, Target]
 ) -> None:
     """Add the destinations that a saved cluster lacks, for the next upgrade."""
-    cluster_id = (await host_info(manager)).swarm.cluster.id
+    cluster_id = (await swarm_state(manager)).cluster.id
     saved = SavedClusters.load(os.environ).of_cluster_id(cluster_id)
     for node in nodes:
         if saved and not saved.node(node.id):

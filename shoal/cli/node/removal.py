@@ -10,7 +10,7 @@ import msgspec
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.client.host_info import host_info
+from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, update_cluster
 from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology, wait_while
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
@@ -57,7 +57,7 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     nodes = await find_nodes(client, arguments.nodes)
     nodes.sort(key=lambda node: node.is_ready)  # the quorum needs the others
     async with remaining_manager(client, nodes) as cluster:
-        cluster_id = (await host_info(cluster)).swarm.cluster.id
+        cluster_id = (await swarm_state(cluster)).cluster.id
         await _confirm(
             [f"warning: {text}" for text in await _losses(cluster, nodes)], arguments
         )

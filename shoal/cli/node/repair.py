@@ -8,9 +8,9 @@ from functools import partial
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.client.host_info import host_info
+from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedNode, update_cluster
-from shoal.cli.cluster.forming import HANDSHAKE_SECONDS, node_info
+from shoal.cli.cluster.forming import HANDSHAKE_SECONDS
 from shoal.cli.cluster.host_options import (
     add_destinations_argument,
     add_endpoint_argument,
@@ -40,7 +40,7 @@ def add_commands(commands: Subcommands) -> None:
 
 async def _repair(cluster: Client, arguments: argparse.Namespace) -> int:
     endpoints = endpoints_of_hosts(arguments)
-    state = (await host_info(cluster)).swarm
+    state = await swarm_state(cluster)
     if not state.control_available:  # its peers may be older than those they would replace
         raise FailedPrecondition(
             f"{cluster.url} is not a manager, or is locked: name a running manager with -H"
@@ -98,7 +98,7 @@ async def _current_topology(cluster: Client, *, has_quorum: bool) -> MeshTopolog
 async def _find_peer(host: RemoteHost, topology: MeshTopology) -> MeshPeer:
     async with host.api() as client:
         try:
-            node_id = (await node_info(client)).node_id
+            node_id = (await swarm_state(client)).node_id
         except Unavailable as error:
             raise Unavailable(
                 "Shoal does not respond there.\n  Run `systemctl start shoal`, or `shoal node"

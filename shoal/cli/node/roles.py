@@ -10,7 +10,7 @@ from functools import partial
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect, run_with_client
 from shoal.cli.client.failover import connect_to_manager
-from shoal.cli.client.host_info import host_info
+from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, update_cluster
 from shoal.cli.cluster.layout import even_managers_warning
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes, set_role, wait_for_role
@@ -47,7 +47,7 @@ async def remaining_manager(client: Client, leaving: Sequence[Node]) -> AsyncIte
             "the cluster would have no manager left: first run `shoal node promote` for a node"
             " that stays"
         )
-    state = (await host_info(client)).swarm
+    state = await swarm_state(client)
     if state.node_id not in ids:
         yield client
         return
@@ -68,7 +68,7 @@ async def change_role(cluster: Client, node: Node, role: str) -> None:
         if entry := saved.node(node.id):
             entry.is_manager = role == "manager"
 
-    cluster_id = (await host_info(cluster)).swarm.cluster.id
+    cluster_id = (await swarm_state(cluster)).cluster.id
     await set_role(cluster, node.id, role)
     update_cluster(cluster_id, save)
     await wait_for_role(cluster, node.id, must_be_ready=role == "manager")
