@@ -115,6 +115,12 @@ def _system(applicant: Applicant) -> Iterator[Objection]:
     if facts.kernel != "Linux":
         yield Objection(name, "", f"it runs {facts.kernel}.\n  Nodes need {_SYSTEMS}.")
         return
+    if facts.lacks_memory_controller:
+        text = (
+            "its kernel has no memory controller, so tasks with a memory limit fail there.\n "
+            " Boot it with `cgroup_enable=memory` (on a Raspberry Pi, in cmdline.txt)."
+        )
+        yield Objection(name, "system", text, is_warning=True)
     if not facts.is_running:
         yield from system_objections(name, facts)
 

@@ -23,6 +23,7 @@ part os; (. /etc/os-release; printf '%s\n' "id=$ID" "like=$ID_LIKE" "version=$VE
   "name=$PRETTY_NAME")
 part apt; has apt-get && echo yes
 part systemd; [ -d /run/systemd/system ] && echo yes
+part controllers; cat /sys/fs/cgroup/cgroup.controllers
 part identity; cat /proc/sys/kernel/random/boot_id; readlink /proc/self/ns/net
 part disk; df -Pk /var/lib/shoal || df -Pk /var/lib
 part version; shoal --version
@@ -47,6 +48,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
         architecture: in Debian's words: `amd64`, `arm64`.
         os_id: `ID` of /etc/os-release, such as `debian`; `os_like` is `ID_LIKE`.
         os_version: `VERSION_ID`, such as `13` or `24.04`; empty on Debian testing.
+        lacks_memory_controller: cgroup v2 has none, as on Raspberry Pi OS by default.
         identity: differs between hosts, also between clones of one image.
         clock_ahead: seconds by which its clock is ahead of this machine's.
         free_bytes: on the file system of /var/lib/shoal; None if unknown.
@@ -69,6 +71,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     os_name: str = ""
     has_apt: bool = False
     has_systemd: bool = False
+    lacks_memory_controller: bool = False
     identity: str = ""
     clock_ahead: float = 0
     free_bytes: int | None = None
@@ -98,6 +101,7 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
     system = dict(row.partition("=")[::2] for row in parts.get("os", "").splitlines())
     status, _, package_version = line("package").partition(" ")
     disk = parts.get("disk", "").rpartition("\n")[2].split()[3:4]
+    controllers = line("controllers").split()
     return HostFacts(
         hostname=line("hostname"),
         kernel=line("kernel"),
@@ -109,6 +113,7 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         os_name=printable(system.get("name", "")),
         has_apt=bool(line("apt")),
         has_systemd=bool(line("systemd")),
+        lacks_memory_controller=bool(controllers) and "memory" not in controllers,
         identity=line("identity"),
         clock_ahead=clock_ahead,
         free_bytes=int(disk[0]) << 10 if disk and disk[0].isdecimal() else None,

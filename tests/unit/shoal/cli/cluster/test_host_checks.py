@@ -127,3 +127,12 @@ def test_facts_of_a_bare_host_are_parsed():
     )
     assert (facts.architecture, facts.hostname, facts.package_version) == ("arm64", "pi", "")
     assert (facts.free_bytes, facts.addresses) == (4096, ("192.168.1.5",))
+
+
+@pytest.mark.parametrize(
+    ("controllers", "is_warned"), [("cpu io pids", True), ("cpu memory", False), ("", False)]
+)
+def test_missing_memory_controller_is_a_warning(controllers, is_warned):
+    facts = parse_facts(f"\n@@controllers\n{controllers}\n", 0)
+    applicant = host(lacks_memory_controller=facts.lacks_memory_controller)
+    assert found(applicant) == [("a", "system", True)] * is_warned
