@@ -1,16 +1,20 @@
 """`shoal doctor`, imported by name in `__main__`: runs all checks; exits 1 on a problem."""
 
 import argparse
+import os
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from shoal.cli.client.saved_clusters import SavedClusters
 from shoal.cli.doctor.checks import CHECKS, Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem
 from shoal.cli.doctor.ports import with_chosen_ports
 from shoal.common.host.config import DEFAULT_FILE, load_config
+from shoal.model.errors import InvalidArgument
 
 _MARKS = {Level.OK: " ok ", Level.WARNING: "warn", Level.PROBLEM: "FAIL"}
 
@@ -33,7 +37,25 @@ def run(arguments: argparse.Namespace) -> int:
     found = [(check.subject, finding) for check in CHECKS for finding in run_check(check, host)]
     has_problem = any(finding.level is Level.PROBLEM for _, finding in found)
     sys.stdout.write(as_json(found) if json_output else as_text(found, quiet=quiet))
+    if not json_output and (hint := laptop_hint(Path(host.config.state), os.environ)):
+        sys.stdout.write(f"{hint}\n")
     return int(has_problem)
+
+
+def laptop_hint(state: Path, environment: Mapping[str, str]) -> str:
+    """Say where to check the default cluster, on a machine that has never been a host."""
+    if os.path.exists(state):
+        return ""
+    try:
+        cluster = SavedClusters.load(environment).default_cluster
+    except InvalidArgument as error:
+        return str(error)
+    if cluster is None:
+        return ""
+    return (
+        f"These checks are about this machine. For the cluster {cluster.name} and its mesh, run"
+        " `shoal cluster status`, or `shoal doctor` on one of its hosts."
+    )
 
 
 def run_check(check: Check, host: CheckedHost) -> list[Finding]:
