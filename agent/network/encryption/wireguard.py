@@ -9,6 +9,7 @@ import base64
 import errno
 import os
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Iterable, Mapping
@@ -119,7 +120,7 @@ class WireGuard:
         )
         self._programs[name] = running
         deadline = monotonic() + _COMMAND_SECONDS
-        while not self._answers(name):
+        while not _is_listening(name):
             code = _exit_code(running)
             if code is not None:
                 del self._programs[name]
@@ -194,6 +195,16 @@ class WireGuard:
                     os.kill(running, signal.SIGKILL)
                 time.sleep(0.005)
         (_SOCKETS / f"{name}.sock").unlink(missing_ok=True)
+
+
+def _is_listening(name: str) -> bool:
+    """Whether a device's `wireguard-go` has started.
+
+    `wg` cannot be asked: it deletes a socket that does not listen yet, which ends the program.
+    """
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.settimeout(_COMMAND_SECONDS)
+        return probe.connect_ex(str(_SOCKETS / f"{name}.sock")) == 0
 
 
 def _exit_code(pid: int) -> int | None:
