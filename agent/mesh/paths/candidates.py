@@ -128,7 +128,7 @@ def relay_endpoints(
     port = relay_port(subnet, peer.address)
     for relay in sorted(reached, key=lambda r: (is_behind_nat(r), not r.is_manager, r.address)):
         if relay.allows_relay and relay.address != peer.address:
-            is_known = peer.address in relay.direct_peers or relay.address in peer.direct_peers
+            is_known = relay.has_direct_path(peer)
             (known if is_known else others).append(format_endpoint(relay.address, port))
     return _turn(known, wall), _turn(others, wall)
 

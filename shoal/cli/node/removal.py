@@ -123,14 +123,11 @@ async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
 
 def lost_paths(peers: Sequence[MeshPeer], leaving: set[str]) -> Iterator[str]:
     """Yield a warning if two remaining nodes have no other relay than a leaving one."""
-
-    def meet(one: MeshPeer, other: MeshPeer) -> bool:
-        return one.address in other.direct_peers or other.address in one.direct_peers
-
     cut = []
     for pair in combinations([p for p in peers if p.node_id and p.node_id not in leaving], 2):
-        relays = [p for p in peers if p.allows_relay and all(meet(p, end) for end in pair)]
-        if relays and not meet(*pair) and all(relay.node_id in leaving for relay in relays):
+        relays = [p for p in peers if p.allows_relay and all(map(p.has_direct_path, pair))]
+        is_direct = pair[0].has_direct_path(pair[1])
+        if relays and not is_direct and all(relay.node_id in leaving for relay in relays):
             cut.append(f"{pair[0].name} and {pair[1].name}")
     if cut:
         yield (
