@@ -245,14 +245,15 @@ class Connection:
 async def connect(path: Path | str, address: str, port: int, within: float = 3) -> Connection:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     made = inside(path, lambda: socket.socket(family))
-    try:
+    with contextlib.ExitStack() as on_failure:
+        on_failure.callback(made.close)
         async with asyncio.timeout(within):
             await asyncio.get_running_loop().sock_connect(made, (address, port))
             reader, writer = await asyncio.open_connection(sock=made)
+            # Otherwise the event loop rejects the next socket that gets this file descriptor.
+            on_failure.callback(writer.transport.abort)
             greeting = await reader.readline()
-    except BaseException:
-        made.close()
-        raise
+        on_failure.pop_all()
     return Connection(reader, writer, greeting.decode())
 
 
