@@ -18,7 +18,7 @@ from shoal.model.errors import FailedPrecondition
 
 HOST_PACKAGES = (
     *("runc", "crun", "conmon", "tini", "nftables", "iproute2", "procps", "mount"),
-    *("ca-certificates", "wireguard-tools", "wireguard-go", "zstd"),
+    *("ca-certificates", "wireguard-tools", "wireguard-go", "zstd", "restic"),
 )
 """Packages that every host needs; also the Debian package's dependencies."""
 
