@@ -3,7 +3,7 @@
 import argparse
 from collections.abc import Iterator
 
-from shoal.cli.apps.targets import app_name
+from shoal.cli.apps.app_selection import app_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal

@@ -4,8 +4,8 @@ import argparse
 
 import msgspec
 
+from shoal.cli.apps.app_selection import app_name
 from shoal.cli.apps.listings import ago
-from shoal.cli.apps.targets import app_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table

@@ -2,11 +2,11 @@
 
 import argparse
 
+from shoal.cli.apps.app_selection import app_name
 from shoal.cli.apps.deploy_request import credentials_for
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
-from shoal.cli.apps.targets import app_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.model.api.apps import HistoryEntry, RollbackRequest, Verdict

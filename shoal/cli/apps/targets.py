@@ -1,21 +1,30 @@
-"""Resolves `APP[/SERVICE[.REPLICA]]` to services and tasks."""
+"""Resolves the names that users type to apps, services, tasks and volumes.
+
+A service is `shop/web`, `shop_web`, or `web` in the selected app; `.2` after it selects a task.
+An app with exactly the given name wins.
+"""
 
 import argparse
 import json
-import re
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from datetime import datetime
 
 from msgspec import Struct
 
+from shoal.cli.apps.app_selection import (
+    app_flag,
+    app_name,
+    current_app,
+    list_apps,
+    selected_app,
+)
 from shoal.cli.client.api import Client
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.api.shoal_routes import APP_INSPECT
-from shoal.model.errors import NotFound
+from shoal.model.apps.names import service_key, service_name
+from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.service import ServiceSpec
-
-_APP = re.compile(r"\w[\w.-]*")
 
 
 class _Container(SwarmJSON, frozen=True, kw_only=True):
@@ -76,13 +85,6 @@ class Target(Struct, frozen=True):
     replica: str = ""
 
 
-def app_name(text: str) -> str:
-    """Validate an app name argument."""
-    if not _APP.fullmatch(text):
-        raise argparse.ArgumentTypeError(f"{text!r} is not a valid app name: see shoal ps")
-    return text
-
-
 def target_name(text: str) -> str:
     """Validate an argument that starts with an app name."""
     app_name(text.partition("/")[0])
@@ -97,20 +99,111 @@ async def service_spec(client: Client, service: ServiceStatus) -> ServiceSpec:
     return (await client.get(f"/services/{service.id}", _Service)).spec
 
 
+async def qualified_name(
+    client: Client, arguments: argparse.Namespace, text: str | None, *, is_service: bool = False
+) -> str:
+    """Return a name as `APP` or `APP/SERVICE[.REPLICA]`. Without a name, the selected app.
+
+    A name that matches nothing is returned as an app's name, since logs outlive their app. With
+    `is_service`, the command takes only services, so `web` is first looked up in the selected
+    app.
+    """
+    if not text:
+        return await selected_app(client, arguments)
+    flag = app_flag(arguments)
+    if "/" in text:
+        if flag not in ("", text.partition("/")[0]):
+            raise InvalidArgument(f"{text} is not in app {flag}: leave out --app")
+        return text
+    apps = {app.name: app for app in await list_apps(client) if flag in ("", app.name)}
+    if text in apps and not is_service:
+        return text
+    qualified = (name for app in apps.values() if (name := _from_cluster_name(app, text)))
+    if text not in apps and (found := next(qualified, "")):
+        return found
+    current = apps.get(current_app(arguments))
+    if current and _match(current.services, text):
+        return f"{current.name}/{text}"
+    return f"{flag}/{text}" if flag not in ("", text) else text
+
+
+def _from_cluster_name(app: AppStatus, text: str) -> str:
+    """Return `shop/web.2` for `shop_web.2`, or "" if the app has no such service."""
+    name, dot, replica = text.partition(".")
+    for service in app.services:
+        if name == service_name(app.name, service.name):
+            return f"{app.name}/{service.name}{dot}{replica}"
+    rest = text.removeprefix(f"{app.name}_")
+    return f"{app.name}/{rest}" if rest != text and _match(app.services, rest) else ""
+
+
+def _match(services: Sequence[ServiceStatus], text: str) -> Target | None:
+    for service in services:
+        if service.name == service_key(text):
+            return Target([service])
+    for service in services:
+        if text.startswith(f"{service.name}."):
+            return Target([service], text)
+    return None
+
+
 async def find_target(client: Client, text: str) -> Target:
+    """Return the services and the replica of a `qualified_name`."""
     app, _, rest = text.partition("/")
     services = (await app_status(client, app)).services
     if not rest:
         return Target(services)
-    for service in services:
-        # dots in Compose service names become dashes
-        if service.name == rest.replace(".", "-"):
-            return Target([service])
-    for service in services:
-        if rest.startswith(f"{service.name}."):
-            return Target([service], rest)
+    if target := _match(services, rest):
+        return target
     names = ", ".join(service.name for service in services)
     raise NotFound(f"app {app} has no service {rest!r}, only {names}")
+
+
+async def find_service(
+    client: Client, arguments: argparse.Namespace, text: str | None
+) -> tuple[str, ServiceStatus]:
+    """Return a deployed service and its app. An app with one service stands for that service."""
+    name = await qualified_name(client, arguments, text, is_service=True)
+    app = name.partition("/")[0]
+    try:
+        target = await find_target(client, name)
+    except NotFound:
+        if name != text or "/" in name or not (current := current_app(arguments)):
+            raise
+        target, app = await find_target(client, f"{current}/{name}"), current
+    if target.replica:
+        service = target.services[0].name
+        raise InvalidArgument(f"{text} is a task: name its service, {app}/{service}")
+    if len(target.services) > 1:
+        choices = ", ".join(f"{app}/{service.name}" for service in target.services)
+        raise InvalidArgument(f"specify which service: {choices}")
+    return app, target.services[0]
+
+
+def service_of(app: str, text: str, known: Container[str] = ()) -> str:
+    """Return `web` for `web`, `shop/web` or `shop_web`; the app need not be deployed.
+
+    `known` has the app's services, one of which may itself start with `shop_`.
+    """
+    owner, slash, rest = text.partition("/")
+    if slash and owner != app:
+        raise InvalidArgument(f"{text} is not a service of app {app}")
+    if slash or service_key(text) in known:
+        return service_key(rest if slash else text)
+    return service_key(text.removeprefix(f"{app}_"))
+
+
+def volume_name(text: str, app: str = "", known: Container[str] = ()) -> str:
+    """Return `shop_data` for `shop/data`, and for `data` if `app` has such a `known` volume.
+
+    A `known` volume with exactly the given name wins.
+    """
+    if text in known:
+        return text
+    owner, slash, rest = text.partition("/")
+    if slash and owner and rest:
+        return f"{owner}_{rest}"
+    return f"{app}_{text}" if app and f"{app}_{text}" in known else text
 
 
 async def list_replicas(client: Client, target: Target) -> list[Replica]:

@@ -33,8 +33,13 @@ class Discovered(msgspec.Struct, frozen=True, kw_only=True):
     variables: Mapping[str, str]
 
 
-def discover(options: ProjectOptions, reader: FileReader) -> Discovered:
-    """Find a project; if its `.env` points to files elsewhere, read their `.env` too."""
+def discover(
+    options: ProjectOptions, reader: FileReader, *, needs_name: bool = True
+) -> Discovered:
+    """Find a project; if its `.env` points to files elsewhere, read their `.env` too.
+
+    Without `needs_name`, a directory whose name yields no app name, such as `/`, is accepted.
+    """
     files = _paths(options, options.files)
     start = _directory(options, files)
     shell = {"PWD": str(options.directory), **options.environment}
@@ -52,7 +57,7 @@ def discover(options: ProjectOptions, reader: FileReader) -> Discovered:
         or _normalized(_name_in(files, variables, reader))
         or _normalized(directory.name)
     )
-    if not _NAME.fullmatch(name):
+    if (name or needs_name) and not _NAME.fullmatch(name):
         raise InvalidArgument(
             f"{name or directory.name!r} is not a valid app name: set one with --name, using"
             " letters, digits, - and _, and starting with a letter or digit"

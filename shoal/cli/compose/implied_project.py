@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -47,6 +48,11 @@ _PRIVATE_NAMES = (
     *("*.env", "*.pem", "*.key", "*.p12", "*.pfx", "*.tfstate*", "*.tfvars", "*~", "*.bak"),
     *("id_rsa", "id_dsa", "id_ecdsa", "id_ed25519", "*compose*.yml", "*compose*.yaml"),
 )
+
+
+def implies_project(directory: Path) -> bool:
+    """Whether a directory can be deployed without a compose file."""
+    return any((directory / name).is_file() for name in (*_DOCKERFILES, "index.html"))
 
 
 def implied_project(found: Discovered) -> Project:

@@ -1,0 +1,75 @@
+"""Selects the app of a command: `--app`, else `SHOAL_APP`, else the current folder's project."""
+
+import argparse
+import os
+import re
+from pathlib import Path
+
+from shoal.cli.client.api import Client
+from shoal.model.api.apps import AppStatus
+from shoal.model.api.shoal_routes import APP_LIST
+from shoal.model.errors import InvalidArgument
+
+APP_VARIABLE = "SHOAL_APP"
+_APP = re.compile(r"\w[\w.-]*")
+_LISTED_APPS = 10
+
+
+def app_name(text: str) -> str:
+    """Validate an app name argument."""
+    if not _APP.fullmatch(text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a valid app name: see shoal ps")
+    return text
+
+
+def add_app_argument(parser: argparse.ArgumentParser, *, short: bool = True) -> None:
+    """Add `--app`, and `-a` if `short`. A command may add it to its subcommands too."""
+    parser.add_argument(
+        *(("-a", "--app") if short else ("--app",)),
+        type=app_name,
+        default=argparse.SUPPRESS,
+        help=f"the app (default: {APP_VARIABLE}, or the project in this directory)",
+    )
+
+
+def app_flag(arguments: argparse.Namespace) -> str:
+    """Return the value of `--app`, or an empty string."""
+    return str(vars(arguments).get("app", ""))
+
+
+def app_variable() -> str:
+    """Return the value of `SHOAL_APP`, or an empty string."""
+    text = os.environ.get(APP_VARIABLE, "").strip()
+    if text and not _APP.fullmatch(text):
+        raise InvalidArgument(f"{APP_VARIABLE}: {text!r} is not a valid app name")
+    return text
+
+
+def current_app(arguments: argparse.Namespace) -> str:
+    """Return the selected app, or an empty string. The app need not be deployed."""
+    if named := app_flag(arguments) or app_variable():
+        return named
+    from shoal.cli.compose.project_name import project_name  # YAML takes 30 ms to load
+
+    try:
+        directory = Path.cwd()
+    except FileNotFoundError:  # the directory was deleted
+        return ""
+    return project_name(directory, os.environ)
+
+
+async def selected_app(client: Client, arguments: argparse.Namespace) -> str:
+    """Return the selected app, which need not be deployed. Raise if there is none."""
+    if app := current_app(arguments):
+        return app
+    names = [app.name for app in await list_apps(client)]
+    more = ", ..." if len(names) > _LISTED_APPS else ""
+    known = f" (apps: {', '.join(names[:_LISTED_APPS])}{more})" if names else ""
+    raise InvalidArgument(
+        f"this directory has no project: name the app with --app or {APP_VARIABLE}{known}"
+    )
+
+
+async def list_apps(client: Client) -> list[AppStatus]:
+    """Return the apps that the user may see, also those that have only a history."""
+    return await client.get(APP_LIST.path(), list[AppStatus], query={"all": "1"})
