@@ -1,4 +1,4 @@
-"""Selects the app of a command: `--app`, else `SHOAL_APP`, else the current folder's project."""
+"""Selects the app of a command: `--app`, else `SHOAL_APP`, else the project in the folder."""
 
 import argparse
 import os

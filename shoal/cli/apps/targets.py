@@ -162,7 +162,7 @@ async def find_target(client: Client, text: str) -> Target:
 async def find_service(
     client: Client, arguments: argparse.Namespace, text: str | None
 ) -> tuple[str, ServiceStatus]:
-    """Return a deployed service and its app. An app with one service stands for that service."""
+    """Return a deployed service and its app. An app of one service stands for it."""
     name = await qualified_name(client, arguments, text, is_service=True)
     app = name.partition("/")[0]
     try:
