@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from shoal.cli.__main__ import VERBS, build_parser
+from shoal.cli.help.examples import examples_of
 
 PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "cli.md"
 _MARKER = "<!-- `make cli-reference` generates the rest of this page. -->\n"
@@ -54,6 +55,8 @@ def _section(parser: argparse.ArgumentParser, summary: str, heading: str) -> Ite
     ]
     if rows:
         yield "\n".join(["| Argument | Description |", "| --- | --- |", *rows])
+    if (examples := examples_of(parser.prog)) and not any(_subcommands(parser)):
+        yield "\n".join(["```sh", *examples, "```"])
     for command, text in _subcommands(parser):
         yield from _section(command, text, "###")
 

@@ -17,6 +17,7 @@ from collections.abc import Callable, Container, Sequence
 from typing import NamedTuple
 
 from shoal import __version__
+from shoal.cli.help.parser import Parser
 from shoal.common.pki.system_certificates import without_system_certificates
 
 
@@ -28,71 +29,104 @@ class Verb(NamedTuple):
     help: str
 
 
-VERBS = (
-    Verb("deploy", "shoal.cli.apps.deploy", "build and deploy the project in this directory"),
-    Verb("ps", "shoal.cli.apps.ps", "list apps, or an app's services and tasks"),
-    Verb("logs", "shoal.cli.apps.logs", "show the logs of an app or a service"),
-    Verb("exec", "shoal.cli.apps.exec", "run a command in a task of a service"),
-    Verb("history", "shoal.cli.apps.history", "list the recent versions of an app"),
-    Verb("rollback", "shoal.cli.apps.rollback", "roll an app back to an earlier version"),
-    Verb("app", "shoal.cli.apps.app", "remove an app and its history"),
-    Verb("cluster", "shoal.cli.cluster.command", "create and upgrade a cluster over SSH"),
-    Verb("node", "shoal.cli.node.command", "add, list, drain and remove nodes"),
-    Verb("dashboard", "shoal.cli.access.dashboard", "enable and open the dashboard"),
-    Verb("alerts", "shoal.cli.alerts.command", "list, configure and silence alerts"),
-    Verb("audit", "shoal.cli.audit.command", "show the audit log of the cluster and its nodes"),
-    Verb("install", "shoal.cli.install.install", "install Shoal on this host"),
-    Verb(
-        "uninstall",
-        "shoal.cli.install.uninstall",
-        "uninstall Shoal from this host; keeps the data",
+GROUPS = {
+    "Deploy and run apps": (
+        Verb(
+            "deploy", "shoal.cli.apps.deploy", "build and deploy the project in this directory"
+        ),
+        Verb("ps", "shoal.cli.apps.ps", "list apps, or an app's services and tasks"),
+        Verb("logs", "shoal.cli.apps.logs", "show the logs of an app or a service"),
+        Verb("exec", "shoal.cli.apps.exec", "run a command in a task of a service"),
+        Verb("history", "shoal.cli.apps.history", "list the recent versions of an app"),
+        Verb("rollback", "shoal.cli.apps.rollback", "roll an app back to an earlier version"),
+        Verb("app", "shoal.cli.apps.app", "remove an app and its history"),
     ),
-    Verb(
-        "restart",
-        "manager.membership.upgrade.restart_command",
-        "restart the daemons, one manager at a time",
+    "Data": (
+        Verb("volume", "shoal.cli.backup.volume", "back up, restore or move a volume"),
+        Verb("backup", "shoal.cli.backup.command", "back up the cluster, now or on a schedule"),
+        Verb(
+            "restore",
+            "shoal.cli.backup.restore",
+            "restore a cluster backup with this host as manager",
+        ),
     ),
-    Verb(
-        "upgrade", "shoal.cli.install.upgrade", "show node versions; upgrade the store format"
+    "Cluster": (
+        Verb("cluster", "shoal.cli.cluster.command", "create and upgrade a cluster over SSH"),
+        Verb("node", "shoal.cli.node.command", "add, list, drain and remove nodes"),
+        Verb(
+            "ingress", "shoal.cli.ingress.command", "manage the HTTPS ingress: on, off, status"
+        ),
+        Verb("dashboard", "shoal.cli.access.dashboard", "enable and open the dashboard"),
+        Verb(
+            "access", "shoal.cli.access.command", "manage users and remote access: add, ls, rm"
+        ),
+        Verb("alerts", "shoal.cli.alerts.command", "list, configure and silence alerts"),
+        Verb(
+            "audit",
+            "shoal.cli.audit.command",
+            "show the audit log of the cluster and its nodes",
+        ),
+        Verb(
+            "upgrade",
+            "shoal.cli.install.upgrade",
+            "show node versions; upgrade the store format",
+        ),
     ),
-    Verb("access", "shoal.cli.access.command", "manage users and remote access: add, ls, rm"),
-    Verb(
-        "host", "shoal.supervisor.command", "run the daemons on this host (started by systemd)"
+    "This host": (
+        Verb("install", "shoal.cli.install.install", "install Shoal on this host"),
+        Verb(
+            "uninstall",
+            "shoal.cli.install.uninstall",
+            "uninstall Shoal from this host; keeps the data",
+        ),
+        Verb("doctor", "shoal.cli.doctor.command", "diagnose this host and suggest fixes"),
+        Verb(
+            "restart",
+            "manager.membership.upgrade.restart_command",
+            "restart the daemons, one manager at a time",
+        ),
+        Verb(
+            "host",
+            "shoal.supervisor.command",
+            "run the daemons on this host (started by systemd)",
+        ),
     ),
-    Verb("doctor", "shoal.cli.doctor.command", "diagnose this host and suggest fixes"),
-    Verb("ingress", "shoal.cli.ingress.command", "manage the HTTPS ingress: on, off, status"),
-    Verb("backup", "shoal.cli.backup.command", "back up the cluster, now or on a schedule"),
-    Verb(
-        "restore",
-        "shoal.cli.backup.restore",
-        "restore a cluster backup with this host as manager",
+    "Other": (
+        Verb(
+            "import",
+            "shoal.cli.migrate.import_command",
+            "migrate from Docker Swarm, or undo the migration",
+        ),
+        Verb(
+            "export", "shoal.cli.migrate.export_command", "export stack files for Docker Swarm"
+        ),
+        Verb(
+            "sandbox",
+            "shoal.cli.sandbox.command",
+            "run a multi-node test cluster on this machine",
+        ),
+        Verb("completion", "shoal.cli.install.completion", "print a shell completion script"),
+        Verb(
+            "dial-stdio",
+            "shoal.cli.client.dial_stdio",
+            "proxy stdio to the API (used by ssh:// URLs)",
+        ),
     ),
-    Verb("volume", "shoal.cli.backup.volume", "back up, restore or move a volume"),
-    Verb(
-        "import",
-        "shoal.cli.migrate.import_command",
-        "migrate from Docker Swarm, or undo the migration",
-    ),
-    Verb("export", "shoal.cli.migrate.export_command", "export stack files for Docker Swarm"),
-    Verb(
-        "sandbox", "shoal.cli.sandbox.command", "run a multi-node test cluster on this machine"
-    ),
-    Verb("completion", "shoal.cli.install.completion", "print a shell completion script"),
-    Verb(
-        "dial-stdio",
-        "shoal.cli.client.dial_stdio",
-        "proxy stdio to the API (used by ssh:// URLs)",
-    ),
-)
+}
+"""The subcommands, by their heading in `shoal --help`."""
+VERBS = tuple(verb for verbs in GROUPS.values() for verb in verbs)
 
 
-def build_parser(chosen: Container[str]) -> argparse.ArgumentParser:
+def build_parser(chosen: Container[str]) -> Parser:
     """Build the parser, importing only the chosen subcommands."""
-    parser = argparse.ArgumentParser(
-        prog="shoal", description="Turn a few Linux hosts into a container platform."
+    parser = Parser(
+        prog="shoal",
+        description="Turn a few Linux hosts into a container platform.",
+        epilog="'shoal help COMMAND' describes a command. 'shoal version' prints the version.",
     )
+    parser.groups = {name: [verb.name for verb in verbs] for name, verbs in GROUPS.items()}
     parser.add_argument("--version", action="version", version=f"shoal {__version__}")
-    verbs = parser.add_subparsers(dest="verb", metavar="VERB", required=True)
+    verbs = parser.add_subparsers(dest="verb", metavar="COMMAND", required=True, prog="shoal")
     for verb in VERBS:
         subparser = verbs.add_parser(verb.name, help=verb.help, description=verb.help)
         if verb.name in chosen:
@@ -107,16 +141,22 @@ def main(argv: Sequence[str] | None = None) -> int:
         words[:3] = words[2], *words[:2]
     elif words[1:] and words[0].startswith(("-H", "--context=")) and words[0] != "-H":
         words[:2] = words[1], words[0]
+    if words[:1] == ["help"]:
+        words = [*words[1:], "--help"]
+    elif words == ["version"]:
+        words = ["--version"]
     chosen = next((word for word in words if not word.startswith("-")), "")
     with without_system_certificates():
         parser = build_parser({chosen})
+    if not words:
+        parser.exit(2, parser.format_help())
     atexit.register(gc.freeze)  # skips a slow garbage collection at exit
     module = next((importlib.import_module(v.module) for v in VERBS if v.name == chosen), None)
     words = getattr(module, "with_implied_command", list)(words)
     # Words after `--` belong to another program. argparse would also give it the options before
     # `--`.
     ours, theirs = _split(words)
-    arguments = parser.parse_args(ours)
+    arguments = parser.parse(ours)
     del arguments.verb
     if module is None:
         parser.error("a command is required")

@@ -4,8 +4,9 @@ from collections.abc import Mapping
 
 import msgspec
 
-from manager.apps.compose.element import Element, did_you_mean
+from manager.apps.compose.element import Element
 from shoal.model.apps.names import object_name
+from shoal.model.formats.wording import did_you_mean
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.validate.network import NAME_LENGTH
 

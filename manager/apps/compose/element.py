@@ -4,14 +4,14 @@ Errors are collected, not raised, so that users see all of them at once. Invaria
 `refuse_unknown_keys` rejects every key that no code has read, so none is silently ignored.
 """
 
-import difflib
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from decimal import Decimal
 
 import msgspec
 
 from shoal.model.formats.units import parse_duration, parse_size
+from shoal.model.formats.wording import did_you_mean
 
 MAX_REFUSALS = 100
 _MAX_SHOWN = 80
@@ -199,12 +199,6 @@ class Element:
             self.refuse(f"expected {expected}, not a list")
         elif self.is_given:
             self.refuse(f"give {expected}, not {self.text()[:_MAX_SHOWN]!r}")
-
-
-def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """Suggest the closest known word; empty if none is close."""
-    close = difflib.get_close_matches(word[:_MAX_SHOWN].lower(), list(known), n=1, cutoff=0.7)
-    return f"did you mean {close[0]}?" if close else ""
 
 
 def _shown(key: str) -> str:

@@ -16,6 +16,7 @@ from shoal.model.dockerfile.heredocs import Heredoc
 from shoal.model.dockerfile.lines import Line, parse_line, read_lines
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.text_encoding import no_break_space_hint
+from shoal.model.formats.wording import did_you_mean
 
 _STAGE_NAME = re.compile(r"[a-z][a-z0-9\-_.]*", re.ASCII)
 _BLANKS = re.compile(r"[\t\v\f\r ]+")
@@ -162,10 +163,8 @@ def label_instruction(name: str, value: str) -> Instruction:
 
 
 def _suggestion(name: str) -> str:
-    import difflib  # imported late: it takes 150 kB and only typos need it
-
-    close = difflib.get_close_matches(name, _PARSERS, n=1, cutoff=0.7)
-    return f" (did you mean {close[0]}?)" if close else ""
+    hint = did_you_mean(name, _PARSERS)
+    return f" ({hint})" if hint else ""
 
 
 def _flags(given: Sequence[str], known: Sequence[str]) -> dict[str, str]:

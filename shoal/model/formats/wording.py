@@ -1,6 +1,6 @@
-"""Format counts and lists of names for messages. Pure."""
+"""Format counts, lists of names and suggestions for messages. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 
 def counted(number: int, noun: str) -> str:
@@ -21,3 +21,16 @@ def first_names(names: Sequence[str], limit: int, total: int | None = None) -> s
     shown = names[:limit]
     rest = (len(names) if total is None else total) - len(shown)
     return ", ".join(shown) + (f" and {rest} more" if rest > 0 else "")
+
+
+def did_you_mean(word: str, known: Iterable[str], prefix: str = "") -> str:
+    """Suggest the closest known word, in any letter case; empty if none is close.
+
+    >>> did_you_mean("Stauts", ["start", "status"]), did_you_mean("x", ["status"])
+    ('did you mean status?', '')
+    """
+    import difflib  # imported late: it takes 150 kB and only typos need it
+
+    words = {name.lower(): name for name in known}
+    close = difflib.get_close_matches(word[:80].lower(), words, n=1, cutoff=0.7)
+    return f"did you mean {prefix}{words[close[0]]}?" if close else ""

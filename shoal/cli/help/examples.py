@@ -1,0 +1,64 @@
+"""The examples of `--help` and of the command reference. A test parses each one."""
+
+EXAMPLES = """
+shoal deploy
+shoal deploy --domain shop.example.com
+shoal deploy --dry-run
+shoal ps
+shoal ps shop
+shoal logs shop/web --follow
+shoal exec shop/web sh
+shoal exec -u postgres shop/db psql
+shoal history shop
+shoal rollback shop
+shoal rollback shop 7
+shoal app rm shop
+shoal volume backup shop_data data.backup
+shoal volume restore shop_data data.backup
+shoal volume move shop_data --to node2
+shoal backup cluster.backup
+shoal backup verify cluster.backup
+shoal backup status
+shoal restore cluster.backup
+shoal cluster create root@a root@b root@c
+shoal cluster connect root@a
+shoal cluster status
+shoal cluster upgrade
+shoal node add root@d
+shoal node ls
+shoal node drain d
+shoal node rm d
+shoal ingress on --email you@example.com
+shoal ingress status
+shoal dashboard
+shoal access add alice --role viewer
+shoal access ls
+shoal alerts add ntfy https://ntfy.example.com/ops
+shoal alerts test
+shoal audit --since 2h shop
+shoal upgrade status
+shoal install
+shoal uninstall
+shoal doctor
+shoal restart
+shoal import swarm
+shoal export stacks
+shoal sandbox up --managers 3 --workers 2
+shoal sandbox down
+shoal completion bash
+"""
+"""One command line per line. It is shown in the help of its command."""
+
+_FIRST_STEPS = (
+    "shoal cluster create root@a root@b root@c",
+    "shoal deploy --domain shop.example.com",
+    "shoal status",
+    "shoal help deploy",
+)
+
+
+def examples_of(command: str) -> list[str]:
+    """Return the examples of a command such as `shoal env`, with those of its subcommands."""
+    if command == "shoal":
+        return list(_FIRST_STEPS)
+    return [line for line in EXAMPLES.splitlines() if f"{line} ".startswith(f"{command} ")]

@@ -1,0 +1,80 @@
+"""`--help`, its examples, and the suggestions for a wrong command line."""
+
+import importlib
+import shlex
+
+import pytest
+
+from shoal.cli.__main__ import GROUPS, VERBS, build_parser, main
+from shoal.cli.help.examples import EXAMPLES, examples_of
+from shoal.cli.help.synonyms import SYNONYMS
+
+STARTED_BY_PROGRAMS = {"host", "dial-stdio"}
+
+
+@pytest.fixture(scope="module")
+def parser():
+    return build_parser({verb.name for verb in VERBS})
+
+
+@pytest.fixture
+def shoal(capsys):
+    def run(line):
+        with pytest.raises(SystemExit) as ended:
+            main(line.split())
+        return ended.value.code, "".join(capsys.readouterr())
+
+    return run
+
+
+def test_help_lists_each_command_under_its_heading(shoal):
+    status, text = shoal("--help")
+    sections = dict(part.partition(":\n")[::2] for part in text.split("\n\n"))
+    assert status == 0
+    for heading, verbs in GROUPS.items():
+        listed = [line.split()[0] for line in sections[heading].splitlines()]
+        assert listed == [verb.name for verb in verbs]
+    assert "shoal deploy" in sections["examples"]
+    assert shoal("") == (2, text)
+
+
+def test_help_and_version_are_also_commands(shoal):
+    assert shoal("help") == shoal("--help")
+    assert shoal("help node add") == shoal("node add --help")
+    assert shoal("version") == shoal("--version")
+
+
+def test_help_of_a_subcommand_has_only_its_own_examples(shoal):
+    assert shoal("node add --help")[1].endswith("examples:\n  shoal node add root@d\n")
+
+
+def test_each_command_has_an_example():
+    assert {v.name for v in VERBS if not examples_of(f"shoal {v.name}")} == STARTED_BY_PROGRAMS
+
+
+@pytest.mark.parametrize("line", EXAMPLES.strip().splitlines())
+def test_example_is_a_valid_command_line(parser, line):
+    words = shlex.split(line.partition(" < ")[0])[1:]
+    module = importlib.import_module(next(v.module for v in VERBS if v.name == words[0]))
+    assert parser.parse(getattr(module, "with_implied_command", list)(words)).verb == words[0]
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("deplyo", "shoal: error: unknown command 'deplyo'; did you mean deploy?"),
+        ("PS", "did you mean ps?"),
+        ("nodes", "did you mean 'shoal node ls'?"),
+        ("xyzzy", "unknown command 'xyzzy'\nSee 'shoal --help'."),
+        ("node drian a", "shoal node: error: unknown command 'drian'; did you mean drain?"),
+        ("node xyzzy", "choose from add, "),
+        ("deploy --domian=a.example", "unrecognized option --domian; did you mean --domain?"),
+        ("node ls --jsno", "did you mean --json?\nSee 'shoal node ls --help'."),
+        ("alerts add slak URL", "invalid choice: 'slak'; did you mean slack?"),
+        ("restart shop", "did you mean 'shoal app restart'?"),
+    ],
+)
+def test_wrong_command_line_gets_a_short_suggestion(shoal, line, expected):
+    status, text = shoal(line)
+    assert (status, len(text.splitlines())) == (2, 2)
+    assert expected in text
