@@ -13,6 +13,7 @@ from shoal.model.formats.json_names import SwarmJSON, always
 
 KEPT_ENTRIES = 10_000
 _MAX_TEXT_BYTES = 300
+_OF = " of "
 
 
 class CallerKind(StrEnum):
@@ -35,6 +36,8 @@ class Caller(SwarmJSON, frozen=True, kw_only=True):
         via: `socket`, `tcp` or `dashboard`.
         origin: the host's name for a caller at the socket, else the client's address.
         role: a signed-in user's role; callers at the socket have none, and full access.
+            For a user limited to apps it names them, as in `deployer of blog,shop`: a daemon
+            of an earlier version would drop a new field, and so lift the limit.
     """
 
     kind: CallerKind
@@ -46,6 +49,12 @@ class Caller(SwarmJSON, frozen=True, kw_only=True):
     @property
     def is_limited(self) -> bool:
         return self.role not in ("", "admin")
+
+    @property
+    def apps(self) -> tuple[str, ...]:
+        """The apps that the caller is limited to; empty for a caller without that limit."""
+        names = self.role.partition(_OF)[2]
+        return tuple(names.split(",")) if names else ()
 
     @override
     def __str__(self) -> str:
@@ -61,6 +70,15 @@ class Caller(SwarmJSON, frozen=True, kw_only=True):
 
 
 SHOAL = Caller(kind=CallerKind.SHOAL, name="shoal")
+
+
+def role_text(role: str, apps: Iterable[str]) -> str:
+    """Return a `Caller.role`.
+
+    >>> role_text("deployer", ["blog", "shop"]), role_text("viewer", [])
+    ('deployer of blog,shop', 'viewer')
+    """
+    return _OF.join(filter(None, (role, ",".join(apps))))
 
 
 class Entry(SwarmJSON, frozen=True, kw_only=True):

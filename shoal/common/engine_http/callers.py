@@ -31,6 +31,17 @@ def caller_is_limited() -> bool:
     return _current.get().is_limited
 
 
+def caller_apps() -> tuple[str, ...]:
+    """Return the apps that the current caller is limited to; empty without that limit."""
+    return _current.get().apps
+
+
+def caller_sees(app: str) -> bool:
+    """Whether the current caller may see an app's objects; `app` is empty for all others."""
+    apps = caller_apps()
+    return not apps or app in apps
+
+
 @contextmanager
 def acting_as(caller: Caller) -> Iterator[None]:
     """Attribute the block, and the tasks that it starts, to this caller."""

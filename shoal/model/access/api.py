@@ -14,7 +14,7 @@ POST   /shoal/v1/dashboard/tunnel     upgrades to a connection to this manager's
 from datetime import datetime
 from enum import StrEnum
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 OIDC_CALLBACK_PATH = "/auth/oidc/callback"
 
@@ -40,11 +40,13 @@ class UserRequest(Struct, frozen=True, kw_only=True):
 
     Attributes:
         csr: a signing request in PEM. Its certificate lasts `days` and replaces the last one.
+        apps: the apps that the user is limited to. Empty lifts the limit; None keeps it.
         address: an additional DNS name or IP address for the managers' certificate.
     """
 
     name: str = ""
     role: Role | None = None
+    apps: tuple[str, ...] | None = field(default=None, name="Apps")
     password: str = ""
     csr: str = ""
     days: int = CERTIFICATE_DAYS
@@ -61,6 +63,7 @@ class AddedUser(Struct, frozen=True, kw_only=True):
     addresses: tuple[str, ...]
     port: int
     warning: str = ""
+    apps: tuple[str, ...] = field(default=(), name="Apps")
 
 
 class UserStatus(Struct, frozen=True, kw_only=True, rename="camel"):
@@ -71,6 +74,7 @@ class UserStatus(Struct, frozen=True, kw_only=True, rename="camel"):
     has_password: bool
     certificate_expires: datetime | None
     created: datetime
+    apps: tuple[str, ...] = field(default=(), name="Apps")
 
 
 class OidcSpec(Struct, frozen=True, kw_only=True, rename="camel"):

@@ -33,6 +33,28 @@ class Check(Enum):
     VOLUME = auto()
 
 
+class Scope(Enum):
+    """How a route is confined for a user who is limited to apps."""
+
+    REFUSED = auto()
+    OPEN = auto()
+    """It shows and changes nothing of any app."""
+    APP = auto()
+    """The path's `{app}` is one of the user's apps."""
+    SERVICE = auto()
+    """The path's `{id}` is a service of the user's apps; likewise for the next kinds."""
+    TASK = auto()
+    CONTAINER = auto()
+    EXEC = auto()
+    NETWORK = auto()
+    SECRET = auto()
+    CONFIG = auto()
+    LIST = auto()
+    """The gateway removes the objects of other apps from the response."""
+    HANDLER = auto()
+    """The handler, or the check of its write, confines it by `caller_apps`."""
+
+
 class Route(Struct, frozen=True):
     """An API route, with its access control and audit log settings.
 
@@ -40,6 +62,8 @@ class Route(Struct, frozen=True):
         pattern: the path without an API version. `{name}` matches one segment and `{name*}`
             several, since image names contain slashes.
         role: the lowest role that may use the route on the user API port.
+        scope: how it is confined for users who are limited to apps. By default they may use
+            only the routes below `/shoal/v1/apps/{app}`; see `app_scope`.
         unmasked_for: lower roles get the response with its secrets masked.
         read_only_socket: `docker-readonly.sock` allows this `GET`.
         workers: workers may request it from another node; otherwise only managers may.
@@ -56,6 +80,7 @@ class Route(Struct, frozen=True):
     pattern: str
     role: Role
     check: Check | None = None
+    scope: Scope | None = None
     unmasked_for: Role = DEPLOYER
     read_only_socket: bool = False
     workers: bool = False
@@ -68,6 +93,13 @@ class Route(Struct, frozen=True):
     @override
     def __str__(self) -> str:
         return f"{self.method} {self.pattern}"
+
+    @property
+    def app_scope(self) -> Scope:
+        if self.scope is not None:
+            return self.scope
+        is_of_app = f"{self.pattern}/".startswith("/shoal/v1/apps/{app}/")
+        return Scope.APP if is_of_app else Scope.REFUSED
 
     def path(self, **variables: object) -> str:
         """Return the path for a request. The values must already be URL-encoded."""

@@ -3,10 +3,10 @@
 New routes go under `/shoal/v1`, and their JSON fields are PascalCase.
 """
 
-from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route
+from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route, Scope
 
 # Versions and upgrades
-API_VERSIONS = Route("GET", "/shoal/versions", VIEWER)
+API_VERSIONS = Route("GET", "/shoal/versions", VIEWER, scope=Scope.OPEN)
 HOST_RELEASE = Route("GET", "/shoal/release", VIEWER)
 HOST_PACKAGE_LIST = Route("GET", "/shoal/v1/packages", ADMIN)
 HOST_PACKAGE_DOWNLOAD = Route("GET", "/shoal/v1/packages/{kind}", ADMIN, stream=True)
@@ -162,6 +162,9 @@ ACCESS_STATUS = Route("GET", "/shoal/v1/access", ADMIN)
 USER_ADD = Route("POST", "/shoal/v1/access/users", ADMIN)
 USER_UPDATE = Route("POST", "/shoal/v1/access/users/{name}", ADMIN)
 USER_REMOVE = Route("DELETE", "/shoal/v1/access/users/{name}", ADMIN)
+TOKEN_LIST = Route("GET", "/shoal/v1/access/tokens", ADMIN)
+TOKEN_CREATE = Route("POST", "/shoal/v1/access/tokens", ADMIN)
+TOKEN_REMOVE = Route("DELETE", "/shoal/v1/access/tokens/{name}", ADMIN)
 OIDC_CONFIGURE = Route("POST", "/shoal/v1/access/oidc", ADMIN)
 OIDC_REMOVE = Route("DELETE", "/shoal/v1/access/oidc", ADMIN)
 DASHBOARD_ENABLE = Route("POST", "/shoal/v1/dashboard", ADMIN)

@@ -17,6 +17,7 @@ export interface UserStatus {
   hasPassword: boolean;
   certificateExpires: string | null;
   created: string;
+  Apps: string[];
 }
 
 export interface OidcSettings {
