@@ -1,0 +1,214 @@
+"""Requests and responses of scheduled volume backups and of restoring an app.
+
+    GET    /shoal/v1/backup/volumes            VolumeBackupStatus of all apps
+    PUT    /shoal/v1/backup/volumes            VolumeSelection -> VolumeBackupStatus
+    DELETE /shoal/v1/backup/volumes            takes volumes out of the schedule
+    GET    /shoal/v1/apps/APP/backups/status   VolumeBackupStatus of one app
+    GET    /shoal/v1/apps/APP/backups          a list of AppBackup, the newest first
+    POST   /shoal/v1/apps/APP/backups/search   BackupSource -> the same, from another storage
+    POST   /shoal/v1/apps/APP/backups          BackupRequest -> VolumeBackupStatus
+    POST   /shoal/v1/apps/APP/restore/plan     RestoreRequest -> RestorePlan; changes nothing
+    POST   /shoal/v1/apps/APP/restore          RestoreRequest -> RestoreStatus
+    GET    /shoal/v1/apps/APP/restore          RestoreStatus of the last restore
+    DELETE /shoal/v1/apps/APP/restore          cancels a restore
+
+Volumes use the times, the destination and the passphrase of the cluster's schedule
+(`shoal.model.backup`). The leader takes backups and restores them in the background: clients
+poll while a volume `is_busy`, or a restore is `running`. Lists of backups and plans are read
+from the storage, which takes seconds.
+"""
+
+from datetime import datetime
+from enum import StrEnum
+
+from shoal.model.backup import Credentials, Destination
+from shoal.model.formats.json_names import FullJSON
+
+
+class VolumeSelection(FullJSON, frozen=True, kw_only=True):
+    """The apps whose volumes the schedule covers; all, also future ones, if `apps` is empty.
+
+    Besides the newest backups that the schedule keeps, the last one of so many days, weeks and
+    months is kept.
+    """
+
+    apps: tuple[str, ...] = ()
+    keep_daily: int = 7
+    keep_weekly: int = 4
+    keep_monthly: int = 6
+
+
+class BackupState(StrEnum):
+    """How well a volume is protected. Only `ok` and `excluded` are no risk."""
+
+    OK = "ok"
+    WAITING = "waiting"
+    """Its first backup is still to come."""
+    FAILED = "failed"
+    OVERDUE = "overdue"
+    DAMAGED = "damaged"
+    """The last verification of its backups has failed."""
+    PAUSED = "paused"
+    """The volume is new, and its backups would displace those of an earlier volume."""
+    UNSCHEDULED = "unscheduled"
+    EXCLUDED = "excluded"
+
+
+class VolumeBackup(FullJSON, frozen=True, kw_only=True):
+    """The backup state of one volume on one node.
+
+    Attributes:
+        volume: its name in backups; an anonymous volume is named after its service and path.
+        services: the full names of the services that mount it.
+        message: the reason for a state other than `ok`.
+        is_busy: a backup is due or running.
+        method: how the last backup was taken: `files` or `dump`.
+        size: the bytes that the last backup holds; `added` of them were new to the storage.
+    """
+
+    app: str
+    volume: str
+    node: str
+    services: tuple[str, ...] = ()
+    state: BackupState
+    message: str = ""
+    is_busy: bool = False
+    last_at: datetime | None = None
+    next_at: datetime | None = None
+    verified_at: datetime | None = None
+    method: str = ""
+    size: int = 0
+    added: int = 0
+
+
+class UncoveredData(FullJSON, frozen=True, kw_only=True):
+    """A mount that no schedule can back up, such as `host path /srv/uploads`."""
+
+    app: str
+    service: str
+    mount: str
+    reason: str
+
+
+class VolumeBackupStatus(FullJSON, frozen=True, kw_only=True):
+    """The volumes and their last backups at the manager's time `now`.
+
+    `selection` is None if the schedule has no volumes; for one app, if it does not cover it.
+    """
+
+    now: datetime
+    cron: str = ""
+    selection: VolumeSelection | None = None
+    volumes: tuple[VolumeBackup, ...] = ()
+    uncovered: tuple[UncoveredData, ...] = ()
+
+
+class BackupRequest(FullJSON, frozen=True, kw_only=True):
+    """Back up an app now. `fresh` also backs up `paused` volumes, and resumes their backups."""
+
+    volumes: tuple[str, ...] = ()
+    fresh: bool = False
+
+
+class BackupSource(FullJSON, frozen=True, kw_only=True):
+    """A storage other than the schedule's, such as that of a lost cluster. Only for admins."""
+
+    destination: Destination
+    credentials: Credentials
+
+
+class SavedVolume(FullJSON, frozen=True, kw_only=True):
+    """One volume in a backup; `snapshot` is restic's ID, and `node` where it was read."""
+
+    volume: str
+    node: str
+    snapshot: str
+    method: str
+    size: int = 0
+
+
+class AppBackup(FullJSON, frozen=True, kw_only=True):
+    """The volumes of an app that were backed up together.
+
+    `reason` is `scheduled`, `manual` or `before restore`. The last holds the data that a restore
+    has replaced, and is restored only by its `id`.
+    """
+
+    id: str
+    taken_at: datetime
+    reason: str
+    volumes: tuple[SavedVolume, ...]
+
+
+class RestoreRequest(FullJSON, frozen=True, kw_only=True):
+    """Restore volumes into the app of the path. An empty request restores the newest backup.
+
+    Attributes:
+        from_app: the app whose backups are read, if it is another one.
+        at: take each volume's newest backup up to this time.
+        backup: take the `AppBackup` with this ID instead.
+        volumes: only these, by their full or short names in the backup.
+        node: where to put volumes that have no node, or whose node is down or removed.
+        skip_backup: do not back up the present data first.
+        snapshots: those of the confirmed plan, so that a newer backup does not take their place.
+    """
+
+    from_app: str = ""
+    at: datetime | None = None
+    backup: str = ""
+    volumes: tuple[str, ...] = ()
+    node: str = ""
+    skip_backup: bool = False
+    snapshots: tuple[str, ...] = ()
+    source: BackupSource | None = None
+
+
+class PlannedVolume(FullJSON, frozen=True, kw_only=True):
+    """The restore of the backup of `source` into `volume` on `node`.
+
+    `lost_node` is the volume's present node, if that is down or removed.
+    """
+
+    source: str
+    volume: str
+    node: str
+    lost_node: str = ""
+    snapshot: str
+    taken_at: datetime
+    method: str
+    size: int = 0
+
+
+class RestorePlan(FullJSON, frozen=True, kw_only=True):
+    """What a restore would do. `effects` says in sentences what stops, is lost and is kept."""
+
+    app: str
+    from_app: str
+    volumes: tuple[PlannedVolume, ...]
+    services: tuple[str, ...] = ()
+    effects: tuple[str, ...] = ()
+
+
+class RestoreState(StrEnum):
+    """The outcome of a restore."""
+
+    RUNNING = "running"
+    DONE = "done"
+    FAILED = "failed"
+
+
+class RestoreStatus(FullJSON, frozen=True, kw_only=True):
+    """The progress of a restore.
+
+    Attributes:
+        steps: a sentence for each step so far; the list only grows.
+        undo: the ID of the backup that holds the replaced data, if there was any.
+    """
+
+    id: str
+    app: str
+    state: RestoreState
+    started_at: datetime
+    steps: tuple[str, ...] = ()
+    error: str = ""
+    undo: str = ""
