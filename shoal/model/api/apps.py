@@ -24,7 +24,7 @@ from msgspec import field
 
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.project_binds import LocalBind
-from shoal.model.apps.records import ProjectOrigin
+from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth
@@ -62,6 +62,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         confirmed: the risky changes that the user has accepted, by message. Any other risky
             change blocks the deploy. If this field is absent, risky changes are only warnings.
         binds: the local contents of each bind source in the project folder, by path.
+        commit: the checked-out commit, for the history.
     """
 
     document: Mapping[str, Any]
@@ -79,6 +80,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     origin: ProjectOrigin | None = None
     confirmed: tuple[str, ...] | None = None
     binds: Mapping[str, LocalBind] = field(default_factory=dict)
+    commit: Commit | None = None
 
 
 class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
@@ -240,6 +242,8 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
         changes: how it differs from what ran before, such as `web: image, env`.
         images: by service.
         flag_hosts: by service, the domains that `shoal deploy --domain` has set.
+        person: who made it: a user or token, or `USER@NODE` at the socket. May be unknown.
+        commit: of the deploy, or of the version whose images it keeps or restores.
     """
 
     version: int
@@ -251,3 +255,5 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
     changes: tuple[str, ...] = ()
     images: Mapping[str, str] = field(default_factory=dict)
     flag_hosts: Mapping[str, str] = field(default_factory=dict)
+    person: str = ""
+    commit: Commit | None = None

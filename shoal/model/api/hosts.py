@@ -6,6 +6,7 @@ POST   /shoal/v1/nodes/ID/remove       demotes and removes a host that is not co
 POST   /shoal/v1/nodes/ID/prune        removes unused images and build caches -> Pruned
 DELETE /shoal/v1/nodes/ID/KIND/NAME    removes one of its images, volumes or networks
 GET    /shoal/v1/inventory/KIND        Inventory of those, or of secrets or configs
+GET    /shoal/v1/containers            ContainerList: the standalone containers of all nodes
 """
 
 from collections.abc import Mapping
@@ -83,4 +84,33 @@ class Inventory(FullJSON, frozen=True, kw_only=True):
     """Inventory items. `notices` name the nodes that did not respond."""
 
     items: tuple[InventoryItem, ...]
+    notices: tuple[str, ...] = ()
+
+
+class StandaloneContainer(FullJSON, frozen=True, kw_only=True):
+    """A container that is no task, such as one of `docker run` or `docker compose up`.
+
+    Attributes:
+        node: the ID of its node.
+        state: such as `running` or `exited`; `status` is the text of `docker ps`.
+        ports: as `docker ps` shows them, such as `0.0.0.0:8080->80/tcp`.
+        project: its project in Docker Compose, if any.
+    """
+
+    id: str
+    name: str
+    node: str
+    node_name: str
+    image: str
+    state: str
+    status: str
+    created_at: datetime
+    ports: tuple[str, ...] = ()
+    project: str = ""
+
+
+class ContainerList(FullJSON, frozen=True, kw_only=True):
+    """Standalone containers, sorted by name. `notices` name the nodes that did not respond."""
+
+    containers: tuple[StandaloneContainer, ...]
     notices: tuple[str, ...] = ()

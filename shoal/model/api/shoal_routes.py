@@ -44,6 +44,23 @@ APP_VERIFY = Route(
     "POST", "/shoal/v1/apps/{app}/verify", DEPLOYER, stream=True, feature="editor"
 )
 
+# New apps without a project folder
+APP_NEW_PREVIEW = Route("POST", "/shoal/v1/apps/{app}/new/preview", DEPLOYER, feature="editor")
+APP_NEW = Route("POST", "/shoal/v1/apps/{app}/new", DEPLOYER, stream=True, feature="editor")
+
+# Domains
+DOMAIN_LIST = Route(
+    "GET", "/shoal/v1/apps/{app}/domains", VIEWER, stream=True, feature="editor"
+)
+DOMAIN_CHANGE = Route(
+    "POST", "/shoal/v1/apps/{app}/domains", DEPLOYER, stream=True, feature="editor"
+)
+DASHBOARD_DOMAIN = Route(
+    "GET", "/shoal/v1/dashboard/domain", ADMIN, stream=True, feature="editor"
+)
+DASHBOARD_DOMAIN_SET = Route("PUT", "/shoal/v1/dashboard/domain", ADMIN, feature="editor")
+DASHBOARD_DOMAIN_REMOVE = Route("DELETE", "/shoal/v1/dashboard/domain", ADMIN, feature="editor")
+
 # Editing services
 SERVICE_SOURCE = Route(
     "GET", "/shoal/v1/services/{id}/source", DEPLOYER, stream=True, feature="editor"
@@ -82,6 +99,7 @@ NODE_PRUNE = Route("POST", "/shoal/v1/nodes/{id}/prune", ADMIN)
 NODE_REMOVE = Route("POST", "/shoal/v1/nodes/{id}/remove", ADMIN)
 NODE_REMOVE_ITEM = Route("DELETE", "/shoal/v1/nodes/{id}/{kind}/{name*}", ADMIN)
 INVENTORY = Route("GET", "/shoal/v1/inventory/{kind}", VIEWER, stream=True)
+STANDALONE_CONTAINERS = Route("GET", "/shoal/v1/containers", VIEWER, stream=True)
 
 # The mesh, on managers
 MESH_STATUS = Route("GET", "/shoal/v1/mesh", VIEWER, stream=True)

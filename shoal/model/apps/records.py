@@ -29,6 +29,20 @@ class ProjectOrigin(SwarmJSON, frozen=True, kw_only=True):
         return f"{self.directory} ({self.repository})" if self.repository else self.directory
 
 
+class Commit(SwarmJSON, frozen=True, kw_only=True):
+    """The Git commit that a project was deployed from.
+
+    Attributes:
+        message: its first line.
+        is_dirty: the project's folder had uncommitted changes.
+    """
+
+    id: str
+    message: str = ""
+    author: str = ""
+    is_dirty: bool = False
+
+
 class AppOrigin(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The project of an app's last `shoal deploy`, keyed by app name."""
 
