@@ -130,8 +130,8 @@ class SavedVolume(FullJSON, frozen=True, kw_only=True):
 class AppBackup(FullJSON, frozen=True, kw_only=True):
     """The volumes of an app that were backed up together.
 
-    `reason` is `scheduled`, `manual` or `before restore`. The last holds the data that a restore
-    has replaced, and is restored only by its `id`.
+    `reason` is `scheduled`, `manual` or `before restore`. The last holds the data that a
+    restore has replaced, and is restored only by its `id`.
     """
 
     id: str
@@ -150,7 +150,7 @@ class RestoreRequest(FullJSON, frozen=True, kw_only=True):
         volumes: only these, by their full or short names in the backup.
         node: where to put volumes that have no node, or whose node is down or removed.
         skip_backup: do not back up the present data first.
-        snapshots: those of the confirmed plan, so that a newer backup does not take their place.
+        snapshots: those of the confirmed plan, so that no newer backup takes their place.
     """
 
     from_app: str = ""
