@@ -45,21 +45,15 @@ APP_VERIFY = Route(
 )
 
 # New apps without a project folder
-APP_NEW_PREVIEW = Route("POST", "/shoal/v1/apps/{app}/new/preview", DEPLOYER, feature="editor")
-APP_NEW = Route("POST", "/shoal/v1/apps/{app}/new", DEPLOYER, stream=True, feature="editor")
+APP_NEW_PREVIEW = Route("POST", "/shoal/v1/apps/{app}/new/preview", DEPLOYER)
+APP_NEW = Route("POST", "/shoal/v1/apps/{app}/new", DEPLOYER, stream=True)
 
 # Domains
-DOMAIN_LIST = Route(
-    "GET", "/shoal/v1/apps/{app}/domains", VIEWER, stream=True, feature="editor"
-)
-DOMAIN_CHANGE = Route(
-    "POST", "/shoal/v1/apps/{app}/domains", DEPLOYER, stream=True, feature="editor"
-)
-DASHBOARD_DOMAIN = Route(
-    "GET", "/shoal/v1/dashboard/domain", ADMIN, stream=True, feature="editor"
-)
-DASHBOARD_DOMAIN_SET = Route("PUT", "/shoal/v1/dashboard/domain", ADMIN, feature="editor")
-DASHBOARD_DOMAIN_REMOVE = Route("DELETE", "/shoal/v1/dashboard/domain", ADMIN, feature="editor")
+DOMAIN_LIST = Route("GET", "/shoal/v1/apps/{app}/domains", VIEWER, stream=True)
+DOMAIN_CHANGE = Route("POST", "/shoal/v1/apps/{app}/domains", DEPLOYER, stream=True)
+DASHBOARD_DOMAIN = Route("GET", "/shoal/v1/dashboard/domain", ADMIN, stream=True)
+DASHBOARD_DOMAIN_SET = Route("PUT", "/shoal/v1/dashboard/domain", ADMIN)
+DASHBOARD_DOMAIN_REMOVE = Route("DELETE", "/shoal/v1/dashboard/domain", ADMIN)
 
 # Editing services
 SERVICE_SOURCE = Route(
