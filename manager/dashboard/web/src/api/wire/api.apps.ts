@@ -68,4 +68,13 @@ export interface HistoryEntry {
   Changes?: string[];
   Images?: Record<string, string>;
   FlagHosts?: Record<string, string>;
+  Person?: string;
+  Commit?: Commit | null;
+}
+
+export interface Commit {
+  ID: string;
+  Message?: string;
+  Author?: string;
+  IsDirty?: boolean;
 }
