@@ -27,6 +27,12 @@ APP_REMOVE = Route("DELETE", "/shoal/v1/apps/{app}", DEPLOYER)
 FILES_UPLOAD = Route("POST", "/shoal/v1/files", DEPLOYER, audit="files upload")
 SERVICE_PROBE = Route("POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True)
 
+# Variables and secrets of apps
+SETTINGS_LIST = Route("GET", "/shoal/v1/apps/{app}/settings", VIEWER, unmasked_for=VIEWER)
+SETTINGS_REVEAL = Route("GET", "/shoal/v1/apps/{app}/settings/values", DEPLOYER)
+VARIABLES_CHANGE = Route("POST", "/shoal/v1/apps/{app}/variables", DEPLOYER)
+SECRETS_CHANGE = Route("POST", "/shoal/v1/apps/{app}/secrets", DEPLOYER)
+
 # Editing apps
 APP_SOURCE = Route(
     "GET", "/shoal/v1/apps/{app}/source", DEPLOYER, stream=True, feature="editor"
