@@ -9,7 +9,7 @@
     POST /shoal/v1/apps/APP/rollback    RollbackRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/versions/N/fail    marks a version that runs but does not answer
     GET  /shoal/v1/apps/APP/removal     AppRemoval; changes nothing
-    DELETE /shoal/v1/apps/APP           AppRemoval
+    DELETE /shoal/v1/apps/APP           AppRemoval; `?volumes=1` on both deletes its volumes too
 
 A refused request gets an error status and changes nothing. Within `v1`, fields and values are
 only added, so states and actions are strings that a client can show without knowing them.
@@ -130,7 +130,8 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         state: `running`, `completed`, `scheduled`, `starting`, `updating`, `rolling back`,
-            `paused`, `failing` or `waiting`; `message` says why.
+            `paused`, `failing`, `waiting`, `stopping` or `stopped`; `message` says why.
+        down: it should have running tasks, but has none. Never true for a job.
         running: tasks that run and are healthy; of a job, those that have completed.
         urls: where the ingress serves it; none while the ingress is off.
         ports: its published ports, as `ADDRESS:PORT/PROTOCOL`; ` on HOST` follows for a port
@@ -146,6 +147,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
     desired: int = 0
     urls: tuple[str, ...] = ()
     ports: tuple[str, ...] = ()
+    down: bool = False
 
 
 class AppStatus(SwarmJSON, frozen=True, kw_only=True):
@@ -163,6 +165,10 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
         objects: networks, secrets and configs, such as `network shop_default`.
         versions: the length of its history.
         kept_objects: networks, secrets and configs kept because they are used outside the app.
+        volumes: the volumes that are deleted with their data, as `NAME on NODE`.
+        kept_volumes: the names of the volumes that stay.
+        volume_notes: by kept volume, why it stays although its deletion was requested.
+        is_incomplete: a volume that should be deleted is left; a repeated request deletes it.
         is_stopping: some tasks were still stopping when the response was sent.
     """
 
@@ -172,6 +178,9 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     kept_objects: tuple[str, ...] = ()
     kept_volumes: tuple[str, ...] = ()
     is_stopping: bool = False
+    volumes: tuple[str, ...] = ()
+    volume_notes: Mapping[str, str] = field(default_factory=dict)
+    is_incomplete: bool = False
 
 
 class Progress(SwarmJSON, frozen=True, kw_only=True):

@@ -40,6 +40,7 @@ export interface ServiceStatus {
   Desired?: number;
   Urls?: string[];
   Ports?: string[];
+  Down?: boolean;
 }
 
 export interface ServiceFailure {

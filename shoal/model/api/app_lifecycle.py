@@ -1,0 +1,79 @@
+"""Requests that stop, start, restart and scale an app, and that run one-off tasks.
+
+    POST /shoal/v1/apps/APP/stop           LifecycleRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/start          LifecycleRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/restart        LifecycleRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/scale          ScaleRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/runs           RunRequest -> lines of RunEvent
+    POST /shoal/v1/apps/APP/runs/ID/start  starts a run whose client has attached
+
+The first four end with a verdict, and continue if the client disconnects. A stopped service has
+the state `stopped`, or `stopping` while a task still runs.
+"""
+
+from collections.abc import Mapping
+
+from msgspec import field
+
+from shoal.model.formats.json_names import FullJSON
+
+
+class LifecycleRequest(FullJSON, frozen=True, kw_only=True):
+    """Selects `services` of an app, or all if empty. `timeout` is as in `DeployRequest`."""
+
+    services: tuple[str, ...] = ()
+    timeout: int = 0
+
+
+class ScaleRequest(FullJSON, frozen=True, kw_only=True):
+    """The new `replicas` by service. The other fields are as in `DeployRequest`."""
+
+    replicas: Mapping[str, int] = field(default_factory=dict)
+    timeout: int = 0
+    confirmed: tuple[str, ...] | None = None
+
+
+class RunRequest(FullJSON, frozen=True, kw_only=True):
+    """Runs a one-off task of a service.
+
+    Attributes:
+        command: replaces the service's command; the entrypoint stays.
+        entrypoint: replaces the entrypoint; `[""]` removes it.
+        env: additional variables, as `NAME=VALUE`.
+        no_volumes: leave out the service's named volumes and writable host paths.
+        detach: start at once, and end the response with the first event that has a task. The
+            run is removed an hour after its end. Otherwise the client attaches to the
+            container and then starts the run, which is removed when the client disconnects.
+    """
+
+    service: str = ""
+    command: tuple[str, ...] = ()
+    entrypoint: tuple[str, ...] = ()
+    env: tuple[str, ...] = ()
+    user: str = ""
+    workdir: str = ""
+    tty: bool = False
+    stdin: bool = False
+    no_volumes: bool = False
+    detach: bool = False
+
+
+class RunEvent(FullJSON, frozen=True, kw_only=True):
+    """The state of a run, sent at each change and at least every `KEEP_ALIVE_SECONDS`.
+
+    Attributes:
+        id: the ID of the temporary service that has the task; `name` is its name.
+        container_id: set once the container exists.
+        message: what the task is doing or waiting for.
+        exit_code: set once the command has exited.
+        error: why the run has ended without an exit code.
+    """
+
+    id: str
+    name: str
+    task_id: str = ""
+    node: str = ""
+    container_id: str = ""
+    message: str = ""
+    exit_code: int | None = None
+    error: str = ""
