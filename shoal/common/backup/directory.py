@@ -2,8 +2,10 @@
 
 import asyncio
 import os
+import stat
+import sys
 from collections.abc import AsyncGenerator, AsyncIterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -12,6 +14,8 @@ from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import FailedPrecondition
 
+PARTIAL = ".partial"
+"""The suffix of a file that is being written."""
 _CHUNK_BYTES = 1 << 20
 
 
@@ -22,7 +26,8 @@ class Directory:
         self._path = path
 
     async def write(self, name: str, content: AsyncIterable[bytes]) -> None:
-        path, partial = self._path / name, self._path / f".{new_hex_id()[:12]}.partial"
+        path = self._path / name
+        partial = path.parent / f".{new_hex_id()[:12]}{PARTIAL}"
         with _errors("write", path):
             try:
                 with await open_in_thread(lambda: _create(partial, path)) as file:
@@ -32,11 +37,24 @@ class Directory:
             finally:
                 await asyncio.to_thread(partial.unlink, missing_ok=True)
 
-    async def read(self, name: str) -> AsyncGenerator[bytes, None]:
-        path = self._path / name
+    async def read(
+        self, name: str, offset: int = 0, length: int | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        path, left = self._path / name, sys.maxsize if length is None else length
         with _errors("read", path), await open_in_thread(lambda: path.open("rb")) as file:
-            while chunk := await asyncio.to_thread(file.read, _CHUNK_BYTES):
+            if offset:  # a pipe cannot seek
+                file.seek(offset)
+            while chunk := await asyncio.to_thread(file.read, min(left, _CHUNK_BYTES)):
+                left -= len(chunk)
                 yield chunk
+
+    async def sizes(self, prefix: str) -> dict[str, int]:
+        with _errors("list", self._path / prefix):
+            return await asyncio.to_thread(lambda: dict(_sizes(self._path, prefix.rstrip("/"))))
+
+    async def folders(self, folder: str) -> list[str]:
+        with _errors("list", self._path / folder):
+            return await asyncio.to_thread(_folders, self._path / folder)
 
     async def names(self, prefix: str) -> list[str]:
         with _errors("list", self._path):
@@ -51,8 +69,33 @@ class Directory:
 def _create(partial: Path, path: Path) -> BinaryIO:
     if path.is_symlink() or (path.exists() and not path.is_file()):
         raise FailedPrecondition(f"{path} is a directory, link or device: name a regular file")
-    partial.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    _make_directory(partial.parent)
     return os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")
+
+
+def _make_directory(path: Path) -> None:
+    """Create a directory and its parents, so that they survive a power cut."""
+    if not path.exists():
+        _make_directory(path.parent)
+        path.mkdir(mode=0o700, exist_ok=True)
+        sync_directory(path.parent)
+
+
+def _sizes(root: Path, name: str) -> Iterator[tuple[str, int]]:
+    with suppress(FileNotFoundError):
+        status = (root / name).stat()
+        if not stat.S_ISDIR(status.st_mode):
+            yield name, status.st_size
+            return
+        for entry in (root / name).iterdir():
+            yield from _sizes(root, f"{name}/{entry.name}")
+
+
+def _folders(path: Path) -> list[str]:
+    try:
+        return [entry.name for entry in path.iterdir() if entry.is_dir()]
+    except FileNotFoundError:
+        return []
 
 
 def _finish(file: BinaryIO, partial: Path, path: Path) -> None:

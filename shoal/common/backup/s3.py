@@ -206,14 +206,19 @@ class Bucket:
             return False
         return found == tail
 
-    def read(self, name: str) -> AsyncGenerator[bytes, None]:
-        return self._download(self._prefix + name, 0)
+    def read(
+        self, name: str, offset: int = 0, length: int | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        end = None if length is None else offset + length
+        return self._download(self._prefix + name, offset, end)
 
-    async def _download(self, key: str, offset: int) -> AsyncGenerator[bytes, None]:
-        """Yield an object's bytes from `offset`, resuming after a failure."""
-        failures, first_tag = 0, ""
-        while True:
-            headers = {"Range": f"bytes={offset}-"} if offset else {}
+    async def _download(
+        self, key: str, offset: int, end: int | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield an object's bytes from `offset` up to `end`, resuming after a failure."""
+        failures, first_tag, last = 0, "", "" if end is None else str(end - 1)
+        while end is None or offset < end:
+            headers = {"Range": f"bytes={offset}-{last}"} if offset or last else {}
             try:
                 async with self._request("GET", key, {}, b"", headers) as answer:
                     tag = answer.headers.get("ETag", "")
@@ -224,10 +229,13 @@ class Bucket:
                     first_tag = tag
                     position = _range_start(answer)
                     async for chunk in answer.content.iter_any():
-                        position += len(chunk)
+                        part = chunk if end is None else chunk[: max(end - position, 0)]
+                        position += len(part)
                         if position > offset:  # a store that ignores `Range` starts over
-                            yield chunk[offset - position :]
+                            yield part[offset - position :]
                             offset, failures = position, 0
+                        if len(part) < len(chunk):
+                            break
             except Unavailable as error:
                 await self._wait_or_raise(error, failures)
                 failures += 1
@@ -235,14 +243,36 @@ class Bucket:
                 return
 
     async def names(self, prefix: str) -> list[str]:
-        query = {"list-type": "2", "prefix": self._prefix + prefix}
-        found: list[str] = []
+        return [name async for name, _ in self._objects(prefix)]
+
+    async def sizes(self, prefix: str) -> dict[str, int]:
+        return {
+            name: size
+            async for name, size in self._objects(prefix)
+            if (prefix.endswith("/") or name == prefix) and not name.endswith("/")
+        }
+
+    async def folders(self, folder: str) -> list[str]:
+        return [
+            (node.text or "").removeprefix(self._prefix + folder).rstrip("/")
+            async for page in self._pages(folder, {"delimiter": "/"})
+            for node in page.iterfind("{*}CommonPrefixes/{*}Prefix")
+        ]
+
+    async def _objects(self, prefix: str) -> AsyncIterator[tuple[str, int]]:
+        async for page in self._pages(prefix, {}):
+            for node in page.iterfind("{*}Contents"):
+                name, size = node.findtext("{*}Key", ""), node.findtext("{*}Size", "")
+                yield name.removeprefix(self._prefix), int(size) if size.isdecimal() else 0
+
+    async def _pages(
+        self, prefix: str, options: Mapping[str, str]
+    ) -> AsyncIterator[ElementTree.Element]:
+        query = {"list-type": "2", "prefix": self._prefix + prefix, **options}
         while True:
-            page = await self._document("GET", "", query)
-            keys = (node.text or "" for node in page.iterfind("{*}Contents/{*}Key"))
-            found += (key.removeprefix(self._prefix) for key in keys)
+            yield (page := await self._document("GET", "", query))
             if not (token := page.findtext("{*}NextContinuationToken")):
-                return found
+                return
             query["continuation-token"] = token
 
     async def delete(self, name: str) -> None:

@@ -13,13 +13,28 @@ from shoal.model.backup import Credentials, Destination
 
 
 class Storage(Protocol):
-    """Stores files by name. Methods raise only errors from `shoal.model.errors`."""
+    """Stores files by name; slashes separate folders. Methods raise only `ClusterError`."""
 
     async def write(self, name: str, content: AsyncIterable[bytes]) -> None:
         """Create or replace a file atomically."""
         ...
 
-    def read(self, name: str) -> AsyncGenerator[bytes, None]: ...
+    def read(
+        self, name: str, offset: int = 0, length: int | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield a file's content, or a part of it."""
+        ...
+
+    async def sizes(self, prefix: str) -> dict[str, int]:
+        """Return the sizes of a file, or of all files below a `FOLDER/`, by their full names.
+
+        The result is empty if there is no such file or folder.
+        """
+        ...
+
+    async def folders(self, folder: str) -> list[str]:
+        """Return the names of the folders directly in a `FOLDER/`, in any order."""
+        ...
 
     async def names(self, prefix: str) -> list[str]:
         """Return the names that begin with `prefix`, in any order."""

@@ -1,0 +1,195 @@
+"""Runs restic (0.14 or later) on one repository that a manager serves.
+
+restic gets a clean environment and a low priority, and ends with its parent. Its passwords are
+in the environment, never in arguments.
+"""
+
+import asyncio
+import os
+import shutil
+from collections.abc import AsyncIterable, AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from datetime import datetime
+from pathlib import Path
+from subprocess import DEVNULL, PIPE
+from urllib.parse import quote, unquote
+
+import msgspec
+
+from shoal.common.aio.child_processes import child_process
+from shoal.common.backup.restic_cache import prepare_cache, trim_cache
+from shoal.common.error_text import printable
+from shoal.model.errors import FailedPrecondition, first_of
+
+_LAUNCHER = ("setpriv", "--pdeathsig", "KILL", "nice", "-n", "10", "ionice", "-t", "-n", "7")
+_TUNING = {"GOMAXPROCS": "2", "GOGC": "50", "TZ": "UTC", "RESTIC_PROGRESS_FPS": "0.02"}
+"""restic's buffers grow with the number of processors that it uses."""
+_CONNECTIONS = 3
+_CHUNK_BYTES = 256 << 10
+_ERROR_BYTES = 16 << 10
+_ERROR_LINES = 4
+_KILL_SECONDS = 10.0
+
+
+class ResticError(FailedPrecondition):
+    """restic exited with `status`; `output` is the end of its standard error."""
+
+    def __init__(self, command: str, status: int, output: str) -> None:
+        ended = f"was killed by signal {-status}" if status < 0 else "failed"
+        super().__init__(": ".join(filter(None, (f"restic {command} {ended}", _reason(output)))))
+        self.status = status
+        self.output = output
+
+
+class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
+    """A restic snapshot; `tags` are decoded as `tag_arguments` has encoded them."""
+
+    id: str
+    time: datetime
+    hostname: str = ""
+    paths: tuple[str, ...] = ()
+    tags: Mapping[str, str] = {}
+
+
+class _ListedSnapshot(msgspec.Struct, frozen=True):
+    id: str
+    time: datetime
+    hostname: str = ""
+    paths: tuple[str, ...] | None = None
+    tags: tuple[str, ...] | None = None
+
+
+def tag_arguments(tags: Mapping[str, str]) -> list[str]:
+    """Return `--tag=KEY=VALUE` arguments, percent-encoded: restic splits tags at commas."""
+    return [f"--tag={quote(k, safe='/:')}={quote(v, safe='/:=')}" for k, v in tags.items()]
+
+
+def loopback_url(port: int, token: str) -> str:
+    """Return the URL of a repository on this host; restic hides its password in errors."""
+    return f"rest:http://shoal:{quote(token, safe='')}@127.0.0.1:{port}/"
+
+
+class Restic:
+    """restic for one repository. `state` is the host's state directory, for the cache."""
+
+    def __init__(self, url: str, key: str, state: Path, *, read_only: bool = False) -> None:
+        self._url = url
+        self._key = key
+        self._state = state
+        self._flags = ("-o", f"rest.connections={_CONNECTIONS}", *(["--no-lock"] * read_only))
+
+    async def run(
+        self, *arguments: str, stdin: AsyncIterable[bytes] | None = None, cwd: Path | None = None
+    ) -> bytes:
+        """Run a command and return its output; raise `ResticError` unless it exits with 0.
+
+        If `stdin` raises, restic is killed before its input ends, so it saves no snapshot.
+        """
+        async with self.output(*arguments, stdin=stdin, cwd=cwd) as chunks:
+            return b"".join([chunk async for chunk in chunks])
+
+    @asynccontextmanager
+    async def output(
+        self, *arguments: str, stdin: AsyncIterable[bytes] | None = None, cwd: Path | None = None
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield a command's output as a stream, which ends with `ResticError` if it fails."""
+        program = _find_restic()
+        directories = await asyncio.to_thread(prepare_cache, self._state)
+        environment = {"RESTIC_REPOSITORY": self._url, "RESTIC_PASSWORD": self._key}
+        environment |= {"PATH": os.environ.get("PATH", os.defpath), **directories, **_TUNING}
+        try:
+            async with (
+                child_process(
+                    *(*_LAUNCHER, program, *self._flags, *arguments),
+                    kill_seconds=_KILL_SECONDS,
+                    stdin=DEVNULL if stdin is None else PIPE,
+                    stdout=PIPE,
+                    stderr=PIPE,
+                    env=environment,
+                    cwd=cwd,
+                ) as process,
+                asyncio.TaskGroup() as group,
+            ):
+                errors = group.create_task(_tail(process), name="restic errors")
+                feeding = group.create_task(_feed(process, stdin), name="restic input")
+                yield _checked_output(process, arguments[0], errors)
+                feeding.cancel()
+                errors.cancel()
+        except ExceptionGroup as errors_of_tasks:
+            error = first_of(errors_of_tasks)
+            raise error from error.__cause__
+        finally:
+            await asyncio.to_thread(trim_cache, self._state)
+
+    async def snapshots(self) -> list[Snapshot]:
+        """Return all snapshots, the oldest first."""
+        listed = await self.run("snapshots", "--json", "--no-lock")
+        try:
+            found = msgspec.json.decode(listed, type=list[_ListedSnapshot] | None) or []
+        except msgspec.MsgspecError as error:
+            raise FailedPrecondition(f"cannot read restic's snapshot list: {error}") from error
+        return sorted(map(_decoded, found), key=lambda snapshot: (snapshot.time, snapshot.id))
+
+
+def _find_restic() -> str:
+    if (program := shutil.which("restic")) is None:
+        raise FailedPrecondition(
+            f"restic is not installed on {os.uname().nodename}: run `apt-get install restic`"
+            " there"
+        )
+    return program
+
+
+def _decoded(listed: _ListedSnapshot) -> Snapshot:
+    pairs = (tag.partition("=") for tag in listed.tags or ())
+    return Snapshot(
+        id=listed.id,
+        time=listed.time,
+        hostname=listed.hostname,
+        paths=listed.paths or (),
+        tags={unquote(key): unquote(value) for key, _, value in pairs},
+    )
+
+
+async def _feed(process: asyncio.subprocess.Process, data: AsyncIterable[bytes] | None) -> None:
+    if data is None or process.stdin is None:
+        return
+    async for chunk in data:
+        try:
+            process.stdin.write(chunk)
+            await process.stdin.drain()
+        except ConnectionError:  # restic has ended; its exit status says why
+            return
+    process.stdin.close()
+
+
+async def _tail(process: asyncio.subprocess.Process) -> str:
+    kept = b""
+    while process.stderr is not None and (data := await process.stderr.read(_ERROR_BYTES)):
+        kept = (kept + data)[-_ERROR_BYTES:]
+    return kept.decode(errors="replace")
+
+
+async def _checked_output(
+    process: asyncio.subprocess.Process, command: str, errors: asyncio.Task[str]
+) -> AsyncIterator[bytes]:
+    while process.stdout is not None and (data := await process.stdout.read(_CHUNK_BYTES)):
+        yield data
+    output = await errors
+    if status := await process.wait():
+        raise ResticError(command, status, output)
+
+
+def _reason(output: str) -> str:
+    """Return restic's last messages in one line, without Go's stack trace."""
+    lines = (_message(line) for line in output.splitlines() if not line.startswith("\t"))
+    messages = dict.fromkeys(line for line in lines if " " in line)
+    return printable("; ".join(list(messages)[-_ERROR_LINES:]))
+
+
+def _message(line: str) -> str:
+    with suppress(msgspec.MsgspecError):  # with `--json`, newer versions print errors as JSON
+        match msgspec.json.decode(line):
+            case {"message": str(text)} | {"error": {"message": str(text)}}:
+                line = text
+    return line.strip().removeprefix("Fatal: ")
