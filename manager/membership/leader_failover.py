@@ -132,5 +132,5 @@ class LeaderFailover:
 
 
 def _with_new_grace(node: Node, now: datetime) -> Node:
-    changed: Node = msgspec.structs.replace(node, lost_since=now, updated_at=now)
+    changed: Node = msgspec.structs.replace(node, lost_since=now, message="", updated_at=now)
     return changed

@@ -66,8 +66,8 @@ async def is_host_up(address: str, connect: Connect = _connect) -> bool:
 
 
 async def _probe(address: str, connect: Connect, seconds: float) -> None:
-    async with asyncio.timeout(seconds):
-        await hedged(partial(connect, address), RESEND_SECONDS)
+    attempts = max(1, round(seconds / RESEND_SECONDS))
+    await hedged(partial(connect, address), RESEND_SECONDS, attempts)
 
 
 async def probe_all(probe: Probe, addresses: Mapping[NodeID, str]) -> Mapping[NodeID, bool]:

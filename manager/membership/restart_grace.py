@@ -4,18 +4,20 @@ When a host's daemons are killed or upgraded, the agent's session ends for 0.5 t
 containers keep running. So before a node's grace period ends, its agent's port is probed. If
 the connection is accepted or refused, the host is up, and
 `manager.orchestration.orchestrator.node_health` waits longer, up to a limit. A host without
-power or network gets no extra time. Unresponsive hosts are probed twice, because a busy leader
-may miss a response.
+power or network gets no extra time. Both results are stored in the node, and `node_health`
+waits for one, so a busy leader or a slow store does not mark a live host down.
 """
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
-import msgspec
 import structlog
+from msgspec.structs import replace
 
 from manager.membership.port_probe import Probe, probe_all
 from manager.orchestration.orchestrator.node_health import (
+    NO_RESPONSE_MESSAGE,
+    awaits_probe,
     cluster_grace_period,
     in_grace_period,
     last_heard,
@@ -24,7 +26,6 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Group, Update
-from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 
 _log = structlog.get_logger(__name__)
@@ -41,42 +42,39 @@ class RestartGrace:
         self._commit = commit
         self._clock = clock
         self._is_host_up = is_host_up
-        self._probed: dict[NodeID, datetime] = {}  # the due time of each node's last probe
 
     async def reconcile(self) -> float | None:
-        """Probe the hosts whose grace period is about to end, and record which responded."""
-        due = {
-            node.id: self._due(node) for node in self._memory.nodes() if in_grace_period(node)
-        }
-        self._probed = {node: at for node, at in self._probed.items() if due.get(node) == at}
-        pending = {node: at for node, at in due.items() if node not in self._probed}
+        """Probe the hosts whose grace period is about to end, and record the results."""
+        due = [(self._due(node), node) for node in self._memory.nodes() if awaits_probe(node)]
         now = self._clock.now()
-        if ready := {node: at for node, at in pending.items() if at <= now}:
-            self._probed |= ready
-            await self._probe_hosts(list(ready))
+        if ready := [node for at, node in due if at <= now]:
+            await self._probe_hosts(ready)
             return 0.0
-        return (min(pending.values()) - now).total_seconds() if pending else None
+        return (min(at for at, _ in due) - now).total_seconds() if due else None
 
     def _due(self, node: Node) -> datetime:
         return last_heard(node) + cluster_grace_period(self._memory) - PROBE_EARLY
 
-    async def _probe_hosts(self, nodes: Sequence[NodeID]) -> None:
-        found = (node for key in nodes if (node := self._memory.node(key)) is not None)
-        addresses = {node.id: node.addr for node in found if node.addr}
+    async def _probe_hosts(self, nodes: Sequence[Node]) -> None:
+        addresses = {node.id: node.addr for node in nodes}
         answers = await probe_all(self._is_host_up, addresses)
         silent = {key: addresses[key] for key, answered in answers.items() if not answered}
         answers = {**answers, **await probe_all(self._is_host_up, silent)}
-        alive = (self._memory.node(key) for key, answered in answers.items() if answered)
         groups = [
-            self._with_answer(node)
-            for node in alive
-            if node is not None and in_grace_period(node)
+            self._with_result(node, has_answered=answers[node.id])
+            for probed in nodes
+            if (node := self._memory.node(probed.id)) is not None
+            and in_grace_period(node)
+            and node.lost_since == probed.lost_since
         ]
         if groups:
             await self._memory.wait_for((await self._commit.commit(groups)).revision)
 
-    def _with_answer(self, node: Node) -> Group:
+    def _with_result(self, node: Node, *, has_answered: bool) -> Group:
         now = self._clock.now()
+        if not has_answered:
+            changed = replace(node, message=NO_RESPONSE_MESSAGE, updated_at=now)
+            return Group((Update(changed),), reason=NO_RESPONSE_MESSAGE)
         _log.info("node gets more time: its host answers", node=node.id)
-        changed: Node = msgspec.structs.replace(node, answered_at=now, updated_at=now)
+        changed = replace(node, answered_at=now, updated_at=now)
         return Group((Update(changed),), reason="its host answers")

@@ -109,10 +109,12 @@ def test_update_completes_while_each_daemon_is_killed(cluster: Cluster) -> None:
         lambda: cluster.update_state("m1", "roll"), lambda state: state == "completed", 90
     )
     cluster.await_running("m1", "roll", 12)
-    assert cluster.containers_of("still") == still, cluster.docker(
-        "m1", "service", "ps", "--no-trunc", "still"
-    )
     roll, moved = cluster.call("m1", "/services/roll")["ID"], moved_unreported(cluster)
+    assert cluster.containers_of("still") == still, [
+        (task["Status"]["State"], task["Status"]["Message"], task["NodeID"])
+        for task in cluster.call("m1", "/tasks")
+        if task["DesiredState"] != "running" and task["ServiceID"] != roll
+    ]
     tasks = [task for task in cluster.call("m1", "/tasks") if task["ServiceID"] == roll]
     made = Counter(
         (task["Slot"], *task["Spec"]["ContainerSpec"].get("Env", ()))

@@ -4,9 +4,9 @@ Called when a node changes. The dispatcher deletes the session key of a silent n
 starts the grace period here. A node that never had a session stays UNKNOWN. A session marked as
 doubted (its manager seems dead) does not count, although its key lasts until the lease expires:
 a live agent opens a new one immediately. A host that responds while its daemons do not
-(`manager.membership.restart_grace` probes it) gets more time; a node that left gets none. If
-most nodes go silent together, the leader's own network is the likelier cause, so they get
-`MASS_SILENCE_LIMIT` instead of the grace period.
+(`manager.membership.restart_grace` probes it) gets more time, and so does one whose probe has
+no result yet; a node that left gets none. If most nodes go silent together, the leader's own
+network is the likelier cause, so they get `MASS_SILENCE_LIMIT` instead of the grace period.
 """
 
 from datetime import datetime, timedelta
@@ -47,6 +47,8 @@ MASS_SILENCE_MESSAGE = (
     "most nodes lost their sessions at once, so the managers may be cut off; "
     f"its tasks are replaced after {MASS_SILENCE_LIMIT.seconds} s"
 )
+NO_RESPONSE_MESSAGE = "its host does not respond"
+"""The message of a node in its grace period whose host has failed the probe."""
 RECONNECT_SPREAD = timedelta(seconds=15)
 """How far apart agents may reconnect after an outage, because of their backoff."""
 LATE_RETURN = timedelta(seconds=0.5)
@@ -74,6 +76,12 @@ def in_grace_period(node: Node) -> bool:
     return (
         node.state is NodeState.READY and not node.is_connected and node.lost_since is not None
     )
+
+
+def awaits_probe(node: Node) -> bool:
+    """Whether a node is in its grace period, and its host has not failed a probe."""
+    is_silent = node.message in (NO_RESPONSE_MESSAGE, MASS_SILENCE_MESSAGE)
+    return in_grace_period(node) and bool(node.addr) and not is_silent
 
 
 def last_heard(node: Node) -> datetime:
@@ -106,13 +114,19 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if node.state in (NodeState.UNKNOWN, NodeState.DOWN):
         return NOTHING
     if node.lost_since is None or is_in_future(last_heard(node), now):
-        decision = _becomes(node, now, lost_since=now, answered_at=None)
+        decision = _becomes(node, now, lost_since=now, answered_at=None, message="")
         return msgspec.structs.replace(decision, wake_at=_due(view, now, now))
     due = _due(view, node.lost_since, last_heard(node))
+    if due <= now and awaits_probe(node):
+        due = _latest_due(view, node.lost_since)
     if now < due:
         return Decision(wake_at=due)
-    limit = node.lost_since + MASS_SILENCE_LIMIT
-    if now < limit and _are_most_nodes_silent(view, node.lost_since, now):
+    return _after_grace_period(view, node, node.lost_since, now)
+
+
+def _after_grace_period(view: View, node: Node, lost_at: datetime, now: datetime) -> Decision:
+    limit = lost_at + MASS_SILENCE_LIMIT
+    if now < limit and _are_most_nodes_silent(view, lost_at, now):
         wake_at = min(now + cluster_grace_period(view), limit)
         if node.message == MASS_SILENCE_MESSAGE:
             return Decision(wake_at=wake_at)
@@ -120,7 +134,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return Decision(
             groups=(Group((Update(waiting),), "most nodes are silent"),), wake_at=wake_at
         )
-    return _down(node, now, f"no session for {(now - node.lost_since).total_seconds():.1f} s")
+    return _down(node, now, f"no session for {(now - lost_at).total_seconds():.1f} s")
 
 
 def _are_most_nodes_silent(view: View, lost_at: datetime, now: datetime) -> bool:
@@ -159,10 +173,14 @@ def _connected_between(node: Node, start: datetime, end: datetime) -> bool:
 def _due(view: View, lost_at: datetime, heard_at: datetime) -> datetime:
     """Return when to mark a node down, given its session loss and last response."""
     cluster, allowed = view.cluster(), cluster_grace_period(view)
-    due = min(heard_at + allowed, lost_at + max(ANSWERING_HOST_LIMIT, 2 * allowed))
+    due = min(heard_at + allowed, _latest_due(view, lost_at))
     if cluster is None or cluster.forced_at is None:
         return due
     return max(due, cluster.forced_at + FORCED_CLUSTER_GRACE)
+
+
+def _latest_due(view: View, lost_at: datetime) -> datetime:
+    return lost_at + max(ANSWERING_HOST_LIMIT, 2 * cluster_grace_period(view))
 
 
 def _down(node: Node, now: datetime, message: str) -> Decision:

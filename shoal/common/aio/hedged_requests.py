@@ -13,17 +13,23 @@ from shoal.common.aio.background_loops import outcome_of
 T = TypeVar("T")
 
 
-async def hedged(request: Callable[[], Coroutine[Any, Any, T]], interval: float) -> T:
+async def hedged(
+    request: Callable[[], Coroutine[Any, Any, T]], interval: float, attempts: int | None = None
+) -> T:
     """Start `request` every `interval` seconds; the first outcome wins.
 
-    The other requests are cancelled. The caller sets the time limit.
+    The other requests are cancelled. Without `attempts`, the caller sets the time limit.
+
+    Raises:
+        TimeoutError: all `attempts` are pending. Unlike a deadline, this limit grows when the
+            event loop is too busy to notice a response.
     """
     started: list[asyncio.Task[T | Exception]] = []
     async with asyncio.TaskGroup() as group:
-        while not any(task.done() for task in started):
+        while not any(task.done() for task in started) and len(started) != attempts:
             started.append(group.create_task(outcome_of(request), name="hedged request"))
             await asyncio.wait(started, timeout=interval, return_when=asyncio.FIRST_COMPLETED)
-        outcome = next(task.result() for task in started if task.done())
+        outcome = next((task.result() for task in started if task.done()), TimeoutError())
         for task in started:
             task.cancel()
     if isinstance(outcome, Exception):

@@ -19,6 +19,7 @@ from manager.store.memory import Memory
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.random_values import SeededIds
 from shoal.model.changes import Create, Group
+from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, NodeReport, NodeSession
 from shoal.model.states import NodeState
@@ -40,10 +41,15 @@ class Lab:
         self.clock = VirtualClock()
         self.restarting: set[str] = set()
         self.asked: list[str] = []
+        self.probe_seconds = 0.3
+        self.failures = 0
 
     async def answers(self, address: str) -> bool:
         self.asked.append(address)
-        await asyncio.sleep(0.3)
+        await asyncio.sleep(self.probe_seconds)
+        if self.failures:
+            self.failures -= 1
+            raise Unavailable("the store is electing a leader")
         return address in self.restarting
 
     async def session(self, node: NodeID) -> None:
@@ -135,4 +141,24 @@ async def test_host_that_dies_during_extra_grace_goes_down_at_next_check() -> No
         lab.restarting.clear()
         assert lab.state(W1) is NodeState.READY
         await asyncio.sleep(2)
+        assert lab.state(W1) is NodeState.DOWN
+
+
+@pytest.mark.looptime
+@pytest.mark.parametrize(("probe_seconds", "failures"), [(1.5, 0), (0.3, 1)])
+async def test_slow_or_failed_probe_does_not_mark_a_live_host_down(probe_seconds, failures):
+    async with running() as lab:
+        lab.probe_seconds, lab.failures = probe_seconds, failures
+        lab.restarting.add(W1)
+        await lab.lose(W1)
+        await asyncio.sleep(12)
+        assert lab.state(W1) is NodeState.READY
+
+
+@pytest.mark.looptime
+async def test_node_goes_down_at_the_limit_if_no_probe_ends():
+    async with running() as lab:
+        lab.probe_seconds = 1000
+        await lab.lose(W1)
+        await asyncio.sleep(16)
         assert lab.state(W1) is NodeState.DOWN

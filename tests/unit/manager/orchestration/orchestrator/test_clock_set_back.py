@@ -27,6 +27,6 @@ def test_task_is_restarted_after_clock_is_set_back() -> None:
 
 def test_lost_node_is_marked_down_after_clock_is_set_back() -> None:
     view = tables(make_node(session=False, lost_since=at(DAY), answered_at=at(DAY)))
-    for now, state in ((0, NodeState.READY), (4, NodeState.DOWN)):
+    for now, state in ((0, NodeState.READY), (15, NodeState.DOWN)):
         settle(view, node_health.decide(view, "n1", at(now), Ids()))
         assert [node.state for node in view.nodes()] == [state]

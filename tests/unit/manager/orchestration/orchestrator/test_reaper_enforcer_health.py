@@ -326,6 +326,10 @@ def test_node_with_session_is_ready() -> None:
     assert updated(health(back), type(back))["n1"].lost_since is None
 
 
+def unresponsive(node: Node) -> Node:
+    return replace(node, message=node_health.NO_RESPONSE_MESSAGE)
+
+
 def test_node_without_session_is_down_after_grace_period() -> None:
     silent = make_node("n1", session=False)
     first = health(silent)
@@ -333,7 +337,8 @@ def test_node_without_session_is_down_after_grace_period() -> None:
     lost = updated(first, type(silent))["n1"]
     assert (lost.state, lost.lost_since) == (NodeState.READY, at(100))
     assert health(lost, 102) == Decision(wake_at=at(103.5))
-    down = updated(health(lost, 103.5), type(silent))["n1"]
+    assert health(lost, 103.5) == Decision(wake_at=at(115)), "the probe has no result yet"
+    down = updated(health(unresponsive(lost), 103.5), type(silent))["n1"]
     assert (down.state, down.down_since) == (NodeState.DOWN, at(103.5))
     assert down.message == "no session for 3.5 s"
     assert health(down, 200) == NOTHING
@@ -365,7 +370,7 @@ def test_doubted_session_counts_as_no_session() -> None:
     for session in (lost.session, None):
         same = replace(lost, session=session)
         assert health(same, 102) == Decision(wake_at=at(103.5)), "the end of the key is no news"
-        down = updated(health(same, 103.5), type(lost))["n1"]
+        down = updated(health(unresponsive(same), 103.5), type(lost))["n1"]
         assert down.state is NodeState.DOWN
         assert health(down, 104) == NOTHING
 
@@ -384,7 +389,9 @@ def test_reachable_host_without_daemons_gets_limited_extra_grace() -> None:
     spared = replace(lost, answered_at=at(103))
     assert health(lost, 103).wake_at == at(103.5)
     assert health(spared, 103.5) == Decision(wake_at=at(106.5))
-    assert updated(health(spared, 106.5), type(lost))["n1"].state is NodeState.DOWN
+    assert (
+        updated(health(unresponsive(spared), 106.5), type(lost))["n1"].state is NodeState.DOWN
+    )
     again = replace(lost, answered_at=at(114))
     assert health(again, 114.5) == Decision(wake_at=at(115)), "15 s at most"
     assert updated(health(again, 115), type(lost))["n1"].state is NodeState.DOWN
