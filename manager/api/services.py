@@ -71,6 +71,7 @@ class ServiceHandlers:
         ignored = await self._ignored_volume_options(spec)
         await self._versions.before_write(spec)
         service_id = await self._backend.operations.services.create(spec, auth)
+        await self._versions.after_write(spec)
         return call.json(
             {"ID": service_id, "Warnings": [*_warnings(spec), *ignored] or None}, 201
         )
@@ -104,8 +105,9 @@ class ServiceHandlers:
 
     @handles(docker_routes.SERVICE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        await self._versions.before_removal(call.parts["id"])
+        spec = await self._versions.before_removal(call.parts["id"])
         await self._backend.operations.services.remove(call.parts["id"])
+        await self._versions.after_write(spec)
         return call.empty(200)
 
 

@@ -32,6 +32,7 @@ from manager.apps.target import (
     version_target,
     with_reseeded_services,
 )
+from manager.apps.version_notes import noting
 from manager.apps.versions import current_specs, rollback_version, stored_versions
 from manager.apps.volume_options import changed_volumes
 from manager.control.operations import Operations
@@ -41,7 +42,7 @@ from manager.store.tables import Tables, tables_of
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock, monotonic
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps import DeployRequest, Plan, RollbackRequest
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.compose_files import app_owner
@@ -49,8 +50,8 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
-from shoal.model.apps.versions import AppVersion, VersionState
-from shoal.model.changes import Group, Update
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
+from shoal.model.changes import Create, Group, Update
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
@@ -205,6 +206,8 @@ class Deployer:
         batch, is_all = _first_batch([step for step in plan.objects if step.changes])
         changes = [change for step in batch for change in step.changes]
         changes += plan.version_changes if is_all else ()
+        if Create(plan.version) in changes and plan.version.source != ENGINE_API:
+            changes += noting(self._memory, plan.version, current_caller(), target.commit)
         return Group(tuple(changes), f"deploy of {target.app.name}"), is_all
 
     async def _plan(self, target: Target) -> tuple[Tables, DeployPlan]:

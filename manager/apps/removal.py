@@ -20,7 +20,7 @@ from shoal.model.api.apps import AppRemoval
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner
-from shoal.model.apps.records import AppEdits, AppOrigin
+from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import secret_and_config_ids
@@ -100,6 +100,7 @@ class AppRemover:
         view, app = self._memory, self._app
         records = (
             *stored_versions(view, app),
+            *view.all_keyed(VersionNote, app),
             view.keyed(ComposeFiles, app_owner(app)),
             view.keyed(AppOrigin, app),
             view.keyed(AppEdits, app),

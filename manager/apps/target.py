@@ -18,7 +18,7 @@ from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.bind_records import BindVolume
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.names import service_key
-from shoal.model.apps.records import ProjectOrigin
+from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.errors import InvalidArgument
@@ -75,6 +75,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     resolved_tags: frozenset[str] = frozenset()
     origin: ProjectOrigin | None = None
     previous_origin: ProjectOrigin | None = None
+    commit: Commit | None = None
     confirmed: tuple[str, ...] | None = None
     binds: BindOutcome = BindOutcome()
     reseeded: frozenset[str] = frozenset()
@@ -122,6 +123,7 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
         forced=tuple(names[key] for key in forced),
         is_unbuilt=bool(request.unbuilt),
         origin=request.origin or origin_of(request.written),
+        commit=request.commit,
         confirmed=request.confirmed,
     )
 

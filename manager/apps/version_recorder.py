@@ -2,22 +2,24 @@
 
 `docker stack deploy` sends many requests for one version: it lists the stack's services, then
 writes each once, all through one manager. So a batch of requests ends at such a listing, at the
-second write of a service, or after a pause. Batches are only in memory: a manager restart
-during one creates an extra version.
+second write of a service, at another caller's write, or after a pause. Batches are only in
+memory: a manager restart during one creates an extra version.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
 import structlog
 
 from manager.apps.app_records import AppRecords
+from manager.apps.version_notes import noting
 from manager.apps.versions import adding, settled, stored_versions, unstored_version
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps.versions import app_of
+from shoal.model.audit import Caller
 from shoal.model.changes import Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.spec.service import ServiceSpec
@@ -36,6 +38,7 @@ class _Batch(msgspec.Struct):
     pause: float
     ends_at: float
     after: int | None = None
+    caller: Caller | None = None
     written: set[str] = msgspec.field(default_factory=set)
 
 
@@ -66,24 +69,41 @@ class VersionRecorder:
         """Record an update as a manual edit, unless it is part of `docker stack deploy`."""
         if not (app := app_of(after.labels)):
             return
+        await self.after_write(after)
         batch = self._open_batch(app)
         is_from_stack_file = batch is not None and batch.pause == STACK_PAUSE_SECONDS
         if not is_from_stack_file or current_caller().via == "dashboard":
             await AppRecords(self._operations, self._clock, app).record_edits([(before, after)])
 
-    async def before_removal(self, name_or_id: str) -> None:
-        """Note that a service is about to be removed."""
+    async def after_write(self, spec: ServiceSpec | None) -> None:
+        """Record the caller as the author of the version that the write has changed."""
+        if spec is None or not (app := app_of(spec.labels)):
+            return
+
+        def decide() -> tuple[Group, None]:
+            version = unstored_version(self._memory, app)
+            changes = noting(self._memory, version, current_caller()) if version else ()
+            return Group(changes, f"author of app {app} stored"), None
+
+        if decide()[0].changes:
+            await self._write(app, decide)
+
+    async def before_removal(self, name_or_id: str) -> ServiceSpec | None:
+        """Note that a service is about to be removed; return its spec."""
         try:
             spec = find_service(self._memory, name_or_id).spec
         except ClusterError:
-            return  # the removal repeats the lookup on up-to-date state and reports the error
+            return None  # the removal repeats the lookup, and reports the error
         if app := app_of(spec.labels):
             await self._batch_for(app, spec.name)
+        return spec
 
     async def _batch_for(self, app: str, service: str) -> _Batch:
         batch = self._open_batch(app)
-        if batch is None or service in batch.written:
+        caller = current_caller()
+        if batch is None or service in batch.written or batch.caller not in (None, caller):
             batch = self._begin(app, PAUSE_SECONDS)
+        batch.caller = caller
         if batch.after != self._last_number(app):
             await self._store_version(app)
             batch.after = self._last_number(app)
@@ -119,6 +139,9 @@ class VersionRecorder:
             return Group(changes, f"version of app {app} stored"), None
 
         await self._operations.barrier.wait()  # without a quorum the request fails here, once
+        await self._write(app, decide)
+
+    async def _write(self, app: str, decide: Callable[[], tuple[Group, None]]) -> None:
         try:
             await self._operations.writer.write(decide)
         except ClusterError as error:  # the request may be the one that frees a full store

@@ -10,6 +10,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.readiness import IN_PROGRESS, PAUSED, readiness_of, update_state
+from manager.apps.version_notes import note_of
 from manager.store.codec import encode_object
 from manager.view import View
 from shoal.model.api.apps import HistoryEntry
@@ -177,6 +178,8 @@ def history(view: View, app: str) -> list[HistoryEntry]:
                 for spec in version.services.values()
                 if (hosts := flag_domains(spec.labels))
             },
+            person=note.person if (note := note_of(view, version)) else "",
+            commit=note.commit if note else None,
         )
         for version in versions
     ]

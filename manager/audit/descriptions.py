@@ -17,7 +17,7 @@ from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
-from shoal.model.apps.records import AppEdits, AppOrigin
+from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group, Update
@@ -64,6 +64,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | AddressPlan()
                 | AppEdits()
                 | AppOrigin()
+                | VersionNote()
                 | NetworkDemand()
                 | DeployerSidecar()
             ):

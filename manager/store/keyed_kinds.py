@@ -16,7 +16,7 @@ from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
-from shoal.model.apps.records import AppEdits, AppOrigin
+from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
 from shoal.model.apps.versions import AppVersion
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.ingress.certificates import (
@@ -54,6 +54,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppOrigin,  # app-origin/<app>
     AppPlacement,  # app-placement/<app>
     AppVersion,  # app-version/<app>/<number>
+    VersionNote,  # app-version-note/<app>/<number>
     ComposeFiles,  # compose-files/app/<app>, compose-files/service/<id>
     AccessSettings,  # access/settings
     User,  # user/<name>

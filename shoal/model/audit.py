@@ -112,11 +112,15 @@ class Entries(SwarmJSON, frozen=True, kw_only=True):
 def bounded(entry: Entry) -> Entry:
     """Truncate an entry's strings, so that the log's size is bounded."""
     return replace(
-        entry, action=_cut(entry.action), name=_cut(entry.name), detail=_cut(entry.detail)
+        entry,
+        action=clipped(entry.action),
+        name=clipped(entry.name),
+        detail=clipped(entry.detail),
     )
 
 
-def _cut(text: str) -> str:
+def clipped(text: str) -> str:
+    """Truncate a user's text for a record."""
     encoded = text[: _MAX_TEXT_BYTES + 1].encode(errors="replace")
     ending = "..." if len(encoded) > _MAX_TEXT_BYTES else ""
     return encoded[:_MAX_TEXT_BYTES].decode(errors="ignore") + ending

@@ -10,7 +10,7 @@ from shoal.cli.apps.deploy_options import DeployOptions
 from shoal.cli.client.api import Client
 from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.compose import implied_project
-from shoal.cli.compose.origin import project_origin
+from shoal.cli.compose.origin import project_commit, project_origin
 from shoal.cli.compose.project import Project
 from shoal.model.api.apps import DeployRequest
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
@@ -49,6 +49,7 @@ async def deploy_request(
         force_recreate=options.force_recreate,
         timeout=options.timeout,
         origin=await asyncio.to_thread(project_origin, project.directory),
+        commit=await asyncio.to_thread(project_commit, project.directory),
     )
 
 

@@ -12,6 +12,7 @@ from shoal.cli.tables import print_table
 from shoal.common.clock import SystemClock
 from shoal.model.api.apps import HistoryEntry
 from shoal.model.api.shoal_routes import APP_HISTORY
+from shoal.model.apps.records import Commit
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -31,7 +32,7 @@ async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
         return 0
     now = SystemClock().now()
     print_table(
-        ("VERSION", "CREATED", "BY", "STATE", "CHANGES"),
+        ("VERSION", "CREATED", "BY", "STATE", "CHANGES", "PERSON", "COMMIT"),
         (
             (
                 str(entry.version),
@@ -39,8 +40,16 @@ async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
                 entry.source,
                 f"{entry.state} (current)" if entry.current else entry.state,
                 "; ".join(entry.changes),
+                entry.person,
+                _commit_text(entry.commit),
             )
             for entry in entries
         ),
     )
     return 0
+
+
+def _commit_text(commit: Commit | None) -> str:
+    if commit is None:
+        return ""
+    return f"{commit.id[:7]}{'-dirty' if commit.is_dirty else ''} {commit.message}"

@@ -1,11 +1,14 @@
-"""Identifies a project across clones, so managers can detect app name collisions."""
+"""Reads from Git where a project comes from: its repository and its commit.
+
+Managers use the repository to detect app name collisions.
+"""
 
 import os
 import re
 import subprocess
 from pathlib import Path
 
-from shoal.model.apps.records import ProjectOrigin
+from shoal.model.apps.records import Commit, ProjectOrigin
 
 _GIT_SECONDS = 5
 
@@ -18,6 +21,20 @@ def project_origin(directory: Path) -> ProjectOrigin:
         repository = f"{repository_name(remote)}/{prefix}".rstrip("/")
     text = str(directory).encode(errors="replace").decode()
     return ProjectOrigin(directory=text, repository=repository)
+
+
+def project_commit(directory: Path) -> Commit | None:
+    """Return the checked-out commit, if there is one. This blocks while it runs git.
+
+    Untracked files count as changes, since a build sends them too.
+    """
+    words = ("log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H%x00%an%x00%s")
+    if not (head := _git(directory, *words)):
+        return None
+    identity, author, message = head.split("\0", 2)
+    status = ("--no-optional-locks", "status", "--porcelain", "--untracked-files=normal", ".")
+    is_dirty = bool(_git(directory, *status))
+    return Commit(id=identity, message=message, author=author, is_dirty=is_dirty)
 
 
 def repository_name(remote: str) -> str:

@@ -1,4 +1,4 @@
-"""Stored records of an app besides its versions: its origin and manual edits. Pure."""
+"""Stored records of an app besides its versions: its origin, authors and manual edits. Pure."""
 
 from datetime import datetime
 
@@ -41,6 +41,19 @@ class Commit(SwarmJSON, frozen=True, kw_only=True):
     message: str = ""
     author: str = ""
     is_dirty: bool = False
+
+
+class VersionNote(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Who made a version of an app, keyed by `<app>/<number>`.
+
+    `source` and `created_at` are those of the version.
+    """
+
+    table = "app-version-note"
+
+    source: str
+    person: str
+    commit: Commit | None = None
 
 
 class AppOrigin(KeyedObject, frozen=True, kw_only=True, gc=False):
