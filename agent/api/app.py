@@ -1,6 +1,7 @@
 """Builds the route table of the agent's API."""
 
 from functools import partial
+from pathlib import Path
 
 from agent.api import cluster
 from agent.api.attach_exec_logs import StreamHandlers
@@ -35,6 +36,7 @@ from agent.engine.engine import Engine
 from agent.images.new_image import ImageMaker
 from agent.images.read_access import ReadAccess
 from agent.images.store import ImageStore
+from agent.volumes.backups.tunnels import RepositoryTunnels
 from shoal.common.clock import Clock
 from shoal.common.engine_http.router import Router
 
@@ -55,6 +57,7 @@ def build(
     caches = builds.cache_mounts
     new_images = NewImageHandlers(engine, ImageMaker(images, clock))
     local_networks = LocalNetworks(engine.networks, engine.registry, *subnet, clock)
+    tunnels = RepositoryTunnels(Path(host.root))
     router.bind_all(
         SystemHandlers(engine, images, caches, gateway, host, clock),
         ReleaseHandlers(host.root, gateway.manager_version),
@@ -75,6 +78,7 @@ def build(
         HealthTrialHandlers(engine),
         HostPathHandlers(engine.plugins),
         StartCheckHandlers(engine.plugins),
+        tunnels,
         NotImplementedHandlers(),
     )
     router.bind_lazily("builder", builds.load)

@@ -7,7 +7,7 @@ in the environment, never in arguments.
 import asyncio
 import os
 import shutil
-from collections.abc import AsyncIterable, AsyncIterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from pathlib import Path
@@ -36,19 +36,25 @@ class ResticError(FailedPrecondition):
 
     def __init__(self, command: str, status: int, output: str) -> None:
         ended = f"was killed by signal {-status}" if status < 0 else "failed"
-        super().__init__(": ".join(filter(None, (f"restic {command} {ended}", _reason(output)))))
+        super().__init__(
+            ": ".join(filter(None, (f"restic {command} {ended}", _reason(output))))
+        )
         self.status = status
         self.output = output
 
 
 class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
-    """A restic snapshot; `tags` are decoded as `tag_arguments` has encoded them."""
+    """A restic snapshot; `tags` are decoded as `tag_arguments` has encoded them.
+
+    `size`: the bytes that were backed up, if they were recorded.
+    """
 
     id: str
     time: datetime
     hostname: str = ""
     paths: tuple[str, ...] = ()
     tags: Mapping[str, str] = {}
+    size: int | None = None
 
 
 class _ListedSnapshot(msgspec.Struct, frozen=True):
@@ -79,20 +85,28 @@ class Restic:
         self._flags = ("-o", f"rest.connections={_CONNECTIONS}", *(["--no-lock"] * read_only))
 
     async def run(
-        self, *arguments: str, stdin: AsyncIterable[bytes] | None = None, cwd: Path | None = None
+        self,
+        *arguments: str,
+        stdin: AsyncIterable[bytes] | None = None,
+        cwd: Path | None = None,
     ) -> bytes:
-        """Run a command and return its output; raise `ResticError` unless it exits with 0.
-
-        If `stdin` raises, restic is killed before its input ends, so it saves no snapshot.
-        """
+        """Run a command and return its output; raise `ResticError` unless it exits with 0."""
         async with self.output(*arguments, stdin=stdin, cwd=cwd) as chunks:
             return b"".join([chunk async for chunk in chunks])
 
     @asynccontextmanager
     async def output(
-        self, *arguments: str, stdin: AsyncIterable[bytes] | None = None, cwd: Path | None = None
+        self,
+        *arguments: str,
+        stdin: AsyncIterable[bytes] | None = None,
+        cwd: Path | None = None,
+        wrapper: Sequence[str] = (),
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Yield a command's output as a stream, which ends with `ResticError` if it fails."""
+        """Yield a command's output as a stream, which ends with `ResticError` if it fails.
+
+        If `stdin` raises or the block is left early, restic is killed before its input ends,
+        so it saves no snapshot. `wrapper` is a command that executes its arguments.
+        """
         program = _find_restic()
         directories = await asyncio.to_thread(prepare_cache, self._state)
         environment = {"RESTIC_REPOSITORY": self._url, "RESTIC_PASSWORD": self._key}
@@ -100,7 +114,7 @@ class Restic:
         try:
             async with (
                 child_process(
-                    *(*_LAUNCHER, program, *self._flags, *arguments),
+                    *(*_LAUNCHER, *wrapper, program, *self._flags, *arguments),
                     kill_seconds=_KILL_SECONDS,
                     stdin=DEVNULL if stdin is None else PIPE,
                     stdout=PIPE,

@@ -213,6 +213,9 @@ HOST_PATHS = Route("GET", "/shoal/host-paths", ADMIN)
 START_CHECK = Route("GET", "/shoal/start-check", ADMIN)
 # Runs a health check before the first regular one; answers a `HealthCheck` or no content
 HEALTH_TRIAL = Route("GET", "/shoal/health-trial/{id}", ADMIN, stream=True)
+REPOSITORY_TUNNEL = Route(
+    "POST", "/shoal/repository-tunnel/{id}", ADMIN, stream=True, hijacks=True, audit=None
+)
 IMAGE_ALLOW = Route("GET", "/shoal/images/allow", ADMIN)
 IMAGE_ALLOW_RELAY = Route("GET", "/shoal/images/relay", ADMIN)
 IMAGE_LAYERS = Route("GET", "/shoal/images/layers", ADMIN)

@@ -1,0 +1,1 @@
+"""Scheduled backups of volumes, in restic repositories."""

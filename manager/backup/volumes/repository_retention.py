@@ -1,0 +1,80 @@
+"""Decides which snapshots of a volume have expired. Pure.
+
+`restic forget` groups snapshots by host and path, which change when a volume moves, and it
+would let the backups of a new, empty volume push out those of a lost one with the same name.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import UTC, datetime, timedelta
+from heapq import nlargest
+from itertools import pairwise
+
+from shoal.common.backup.restic import Snapshot
+from shoal.model.api.repositories import Retention
+
+HISTORY_TAGS = ("instance", "kind", "app", "copy", "reason")
+"""Snapshots that agree in these tags form one history, which is thinned by itself."""
+_KEPT_BEFORE_SHRINKING = 3
+_CLOCK_SKEW = timedelta(hours=1)
+
+
+def expired(
+    snapshots: Iterable[Snapshot], retention: Retention, now: datetime
+) -> list[Snapshot]:
+    """Return the snapshots to delete; never the last one of a history.
+
+    Snapshots without Shoal's tags, and those from the future, are kept and displace no others.
+    """
+    histories: dict[tuple[str, ...], list[Snapshot]] = defaultdict(list)
+    for snapshot in sorted(snapshots, key=lambda snapshot: snapshot.time, reverse=True):
+        key = tuple(snapshot.tags.get(tag, "") for tag in HISTORY_TAGS)
+        if any(key) and snapshot.time <= now + _CLOCK_SKEW:
+            histories[key].append(snapshot)
+    newest = max((history[0].time for history in histories.values()), default=now)
+    found: list[Snapshot] = []
+    for history in histories.values():
+        is_over = newest - history[0].time > _span(retention)
+        kept = (
+            set()
+            if is_over
+            else {*_retained(history, retention), *_before_shrinking(history, retention)}
+        )
+        found += (snapshot for snapshot in history[1:] if snapshot.id not in kept)
+    return found
+
+
+def _retained(history: Sequence[Snapshot], retention: Retention) -> Iterator[str]:
+    """Yield the IDs of the snapshots to keep, given the newest first."""
+    if retention.hourly:  # such as a backup by hand before a migration, and the one after it
+        recent = history[0].time - timedelta(hours=1)
+        yield from (snapshot.id for snapshot in history if snapshot.time > recent)
+    periods: tuple[tuple[int, Callable[[datetime], object]], ...] = (
+        (retention.hourly, lambda time: (time.date(), time.hour)),
+        (retention.daily, lambda time: time.date()),
+        (retention.weekly, lambda time: time.isocalendar()[:2]),
+        (retention.monthly, lambda time: (time.year, time.month)),
+    )
+    for count, period_of in periods:
+        last: dict[object, str] = {}
+        for snapshot in history:
+            last.setdefault(period_of(snapshot.time.astimezone(UTC)), snapshot.id)
+        yield from list(last.values())[:count]
+
+
+def _before_shrinking(history: Sequence[Snapshot], retention: Retention) -> list[str]:
+    """Return the largest snapshots after which the volume lost more than half of its data."""
+    since = history[0].time - _span(retention)
+    found = [
+        (before.size, before.id)
+        for after, before in pairwise(history)
+        if before.size and after.size is not None and 2 * after.size < before.size
+        if before.time > since
+    ]
+    return [snapshot_id for _, snapshot_id in nlargest(_KEPT_BEFORE_SHRINKING, found)]
+
+
+def _span(retention: Retention) -> timedelta:
+    """Return how far back the retention reaches if no backup is missed."""
+    days = max(retention.daily, 7 * retention.weekly, 31 * retention.monthly)
+    return max(timedelta(hours=retention.hourly), timedelta(days=days))
