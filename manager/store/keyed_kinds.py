@@ -33,6 +33,7 @@ from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.releases import ClusterFormat
 from shoal.model.sidecars import NamespaceOwners
+from shoal.model.volumes.backup_records import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     HostMountVolume,
@@ -65,6 +66,9 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     DeployerSidecar,  # deployer-sidecar/<service>
     BackupSchedule,  # backup-schedule/scheduled
     LastBackup,  # last-backup/<scheduled or manual>
+    VolumeSchedule,  # volume-backup-schedule/scheduled
+    VolumeBackupRecord,  # volume-backup/<app>/<volume>/<copy>
+    AppRestore,  # app-restore/<app>
     ConstraintWaivers,  # constraint-waivers/<node>
     VolumeHold,  # volume-hold/<id>
     NetworkDemand,  # network-demand/<network id>

@@ -1,0 +1,213 @@
+"""Finds the volumes of apps that backups can cover, and the data that they cannot. Pure."""
+
+import posixpath
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.volume_claims import report_of, shared_plugins
+from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
+from manager.view import View, adopted_volumes
+from shoal.model.api.volume_backups import UncoveredData
+from shoal.model.apps.names import object_name
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.container import Mount
+from shoal.model.defaults import is_global
+from shoal.model.ids import NodeID
+from shoal.model.objects import Service
+from shoal.model.shoal_labels import backup_exclusions
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.task_context import context_of
+from shoal.model.template import expand
+from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.local_volumes import (
+    is_named_by_node,
+    local_volumes,
+    volume_mounts,
+    volumes_of_slot,
+)
+from shoal.model.volumes.locations import VolumeClaim
+
+FIRST_COPY = "1"
+_OF_NODE = "@"
+_MAX_NAME = 200
+
+
+class AppVolume(Struct, frozen=True, kw_only=True):
+    """One node's copy of a volume of an app.
+
+    Attributes:
+        name: its name in backups. It differs from `volume`, its name on the node, only if the
+            volume is anonymous.
+        copy: tells the copies on several nodes apart: a slot, or `@NODE` if it cannot move.
+        services: the app's services that mount it.
+        mount: where the first of them does, as `SERVICE:PATH`.
+    """
+
+    app: str
+    name: str
+    copy: str
+    volume: str
+    node_id: NodeID
+    hostname: str
+    services: tuple[str, ...] = ()
+    mount: str = ""
+    is_excluded: bool = False
+
+    @property
+    def key(self) -> str:
+        return f"{self.app}/{self.name}/{self.copy}"
+
+    @property
+    def can_move(self) -> bool:
+        return not self.copy.startswith(_OF_NODE)
+
+
+class _Use(NamedTuple):
+    """A service's use of a volume; `slot` is 0 if the volume belongs to its node."""
+
+    slot: int
+    service: str
+    mount: str
+    name: str
+    volume: str
+    node_id: NodeID
+    hostname: str
+    is_excluded: bool
+
+
+def deployed_apps(view: View) -> list[str]:
+    return sorted({app_of(service.spec.labels) for service in view.services()} - {""})
+
+
+def all_volumes(view: View) -> list[AppVolume]:
+    return [volume for app in deployed_apps(view) for volume in volumes_of_app(view, app)]
+
+
+def volumes_of_app(view: View, app: str) -> list[AppVolume]:
+    """Return the local volumes that the app's tasks have used, by name and copy."""
+    uses = defaultdict[str, defaultdict[NodeID, list[_Use]]](lambda: defaultdict(list))
+    for service in view.services_of_app(app):
+        for use in sorted(_uses(view, service)):
+            if not _is_elsewhere(view, use.volume, use.node_id):
+                uses[use.name][use.node_id].append(use)
+    return [
+        volume
+        for name in sorted(uses)
+        for volume in _copies(app, sorted(sorted(on_node) for on_node in uses[name].values()))
+    ]
+
+
+def _copies(app: str, by_node: Sequence[Sequence[_Use]]) -> Iterator[AppVolume]:
+    taken: set[str] = set()
+    for uses in by_node:
+        first = uses[0]
+        copy = str(first.slot) if first.slot else f"{_OF_NODE}{first.hostname}"
+        if copy in taken:
+            copy = f"{copy}.{first.mount.partition(':')[0]}"
+        taken.add(copy)
+        yield AppVolume(
+            app=app,
+            name=first.name,
+            copy=copy,
+            volume=first.volume,
+            node_id=first.node_id,
+            hostname=first.hostname,
+            services=tuple(sorted({use.service for use in uses})),
+            mount=first.mount,
+            is_excluded=any(use.is_excluded for use in uses),
+        )
+
+
+def _uses(view: View, service: Service) -> Iterator[_Use]:
+    spec = service.spec
+
+    def use(slot: int, mount: Mount, volume: str, node_id: NodeID, hostname: str) -> _Use:
+        node = node_of_copy(view, node_id, hostname)
+        if node is not None and (node.id == node_id or volume in report_of(view, node.id).local):
+            node_id, hostname = node.id, name_of(node)  # the host may have rejoined
+        name = volume if mount.source else anonymous_name(spec.name, mount.target)
+        place, skip = mount_name(spec, mount.target), _is_excluded(spec, mount, name)
+        return _Use(slot, spec.name, place, name, volume, node_id, hostname, skip)
+
+    if (adopted := adopted_volumes(view, service)) is not None:
+        for path, volume in adopted.names.items():
+            mount = Mount(type="volume", target=path)
+            yield use(1, mount, volume, adopted.node_id, adopted.hostname)
+    mounts = {mount.source: mount for mount in reversed(volume_mounts(spec))}
+    if not mounts:
+        return
+    is_shared, tasks = shared_plugins(view), view.tasks_of_service(service.id)
+    slots = {task.slot for task in tasks if task.wanted}
+    for claim in view.all_keyed(VolumeClaim, spec.name):
+        source = volumes_of_slot(service, claim.slot, is_shared).get(claim.volume)
+        if source and not is_named_by_node(claim.volume) and (claim.slot in slots or not slots):
+            yield use(claim.slot, mounts[source], claim.volume, claim.node_id, claim.hostname)
+    for source in local_volumes(spec, is_shared):
+        for task in tasks if is_global(spec) or ".Node." in source else ():
+            node = view.node(task.node_id) if task.node_id is not None else None
+            if node is not None and (task.wanted or not slots):
+                volume = expand(source, context_of(task, node))
+                if volume in report_of(view, node.id).local:
+                    yield use(0, mounts[source], volume, node.id, name_of(node))
+
+
+def anonymous_name(service: str, path: str) -> str:
+    """Return the name that an anonymous volume has in backups, whatever its ID.
+
+    >>> anonymous_name("shop_db", "/var/lib/mysql/")
+    'shop_db.var-lib-mysql'
+    """
+    words = posixpath.normpath(path).strip("/").replace("-", "--").replace("/", "-")
+    return object_name(f"{service}.{words}", _MAX_NAME)
+
+
+def mount_name(spec: ServiceSpec, path: str) -> str:
+    return f"{short_name(spec)}:{posixpath.normpath(path)}"
+
+
+def is_same_volume(text: str, app: str, name: str) -> bool:
+    """Whether a user means the volume `name` of an app: `data`, `shop/data` or `shop_data`."""
+    return name in (text, f"{app}_{text}", text.replace("/", "_", 1))
+
+
+def _is_excluded(spec: ServiceSpec, mount: Mount, name: str) -> bool:
+    app, path = app_of(spec.labels), posixpath.normpath(mount.target)
+    return any(
+        word.lower() == "true"
+        or posixpath.normpath(word) == path
+        or is_same_volume(word, app, name)
+        for word in backup_exclusions(spec.labels)
+    )
+
+
+def _is_elsewhere(view: View, volume: str, node: NodeID) -> bool:
+    details = details_of(view, node)
+    is_host_mount = details is not None and volume in details.host_mounts
+    return is_host_mount or volume in report_of(view, node).other
+
+
+def uncovered_data(view: View, services: Sequence[Service]) -> Iterator[UncoveredData]:
+    """Yield the writable data mounts of these services that no backup covers."""
+    for service in services:
+        spec, app = service.spec, app_of(service.spec.labels)
+        local = local_volumes(spec, shared_plugins(view))
+        for path, storage in data_mounts(spec).items():
+            if _is_excluded(spec, Mount(type="volume", target=path), storage.source):
+                continue
+            if storage.type == "bind":
+                reason = "a host path is not a volume: use a volume, or back it up on the host"
+            elif storage.source not in local or any(
+                _is_elsewhere(view, storage.source, node.id) for node in view.nodes()
+            ):
+                reason = "its data is on a server or in a host path: back it up there"
+            elif not app:
+                reason = "its service belongs to no app: use shoal volume backup"
+            else:
+                continue
+            yield UncoveredData(
+                app=app, service=spec.name, mount=storage.description, reason=reason
+            )

@@ -1,0 +1,118 @@
+"""Puts volumes into the backup schedule, and requests their backups. Pure."""
+
+import re
+from collections.abc import Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.backup.volumes.coverage import AppVolume, is_same_volume, volumes_of_app
+from manager.backup.volumes.status import record_of, schedule_of
+from manager.view import View
+from shoal.model.api.volume_backups import BackupRequest, VolumeSelection
+from shoal.model.backup import SCHEDULED, BackupSchedule
+from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.formats.wording import first_names
+from shoal.model.volumes.backup_records import BackupOrder, VolumeBackupRecord, VolumeSchedule
+
+MAX_APPS = 1000
+MAX_PERIODS = 10_000
+_APP = re.compile(r"\w[\w.-]{0,199}")
+
+
+def select_volumes(view: View, selection: VolumeSelection, now: datetime) -> Group:
+    """Store which apps the schedule covers. Their backups are due now."""
+    check_selection(selection)
+    if view.keyed(BackupSchedule, SCHEDULED) is None:
+        raise FailedPrecondition(
+            "there is no backup schedule: set one with `shoal backup schedule --volumes`"
+        )
+    before = view.keyed(VolumeSchedule, SCHEDULED)
+    served = [record.round for record in view.all_keyed(VolumeBackupRecord)]
+    schedule = replace(
+        before or VolumeSchedule(id=VolumeSchedule.id_for(SCHEDULED), created_at=now),
+        updated_at=now,
+        apps=tuple(sorted(set(selection.apps))),
+        keep_daily=selection.keep_daily,
+        keep_weekly=selection.keep_weekly,
+        keep_monthly=selection.keep_monthly,
+        round=1 + (before.round if before else max(served, default=0)),
+    )
+    return Group((Update(schedule) if before else Create(schedule),), "volumes scheduled")
+
+
+def check_selection(selection: VolumeSelection) -> None:
+    if len(selection.apps) > MAX_APPS:
+        raise InvalidArgument(f"name at most {MAX_APPS} apps, or none for all", field="Apps")
+    for app in selection.apps:
+        if not _APP.fullmatch(app):
+            raise InvalidArgument(f"{app[:80]!r} is not a valid app name", field="Apps")
+    for period, count in (
+        ("Daily", selection.keep_daily),
+        ("Weekly", selection.keep_weekly),
+        ("Monthly", selection.keep_monthly),
+    ):
+        if not 0 <= count <= MAX_PERIODS:
+            raise InvalidArgument(
+                f"keep 0 to {MAX_PERIODS} {period.lower()} backups, not {count}",
+                field=f"Keep{period}",
+            )
+
+
+def deselecting(view: View) -> tuple[Change, ...]:
+    return tuple(map(Delete, view.all_keyed(VolumeSchedule)))
+
+
+def requesting_all(view: View, now: datetime) -> tuple[Change, ...]:
+    """Return the changes that make the backups of all scheduled volumes due."""
+    return tuple(
+        Update(replace(schedule, round=schedule.round + 1, updated_at=now))
+        for schedule in view.all_keyed(VolumeSchedule)
+    )
+
+
+def request_backup(view: View, app: str, request: BackupRequest, now: datetime) -> Group:
+    """Make the backups of an app's volumes due."""
+    if not view.services_of_app(app):
+        raise NotFound(f"app {app} has no services: see shoal ps")
+    if (schedule := schedule_of(view)) is None or not schedule.covers(app):
+        raise FailedPrecondition(
+            f"no backup schedule covers app {app}: an admin sets one with"
+            " `shoal backup schedule WHEN --to PLACE --volumes`"
+        )
+    volumes = _named(app, volumes_of_app(view, app), request.volumes)
+    if not (volumes := [volume for volume in volumes if not volume.is_excluded]):
+        raise FailedPrecondition(
+            f"app {app} has nothing to back up: its tasks have not used a volume yet, or the"
+            " label shoal.backup.exclude leaves them out"
+        )
+    changes: list[Change] = []
+    for volume in volumes:
+        record = record_of(view, volume.key, now)
+        fresh = request.fresh or (record.order is not None and record.order.fresh)
+        record = replace(record, order=BackupOrder(at=now, fresh=fresh))
+        changes.append(storing(view, record))
+    return Group(tuple(changes), "backup requested")
+
+
+def storing(view: View, record: VolumeBackupRecord) -> Change:
+    is_new = view.keyed(VolumeBackupRecord, record.id.partition("/")[2]) is None
+    return Create(record) if is_new else Update(record)
+
+
+def _named(app: str, volumes: list[AppVolume], texts: Sequence[str]) -> list[AppVolume]:
+    names = choose_names(app, [volume.name for volume in volumes], texts, f"app {app} has")
+    return [volume for volume in volumes if volume.name in names]
+
+
+def choose_names(app: str, names: Sequence[str], texts: Sequence[str], owner: str) -> set[str]:
+    """Return the volume names that a user's words mean; all if there are no words."""
+    chosen: set[str] = set()
+    for text in texts:
+        found = [text] if text in names else [n for n in names if is_same_volume(text, app, n)]
+        if not found:
+            known = f": it has {first_names(sorted(set(names)), 10)}" if names else ""
+            raise NotFound(f"{owner} no volume {text[:255]!r}{known}")
+        chosen.update(found)
+    return chosen or set(names)

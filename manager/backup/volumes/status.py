@@ -1,0 +1,185 @@
+"""Computes when each volume's backup is due, and how well the volume is protected. Pure."""
+
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+from shlex import join
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from manager.backup.volumes.coverage import (
+    AppVolume,
+    all_volumes,
+    uncovered_data,
+    volumes_of_app,
+)
+from manager.orchestration.orchestrator.cron_jobs import next_run
+from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.view import View
+from shoal.model.api.volume_backups import (
+    BackupState,
+    VolumeBackup,
+    VolumeBackupStatus,
+    VolumeSelection,
+)
+from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
+from shoal.model.volumes.backup_records import (
+    FinishedBackup,
+    VolumeBackupRecord,
+    VolumeSchedule,
+)
+
+SETTLE = timedelta(minutes=5)
+"""The delay before a new or restored volume is backed up, so that its service can start."""
+GRACE = timedelta(hours=1)
+RUNNING_GRACE = timedelta(hours=6)
+"""How long a due backup may wait for its turn, and may run, before it is overdue."""
+_FIRST_RETRY, _LONGEST_RETRY = timedelta(minutes=1), timedelta(hours=1)
+_RECENT_REQUEST = timedelta(minutes=1)
+
+
+class Schedule(Struct, frozen=True):
+    """The cluster's schedule, with its selection of volumes."""
+
+    cluster: BackupSchedule
+    volumes: VolumeSchedule
+
+    @property
+    def storage(self) -> str:
+        return storage_name(self.cluster.spec.destination)
+
+    def covers(self, app: str) -> bool:
+        return not self.volumes.apps or app in self.volumes.apps
+
+    def backs_up(self, volume: AppVolume) -> bool:
+        return self.covers(volume.app) and not volume.is_excluded
+
+
+def storage_name(destination: Destination) -> str:
+    return f"{destination.endpoint.rstrip('/')} {destination.location.rstrip('/')}".strip()
+
+
+def schedule_of(view: View) -> Schedule | None:
+    cluster = view.keyed(BackupSchedule, SCHEDULED)
+    volumes = view.keyed(VolumeSchedule, SCHEDULED)
+    return Schedule(cluster, volumes) if cluster and volumes else None
+
+
+def record_of(view: View, key: str, now: datetime) -> VolumeBackupRecord:
+    """Return a volume's record, or a new one.
+
+    A new record owes a backup only if one of all volumes has just been requested.
+    """
+    if (record := view.keyed(VolumeBackupRecord, key)) is not None:
+        return record
+    volumes = view.keyed(VolumeSchedule, SCHEDULED)
+    is_old = volumes is not None and now - volumes.updated_at > _RECENT_REQUEST
+    return VolumeBackupRecord(
+        id=VolumeBackupRecord.id_for(key),
+        created_at=now,
+        app=key.partition("/")[0],
+        round=volumes.round if volumes is not None and is_old else 0,
+    )
+
+
+def last_backup(view: View, volume: AppVolume) -> FinishedBackup | None:
+    """Return the volume's last backup, if the schedule's destination has it."""
+    record = view.keyed(VolumeBackupRecord, volume.key)
+    cluster = view.keyed(BackupSchedule, SCHEDULED)
+    if record is None or record.last is None or cluster is None:
+        return None
+    is_there = record.last.storage == storage_name(cluster.spec.destination)
+    return record.last if is_there else None
+
+
+def is_requested(schedule: Schedule, record: VolumeBackupRecord) -> bool:
+    return record.order is not None or record.round != schedule.volumes.round
+
+
+def due_at(schedule: Schedule, record: VolumeBackupRecord, now: datetime) -> datetime:
+    """Return when the volume's next backup is due."""
+    if record.order is not None:
+        return min(record.order.at, now)
+    if is_requested(schedule, record):
+        return min(schedule.volumes.updated_at, now)
+    since = record.ended_at or record.created_at
+    if since > now + _FIRST_RETRY:  # the clock was set back
+        return now
+    due = next_run(schedule.cluster.spec.cron, since) or since + timedelta(days=365)
+    if record.error and not record.is_paused:
+        pause = min(_FIRST_RETRY * 2 ** min(record.failures - 1, 10), _LONGEST_RETRY)
+        return min(due, since + pause)
+    if record.is_restored or (record.last is None and not record.is_paused):
+        return min(due, since + SETTLE)
+    return due
+
+
+def volume_status(view: View, volume: AppVolume, now: datetime) -> VolumeBackup:
+    record, last = record_of(view, volume.key, now), last_backup(view, volume)
+    status = VolumeBackup(
+        app=volume.app,
+        volume=volume.name,
+        node=volume.hostname,
+        services=volume.services,
+        state=BackupState.UNSCHEDULED,
+        message="no schedule covers it",
+    )
+    if last is not None:
+        status = replace(status, last_at=last.at, verified_at=record.verified_at)
+        status = replace(status, method=last.method, size=last.size, added=last.added)
+    if volume.is_excluded:
+        return replace(status, state=BackupState.EXCLUDED, message="a label excludes it")
+    if (schedule := schedule_of(view)) is None or not schedule.covers(volume.app):
+        return status
+    due = due_at(schedule, record, now)
+    is_busy = due <= now or record.started_at is not None
+    if is_busy and is_lost(view.node(volume.node_id)):
+        message = f"its node {volume.hostname} is down"
+        return replace(status, state=BackupState.FAILED, message=message, next_at=due)
+    state, message = _judge(record, last, due, now)
+    return replace(status, state=state, message=message, is_busy=is_busy, next_at=due)
+
+
+def _judge(
+    record: VolumeBackupRecord, last: FinishedBackup | None, due: datetime, now: datetime
+) -> tuple[BackupState, str]:
+    if record.error:
+        return BackupState.PAUSED if record.is_paused else BackupState.FAILED, record.error
+    if record.started_at is not None and now > record.started_at + RUNNING_GRACE:
+        return BackupState.OVERDUE, f"the backup of {utc_text(record.started_at)} has not ended"
+    if record.started_at is None and now > due + GRACE:
+        return BackupState.OVERDUE, f"the leader has not begun the backup of {utc_text(due)}"
+    if last is None:
+        return BackupState.WAITING, "its first backup is still to come"
+    if record.damage:
+        return BackupState.DAMAGED, f"the verification failed: {record.damage}"
+    return BackupState.OK, record.warning
+
+
+def backup_status(view: View, now: datetime, app: str = "") -> VolumeBackupStatus:
+    """Return the status of one app's volumes, or of all."""
+    volumes = volumes_of_app(view, app) if app else all_volumes(view)
+    services = view.services_of_app(app) if app else list(view.services())
+    status = VolumeBackupStatus(
+        now=now,
+        volumes=tuple(volume_status(view, volume, now) for volume in volumes),
+        uncovered=tuple(uncovered_data(view, services)),
+    )
+    if (schedule := schedule_of(view)) is None or (app and not schedule.covers(app)):
+        return status
+    stored = schedule.volumes
+    selection = VolumeSelection(
+        apps=(app,) if app and stored.apps else stored.apps,
+        keep_daily=stored.keep_daily,
+        keep_weekly=stored.keep_weekly,
+        keep_monthly=stored.keep_monthly,
+    )
+    return replace(status, cron=schedule.cluster.spec.cron, selection=selection)
+
+
+def utc_text(time: datetime) -> str:
+    return f"{time:%Y-%m-%d %H:%M:%S} UTC"
+
+
+def app_command(verb: str, app: str, flags: Iterable[str] = ()) -> str:
+    return join(("shoal", "app", verb, "--app", app, *flags))

@@ -1,0 +1,134 @@
+"""The stored records of scheduled volume backups and of app restores."""
+
+from datetime import datetime
+
+from msgspec import Struct
+
+from shoal.model.backup import Destination
+from shoal.model.ids import NodeID
+from shoal.model.objects import KeyedObject
+
+
+class VolumeSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Adds volumes to the `BackupSchedule` with the same key.
+
+    Attributes:
+        apps: the covered apps; all if it is empty.
+        round: counts the requests to back up all volumes; the last was made at `updated_at`.
+    """
+
+    table = "volume-backup-schedule"
+    apps: tuple[str, ...] = ()
+    keep_daily: int = 0
+    keep_weekly: int = 0
+    keep_monthly: int = 0
+    round: int = 0
+
+
+class BackupOrder(Struct, frozen=True, kw_only=True):
+    """A user's request to back up a volume now."""
+
+    at: datetime
+    fresh: bool = False
+
+
+class VolumeOrigin(Struct, frozen=True, kw_only=True):
+    """Tells a volume from an earlier or later one with the same name."""
+
+    node_id: NodeID
+    hostname: str
+    volume: str
+    created_at: datetime
+
+
+class FinishedBackup(Struct, frozen=True, kw_only=True):
+    """A volume's last backup. `storage` names the destination that has it."""
+
+    at: datetime
+    storage: str
+    method: str
+    size: int = 0
+    added: int = 0
+
+
+class VolumeBackupRecord(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The backup state of one copy of an app's volume, keyed `<app>/<volume>/<copy>`.
+
+    Attributes:
+        round: the last `VolumeSchedule.round` that it has served.
+        started_at: when the running backup began; None if none is running.
+        ended_at: when the last attempt or restore ended. The next backup is counted from it.
+        error: why the last `failures` attempts have failed.
+        is_paused: `error` says that the volume is not the one that its backups came from.
+        origin: the volume of the last backup, or of the last restore if `is_restored`.
+        damage: why the last verification has failed.
+        warning: what went wrong in the last backup or cleanup without failing it.
+    """
+
+    table = "volume-backup"
+    app: str
+    round: int = 0
+    order: BackupOrder | None = None
+    started_at: datetime | None = None
+    ended_at: datetime | None = None
+    last: FinishedBackup | None = None
+    error: str = ""
+    failures: int = 0
+    is_paused: bool = False
+    origin: VolumeOrigin | None = None
+    is_restored: bool = False
+    verified_at: datetime | None = None
+    damage: str = ""
+    warning: str = ""
+
+
+class RestoredVolume(Struct, frozen=True, kw_only=True):
+    """A snapshot of `repository`, and the volume that it replaces.
+
+    Attributes:
+        name: the target's name in backups; with `copy` it names its `VolumeBackupRecord`.
+        volume: the target's name on the node.
+        lost_node: the down or removed node that the volume's services leave.
+    """
+
+    repository: str
+    snapshot: str
+    taken_at: datetime
+    method: str
+    size: int = 0
+    name: str
+    copy: str
+    volume: str
+    node_id: NodeID
+    hostname: str
+    lost_node: NodeID | None = None
+    lost_hostname: str = ""
+
+
+class AppRestore(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The running or last restore into an app, keyed by the app's name.
+
+    Attributes:
+        run: tells it from the app's other restores.
+        state: a `RestoreState`.
+        destination: the storage to read, if it is not the schedule's.
+        sealed: the `Credentials` of `destination`, until the restore ends.
+        has_stopped: the services were stopped, and stay so when a new leader continues.
+        is_swapped: all volumes have the restored data.
+        undo: the ID of the backup of the replaced data.
+    """
+
+    table = "app-restore"
+    app: str
+    from_app: str
+    run: str
+    state: str
+    volumes: tuple[RestoredVolume, ...]
+    skip_backup: bool = False
+    destination: Destination | None = None
+    sealed: bytes = b""
+    has_stopped: bool = False
+    is_swapped: bool = False
+    steps: tuple[str, ...] = ()
+    error: str = ""
+    undo: str = ""
