@@ -42,7 +42,11 @@ GROUPS = {
         Verb("app", "shoal.cli.apps.app", "remove an app and its history"),
     ),
     "Data": (
-        Verb("volume", "shoal.cli.backup.volume", "back up, restore or move a volume"),
+        Verb(
+            "volume",
+            "shoal.cli.backup.volume",
+            "list, remove, back up, restore or move volumes",
+        ),
         Verb("backup", "shoal.cli.backup.command", "back up the cluster, now or on a schedule"),
         Verb(
             "restore",

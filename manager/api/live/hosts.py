@@ -6,31 +6,27 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.live import inventory
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
+from manager.api.live.node_inventory import LISTS, ask_node, read_inventory
 from manager.control.lookup import find_node
-from manager.monitoring.problems.quorum import is_lost
 from manager.orchestration.orchestrator.slots import name_of
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.hosts import AvailabilityChange, Inventory, Pruned
-from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound, Unavailable
+from shoal.model.api.hosts import AvailabilityChange, Pruned
+from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Node
 from shoal.model.states import NodeRole
 
 _FORECASTS = {"drain": drain_forecast, "loss": loss_forecast}
-_LISTS = {"images": "/images/json", "volumes": "/volumes", "networks": "/networks"}
 _PRUNES = (
     "/build/prune?all=1",
     build_target("/images/prune", query={"filters": '{"dangling":["false"]}'}),
 )
-_LIST_SECONDS, _REMOVAL_SECONDS = 5.0, 300.0
-_ANSWER_BYTES = 16 << 20
 
 
 class HostHandlers:
@@ -83,8 +79,8 @@ class HostHandlers:
 
     @handles(shoal_routes.NODE_REMOVE_ITEM)
     async def remove_item(self, call: Call) -> web.StreamResponse:
-        if (kind := call.parts["kind"]) not in _LISTS:
-            raise NotFound(f"nodes have no {kind}, only {', '.join(_LISTS)}")
+        if (kind := call.parts["kind"]) not in LISTS:
+            raise NotFound(f"nodes have no {kind}, only {', '.join(LISTS)}")
         node, name = await self._node(call), call.parts["name"]
         is_image_id = kind == "images" and name.startswith("sha256:")
         # Removing an image with several tags by id needs force, which would also delete the
@@ -105,42 +101,14 @@ class HostHandlers:
             raise NotFound(
                 f"there is no inventory of {kind}, only of {', '.join(inventory.KINDS)}"
             )
-        answers: list[inventory.HostAnswer] = []
-        notices: list[str] = []
-
-        async def ask(node: Node) -> None:
-            try:
-                items = await self._list(node, _LISTS[kind])
-                containers = await self._list(node, "/containers/json?all=1")
-                answers.append(inventory.HostAnswer(node.id, items, containers))
-            except ClusterError as error:
-                notices.append(f"The {kind} of {name_of(node)} are missing: {error}")
-
-        async with asyncio.TaskGroup() as group:
-            for node in list(self._view.nodes()) if kind in _LISTS else ():
-                group.create_task(ask(node), name="inventory")
-                await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
-        copy = await asyncio.to_thread(tables_of, self._view.objects())
-        items = await asyncio.to_thread(inventory.items_of, kind, copy, answers)
-        return call.json(Inventory(items=items, notices=tuple(sorted(notices))))
-
-    async def _list(self, node: Node, target: str) -> bytes:
-        status, body = await self._ask(node, "GET", target)
-        if status != 200:
-            raise Unavailable(f"its agent responded with status {status}")
-        return body
+        found = await read_inventory(
+            self._view,
+            self._backend.agents,
+            kind,
+            sizes=call.flag("size"),
+            of_silent_nodes=call.flag("all"),
+        )
+        return call.json(found)
 
     async def _ask(self, node: Node, method: str, target: str) -> tuple[int, bytes]:
-        if is_lost(node):
-            raise Unavailable(f"node {name_of(node)} is down")
-        seconds = _LIST_SECONDS if method == "GET" else _REMOVAL_SECONDS
-        try:
-            async with asyncio.timeout(seconds):
-                agents = self._backend.agents
-                return await agent_http.ask(
-                    method, agents, node.id, target, limit=_ANSWER_BYTES
-                )
-        except TimeoutError as error:
-            raise Unavailable(
-                f"node {name_of(node)} did not respond within {seconds:.0f} s"
-            ) from error
+        return await ask_node(self._backend.agents, node, method, target)

@@ -10,14 +10,19 @@ from msgspec.structs import replace
 
 from manager.apps.external_volumes import named_volumes
 from manager.control.lookup import visible_networks
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View
-from shoal.model.api.hosts import InventoryItem
+from shoal.model.api.hosts import NODE_DOWN, OUTDATED, InventoryItem
 from shoal.model.defaults import ingress_ports, secret_and_config_ids
 from shoal.model.ids import NodeID
-from shoal.model.objects import Config, Secret
+from shoal.model.objects import Config, Node, Secret
 from shoal.model.service_images import image_names
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import APP_LABEL
+from shoal.model.volumes.local_volumes import volume_mounts
 
 _SERVICE_LABEL = "com.docker.swarm.service.name"
 _BUILT_IN = ("bridge", "host", "none", "docker_gwbridge")
@@ -25,11 +30,15 @@ _Json = Mapping[str, Any]
 
 
 class HostAnswer(msgspec.Struct, frozen=True):
-    """A node's Engine API responses: its objects of one kind, and its containers."""
+    """A node's Engine API responses: its objects of one kind, and its containers.
+
+    `usage`: the sizes of its volumes, if they were asked for.
+    """
 
     node: NodeID
     items: bytes
     containers: bytes
+    usage: bytes = b"{}"
 
 
 class _Users:
@@ -100,7 +109,11 @@ def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryIte
     users.add(
         answers, lambda container: [mount.get("Name", "") for mount in container["Mounts"]]
     )
+    outdated = outdated_copies(view)
     for answer in answers:
+        measured = msgspec.json.decode(answer.usage).get("Volumes") or ()
+        sizes = {volume["Name"]: volume["UsageData"]["Size"] for volume in measured}
+        node = view.node(answer.node)
         for volume in msgspec.json.decode(answer.items)["Volumes"] or ():
             name, created = volume["Name"], volume.get("CreatedAt")
             item = InventoryItem(
@@ -108,9 +121,37 @@ def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryIte
                 name=name,
                 nodes=(answer.node,),
                 detail=volume["Driver"],
+                size=sizes.get(name),
                 created_at=_time(created),
+                app=(volume.get("Labels") or {}).get(APP_LABEL, ""),
+                hostname=name_of(node) if node is not None else answer.node,
+                state=OUTDATED if (answer.node, name) in outdated else "",
             )
             yield users.of(item, item.nodes, name)
+
+
+def _reported_volumes(view: View, nodes: Iterable[Node]) -> Iterator[InventoryItem]:
+    """Yield the volumes that nodes have last reported; a service's mount tells the app."""
+    users = _Users(view, named_volumes)
+    apps = {
+        mount.source: mount.volume_options.labels.get(APP_LABEL, "")
+        for service in view.services()
+        for mount in volume_mounts(service.spec)
+        if mount.volume_options is not None and APP_LABEL in mount.volume_options.labels
+    }
+    for node in nodes:
+        report = report_of(view, node.id)
+        for name in (*report.local, *report.other):
+            item = InventoryItem(
+                id=f"{node.id}/{name}",
+                name=name,
+                nodes=(node.id,),
+                detail="local" if name in report.local else "",
+                app=apps.get(name, ""),
+                hostname=name_of(node),
+                state=NODE_DOWN,
+            )
+            yield users.of(item, (), name)
 
 
 def _time(text: str | None) -> datetime | None:
@@ -187,7 +228,12 @@ KINDS: Mapping[str, Callable[[View, Sequence[HostAnswer]], Iterable[InventoryIte
 }
 
 
-def items_of(kind: str, view: View, answers: Iterable[HostAnswer]) -> tuple[InventoryItem, ...]:
+def items_of(
+    kind: str, view: View, answers: Sequence[HostAnswer], *, of_silent_nodes: bool = False
+) -> tuple[InventoryItem, ...]:
     """Return the items of one of `KINDS`, sorted by name."""
-    items = KINDS[kind](view, sorted(answers, key=lambda answer: answer.node))
+    items = list(KINDS[kind](view, sorted(answers, key=lambda answer: answer.node)))
+    if of_silent_nodes and kind == "volumes":
+        answered = {answer.node for answer in answers}
+        items += _reported_volumes(view, (n for n in view.nodes() if n.id not in answered))
     return tuple(sorted(items, key=lambda item: (item.name, item.id)))

@@ -145,6 +145,10 @@ class HostVolume(Struct, frozen=True):
             await asyncio.sleep(_POLL_SECONDS)
 
 
+async def is_manager(client: Client) -> bool:
+    return (await client.get("/info", _Info)).swarm.control_available
+
+
 async def places_of(client: Client, name: str) -> list[VolumePlace]:
     return await client.get(VOLUME_PLACES.path(), list[VolumePlace], query={"name": name})
 
@@ -167,7 +171,7 @@ async def find_restore_target(client: Client, name: str, node: str) -> tuple[Hos
 
     There may be such a reason when the volume's original node is lost.
     """
-    if not node and (await client.get("/info", _Info)).swarm.control_available:
+    if not node and await is_manager(client):
         with suppress(NotFound):  # a manager before 0.3 has no such route
             target = await client.get(
                 VOLUME_RESTORE_TARGET.path(), RestoreTarget, query={"name": name}

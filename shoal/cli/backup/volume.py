@@ -1,4 +1,4 @@
-"""`shoal volume backup|restore|move|use|rm`."""
+"""`shoal volume backup|restore|move|use`; `cluster_volumes` has `ls` and `rm`."""
 
 import argparse
 import sys
@@ -8,7 +8,8 @@ from contextlib import asynccontextmanager
 from msgspec.structs import replace
 from multidict import MultiDict
 
-from shoal.cli.backup import files
+from shoal.cli.apps.targets import volume_name
+from shoal.cli.backup import cluster_volumes, files
 from shoal.cli.backup.host_volume import (
     HostVolume,
     find_restore_target,
@@ -47,16 +48,17 @@ _COMMON_FLAGS = (
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
+    cluster_volumes.add_commands(commands)
     backup = commands.add_parser("backup", help="back up a volume to an encrypted file")
     restore = commands.add_parser("restore", help="restore a volume from a backup file")
     move = commands.add_parser("move", help="move volumes and their services to another node")
     for command in (backup, restore):
-        command.add_argument("volume", metavar="VOLUME")
+        command.add_argument("volume", metavar="VOLUME", type=volume_name)
         files.add_file_arguments(command)
     backup.add_argument(
         "--stop", action="store_true", help="stop the volume's services during the backup"
     )
-    move.add_argument("volumes", metavar="VOLUME", nargs="+")
+    move.add_argument("volumes", metavar="VOLUME", nargs="+", type=volume_name)
     move.add_argument("--to", required=True, metavar="NODE", help="the target node")
     move.add_argument("--keep", action="store_true", help="keep a copy on the old node")
     for command in (restore, move):
@@ -66,17 +68,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             command.add_argument(flag, dest=name, metavar=metavar, default="", help=text)
         add_connection_arguments(command)
         command.set_defaults(action=action)
-    for name, action, text in (
-        ("use", _use, "switch services back to an outdated copy of their volumes"),
-        ("rm", _remove, "delete volumes and their data, even if a stopped service claims them"),
-    ):
-        command = commands.add_parser(name, help=text)
-        command.add_argument("volumes", metavar="VOLUME", nargs="+")
-        command.add_argument(
-            "--node", metavar="NODE", default="", help="the node that has the copy"
-        )
-        add_connection_arguments(command)
-        command.set_defaults(action=action)
+    use = commands.add_parser(
+        "use", help="switch services back to an outdated copy of their volumes"
+    )
+    use.add_argument("volumes", metavar="VOLUME", nargs="+", type=volume_name)
+    use.add_argument("--node", metavar="NODE", default="", help="the node that has the copy")
+    add_connection_arguments(use)
+    use.set_defaults(action=_use)
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -227,14 +225,6 @@ async def _use(client: Client, arguments: argparse.Namespace) -> int:
         await volume.wait_for_services()
     if left:
         print(f"The copy on {left[0].hostname} is kept and marked as outdated.")
-    return 0
-
-
-async def _remove(client: Client, arguments: argparse.Namespace) -> int:
-    for name in dict.fromkeys(arguments.volumes):
-        volume = await find_volume(client, name, arguments.node, choose=list)
-        await client.send("DELETE", VOLUME_REMOVE.path(), query=volume.query)
-        print(f"Removed {volume.title}")
     return 0
 
 

@@ -13,6 +13,8 @@ shoal history shop
 shoal rollback shop
 shoal rollback shop 7
 shoal app rm shop
+shoal volume ls
+shoal volume rm shop/data
 shoal volume backup shop_data data.backup
 shoal volume restore shop_data data.backup
 shoal volume move shop_data --to node2

@@ -5,7 +5,8 @@ POST   /shoal/v1/nodes/ID/availability                 AvailabilityChange
 POST   /shoal/v1/nodes/ID/remove       demotes and removes a host that is not connected
 POST   /shoal/v1/nodes/ID/prune        removes unused images and build caches -> Pruned
 DELETE /shoal/v1/nodes/ID/KIND/NAME    removes one of its images, volumes or networks
-GET    /shoal/v1/inventory/KIND        Inventory of those, or of secrets or configs
+GET    /shoal/v1/inventory/KIND        Inventory of those, or of secrets or configs. For volumes,
+                                       ?size=1 measures them, and ?all=1 adds those of down nodes
 GET    /shoal/v1/containers            ContainerList: the standalone containers of all nodes
 """
 
@@ -14,6 +15,8 @@ from datetime import datetime
 
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.json_names import FullJSON
+
+OUTDATED, NODE_DOWN = "outdated", "node down"
 
 
 class AvailabilityChange(FullJSON, frozen=True, kw_only=True):
@@ -66,6 +69,9 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
         nodes: ids of the hosts that have it; none if it belongs to the cluster.
         detail: such as driver and subnets.
         containers: the standalone containers that use it.
+        app: the app that has created a volume; empty for external volumes.
+        hostname: the name of a volume's node.
+        state: `OUTDATED` or `NODE_DOWN` for such a volume, else empty.
     """
 
     id: str
@@ -78,6 +84,9 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
     built_in: bool = False
     services: tuple[str, ...] = ()
     containers: tuple[str, ...] = ()
+    app: str = ""
+    hostname: str = ""
+    state: str = ""
 
 
 class Inventory(FullJSON, frozen=True, kw_only=True):

@@ -39,6 +39,9 @@ export interface InventoryItem {
   BuiltIn: boolean;
   Services: string[];
   Containers: string[];
+  App: string;
+  Hostname: string;
+  State: string;
 }
 
 export interface Pruned {

@@ -1,0 +1,111 @@
+"""Asks all nodes for their images, volumes or networks, and deletes a volume on one."""
+
+import asyncio
+from collections.abc import Mapping
+from http import HTTPStatus
+
+from msgspec.structs import replace
+
+from manager.agents import agent_http
+from manager.agents.connector import AgentConnector
+from manager.api.live import inventory
+from manager.monitoring.problems.quorum import is_lost
+from manager.orchestration.orchestrator.slots import name_of
+from manager.store.memory import Memory
+from manager.store.tables import tables_of
+from shoal.common.engine_http.client_request import build_target
+from shoal.common.engine_http.error_statuses import error_from_status
+from shoal.common.engine_http.response_parser import parse_error
+from shoal.model.api.hosts import Inventory
+from shoal.model.api.shoal_routes import VOLUME_REMOVE
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.objects import Node
+
+LISTS: Mapping[str, str] = {
+    "images": "/images/json",
+    "volumes": "/volumes",
+    "networks": "/networks",
+}
+_SIZES = "/system/df?type=volume"
+_LIST_SECONDS, _SIZE_SECONDS, _REMOVAL_SECONDS = 5.0, 30.0, 300.0
+_ANSWER_BYTES = 16 << 20
+
+
+async def read_inventory(
+    memory: Memory,
+    agents: AgentConnector,
+    kind: str,
+    *,
+    sizes: bool = False,
+    of_silent_nodes: bool = False,
+) -> Inventory:
+    """Return the inventory of one of `inventory.KINDS`.
+
+    For volumes, `sizes` lets the nodes measure them, and `of_silent_nodes` adds those that
+    nodes without a response have last reported.
+    """
+    answers: list[inventory.HostAnswer] = []
+    notices: list[str] = []
+
+    async def ask(node: Node) -> None:
+        missing = f"The {kind} of {name_of(node)} are missing"
+        try:
+            items = await _get(agents, node, LISTS[kind], _LIST_SECONDS)
+            containers = await _get(agents, node, "/containers/json?all=1", _LIST_SECONDS)
+        except ClusterError as error:
+            notices.append(f"{missing}: {error}")
+            return
+        answer = inventory.HostAnswer(node.id, items, containers)
+        try:
+            if sizes and kind == "volumes":
+                answer = replace(answer, usage=await _get(agents, node, _SIZES, _SIZE_SECONDS))
+        except ClusterError as error:
+            notices.append(f"The sizes on {name_of(node)} are missing: {error}")
+        answers.append(answer)
+
+    async with asyncio.TaskGroup() as group:
+        for node in list(memory.nodes()) if kind in LISTS else ():
+            group.create_task(ask(node), name="inventory")
+            await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
+    copy = await asyncio.to_thread(tables_of, memory.objects())
+    items = await asyncio.to_thread(
+        inventory.items_of, kind, copy, answers, of_silent_nodes=of_silent_nodes
+    )
+    return Inventory(items=items, notices=tuple(sorted(notices)))
+
+
+async def remove_volume(agents: AgentConnector, node: Node, name: str) -> None:
+    """Delete a volume and its data, as `shoal volume rm` does.
+
+    Raises:
+        Conflict: a running task or a standalone container uses it.
+        NotFound: the node has no such volume.
+        Unavailable: the node is down.
+    """
+    target = build_target(VOLUME_REMOVE.path(), query={"name": name})
+    status, body = await ask_node(agents, node, "DELETE", target)
+    if status >= HTTPStatus.BAD_REQUEST:
+        raise error_from_status(status, parse_error(status, body).message)
+
+
+async def ask_node(
+    agents: AgentConnector, node: Node, method: str, target: str, seconds: float | None = None
+) -> tuple[int, bytes]:
+    """Send a request to a node that is up; return the status and the body."""
+    if is_lost(node):
+        raise Unavailable(f"node {name_of(node)} is down")
+    seconds = seconds or (_LIST_SECONDS if method == "GET" else _REMOVAL_SECONDS)
+    try:
+        async with asyncio.timeout(seconds):
+            return await agent_http.ask(method, agents, node.id, target, limit=_ANSWER_BYTES)
+    except TimeoutError as error:
+        raise Unavailable(
+            f"node {name_of(node)} did not respond within {seconds:.0f} s"
+        ) from error
+
+
+async def _get(agents: AgentConnector, node: Node, target: str, seconds: float) -> bytes:
+    status, body = await ask_node(agents, node, "GET", target, seconds)
+    if status != HTTPStatus.OK:
+        raise Unavailable(f"its agent responded with status {status}")
+    return body

@@ -1,0 +1,152 @@
+"""`shoal volume ls|rm`: the volumes of all nodes."""
+
+import argparse
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
+
+from shoal.cli.apps.app_selection import (
+    add_app_argument,
+    app_flag,
+    app_name,
+    current_app,
+    list_apps,
+)
+from shoal.cli.apps.targets import volume_name
+from shoal.cli.backup.host_volume import ON_A_MANAGER, HostVolume, find_volume, is_manager
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.client.version_check import check_version
+from shoal.cli.subcommands import Subcommands
+from shoal.cli.tables import print_table
+from shoal.common.error_text import printable
+from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
+from shoal.model.api.shoal_routes import INVENTORY, VOLUME_REMOVE
+from shoal.model.apps.names import service_name
+from shoal.model.errors import (
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+    Unimplemented,
+)
+from shoal.model.formats.units import format_size
+
+
+def add_commands(commands: Subcommands) -> None:
+    listing = commands.add_parser("ls", help="list the volumes of all nodes")
+    listing.add_argument(
+        "-a", "--app", type=app_name, default="", help="only this app's volumes"
+    )
+    listing.add_argument(
+        "--no-size", action="store_true", help="do not measure the volumes, which takes time"
+    )
+    listing.add_argument("--json", action="store_true", help="print JSON")
+    remove = commands.add_parser(
+        "rm", help="delete volumes and their data, even if a stopped service claims them"
+    )
+    remove.add_argument("volumes", metavar="VOLUME", nargs="+", help="such as shop/data")
+    where = remove.add_mutually_exclusive_group()
+    where.add_argument("--node", metavar="NODE", default="", help="the node that has the copy")
+    where.add_argument(
+        "--all-nodes", action="store_true", help="delete the copies on all nodes"
+    )
+    add_app_argument(remove)
+    for command, action in ((listing, _list), (remove, _remove)):
+        add_connection_arguments(command)
+        command.set_defaults(action=action)
+
+
+async def _inventory(client: Client, *, sizes: bool) -> Inventory:
+    query = {"all": "1", "size": str(int(sizes))}
+    return await client.get(INVENTORY.path(kind="volumes"), Inventory, query=query)
+
+
+async def _list(client: Client, arguments: argparse.Namespace) -> int:
+    await check_version(client)
+    inventory = await _inventory(client, sizes=not arguments.no_size)
+    volumes = sorted(inventory.items, key=lambda volume: (volume.name, volume.hostname))
+    if not all(volume.hostname for volume in volumes):
+        raise Unimplemented("this manager cannot list volumes by node: run `shoal upgrade`")
+    if arguments.app:
+        volumes = await _volumes_of(client, arguments.app, volumes)
+    if arguments.json:
+        print(msgspec.json.encode(volumes).decode())
+    else:
+        print_table(("VOLUME", "APP", "NODE", "SIZE", "STATE", "USED BY"), map(_row, volumes))
+    for notice in inventory.notices:
+        print(printable(notice), file=sys.stderr)
+    return 0
+
+
+async def _volumes_of(
+    client: Client, app: str, volumes: Sequence[InventoryItem]
+) -> list[InventoryItem]:
+    """Return the volumes that an app has created or uses; it may have been removed."""
+    found = [status for status in await list_apps(client) if status.name == app]
+    services = {service_name(app, s.name) for status in found for s in status.services}
+    chosen = [v for v in volumes if v.app == app or not services.isdisjoint(v.services)]
+    if not found and not chosen:
+        raise NotFound(f"there is no app {app}, and no volume of it")
+    return chosen
+
+
+def _row(volume: InventoryItem) -> tuple[str, ...]:
+    users = ",".join((*volume.services, *volume.containers))
+    size = "-" if volume.size is None else format_size(volume.size)
+    state = volume.state or ("in use" if users else "unused")
+    return volume.name, volume.app or "-", volume.hostname, size, state, users or "-"
+
+
+async def _remove(client: Client, arguments: argparse.Namespace) -> int:
+    """Find every volume first, so that a wrong name deletes nothing."""
+    known: Sequence[InventoryItem] = ()
+    if await is_manager(client):
+        with suppress(NotFound):  # an earlier version has no such route
+            known = (await _inventory(client, sizes=False)).items
+    elif arguments.all_nodes:
+        raise FailedPrecondition(f"--all-nodes needs a manager: {ON_A_MANAGER}")
+    names = dict.fromkeys(_full_name(text, arguments, known) for text in arguments.volumes)
+    found = [copy for name in names for copy in await _copies(client, name, arguments, known)]
+    for volume in found:
+        await client.send("DELETE", VOLUME_REMOVE.path(), query=volume.query)
+        print(f"Removed {volume.title}", flush=True)
+    return 0
+
+
+def _full_name(text: str, arguments: argparse.Namespace, known: Sequence[InventoryItem]) -> str:
+    """Return a volume's name. With `--app`, it is never that of another app's volume."""
+    if app := app_flag(arguments):
+        own = {volume.name for volume in known if volume.app == app}
+        if (name := volume_name(text, app, own)) not in own:
+            raise NotFound(f"app {app} has no volume {text}: see `shoal volume ls`")
+        return name
+    names = {volume.name for volume in known}
+    if text in names or "/" in text:
+        return volume_name(text)
+    app = current_app(arguments)
+    return volume_name(text, app, {volume.name for volume in known if volume.app == app})
+
+
+async def _copies(
+    client: Client, name: str, arguments: argparse.Namespace, known: Sequence[InventoryItem]
+) -> list[HostVolume]:
+    copies = [volume for volume in known if volume.name == name and volume.hostname]
+    if not copies and not arguments.node and any(volume.hostname for volume in known):
+        raise NotFound(f"no such volume on any node: {name}; see `shoal volume ls`")
+    if arguments.node or not copies:  # also on a worker, or under an earlier version
+        return [await find_volume(client, name, arguments.node, choose=list)]
+    if len(copies) > 1 and not arguments.all_nodes:
+        hosts = ", ".join(sorted(copy.hostname for copy in copies))
+        raise InvalidArgument(
+            f"volume {name} is on {hosts}: choose one with --node, or add --all-nodes"
+        )
+    for copy in copies:
+        if copy.state == NODE_DOWN:
+            raise Unavailable(
+                f"volume {name} is on {copy.hostname}, which does not respond: try again when"
+                " that node is back"
+            )
+    return [HostVolume(client, name, copy.nodes[0], copy.hostname) for copy in copies]
