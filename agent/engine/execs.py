@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import os
 import signal
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import msgspec
@@ -191,6 +192,18 @@ class Execs(TaskOwner):
         self._follow_in_background(instance, process)
         self._publish(instance, "exec_start: " + " ".join(requested.cmd))
         return process.attachment
+
+    @contextlib.asynccontextmanager
+    async def piped(
+        self, container: Container, command: tuple[str, ...], env: tuple[str, ...]
+    ) -> AsyncIterator[asyncio.subprocess.Process]:
+        """Run a command of Shoal's own as the container's user; see `Runtime.piped`."""
+        if container.state.status == "paused":
+            raise _paused(container.record.name)
+        request = ExecRequest(args=command, env=env)
+        process = await self._preparer.exec_process(container, request, "")
+        async with self._runtime.piped(container.id, process) as child:
+            yield child
 
     def _follow_in_background(self, instance: Exec, process: ExecProcess) -> None:
         instance.process, instance.pid = process, process.pid

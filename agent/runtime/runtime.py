@@ -9,7 +9,9 @@ States of a container: `create` -> created; `start` -> running; its exit -> stop
 unknown again. All waiting is for events (pidfds, inotify, sockets), never by polling.
 """
 
+import asyncio
 from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Protocol
@@ -228,6 +230,15 @@ class Runtime(Protocol):
 
         If it is still running `timeout` seconds after it started, it is killed and the code is
         -1.
+        """
+        ...
+
+    def piped(
+        self, container: str, process: Mapping[str, Any]
+    ) -> AbstractAsyncContextManager[asyncio.subprocess.Process]:
+        """Run a command inside, with pipes as its stdio, for the duration of a block.
+
+        Unlike with `exec`, a slow reader slows the command down and loses no output.
         """
         ...
 

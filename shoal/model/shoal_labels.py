@@ -36,12 +36,21 @@ REPLACE = "shoal.replace"
 ABANDON_VOLUMES = "shoal.volumes.abandon"
 PIN_VOLUMES = "shoal.volumes.pin"
 SHARE_VOLUMES = "shoal.volumes.share"
+DUMP_COMMAND = "shoal.backup.dump"
+LOAD_COMMAND = "shoal.backup.restore"
+DUMP_PATH = "shoal.backup.path"
+DUMP_TIMEOUT = "shoal.backup.timeout"
 
 
 def update_deadline(labels: Mapping[str, str]) -> timedelta | None:
     """Return how long a new task may take to start; None without a valid label."""
+    return duration(labels, UPDATE_DEADLINE)
+
+
+def duration(labels: Mapping[str, str], name: str) -> timedelta | None:
+    """Return the value of a duration label; None if it is missing, invalid or zero."""
     try:
-        nanoseconds = parse_duration(labels.get(UPDATE_DEADLINE, "").strip())
+        nanoseconds = parse_duration(labels.get(name, "").strip())
     except ValueError:
         return None
     return timedelta(microseconds=nanoseconds / 1000) or None
@@ -83,8 +92,8 @@ def _hosts_correction(name: str, text: str) -> str:
     )
 
 
-def _deadline_correction(name: str, text: str) -> str:
-    if update_deadline({name: text}) is not None:
+def _duration_correction(name: str, text: str) -> str:
+    if duration({name: text}, name) is not None:
         return ""
     return "expected a duration of at most 292 years, such as 90s or 10m"
 
@@ -102,6 +111,15 @@ def _bool_correction(_: str, text: str) -> str:
 
 def _schedule_correction(_: str, text: str) -> str:
     return "" if text.strip() else "expected a schedule, such as '0 3 * * *'"
+
+
+def _command_correction(_: str, text: str) -> str:
+    is_command = text.strip().lower() not in ("", "true") and "\0" not in text
+    return "" if is_command else "expected a shell command"
+
+
+def _path_correction(_: str, text: str) -> str:
+    return "" if text.strip().startswith("/") else "expected a volume's path, such as /data"
 
 
 def _run_option_correction(name: str, value: str) -> str:
@@ -141,11 +159,15 @@ OF_SERVICES: Mapping[str, Check] = {
     DOMAIN_PORT_FROM_FILE: _port_correction,
     REBALANCE: _bool_correction,
     run_options.PREFIX: _run_option_correction,
-    UPDATE_DEADLINE: _deadline_correction,
+    UPDATE_DEADLINE: _duration_correction,
     OVERLAP: _bool_correction,
     ABANDON_VOLUMES: _hosts_correction,
     PIN_VOLUMES: _bool_correction,
     SHARE_VOLUMES: _bool_correction,
+    DUMP_COMMAND: _command_correction,
+    LOAD_COMMAND: _command_correction,
+    DUMP_PATH: _path_correction,
+    DUMP_TIMEOUT: _duration_correction,
 }
 """Validators by service label. A name ending in a dot matches as a prefix."""
 OF_PAYLOADS: Mapping[str, Check] = {REPLACE: _bool_correction}

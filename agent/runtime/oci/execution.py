@@ -9,7 +9,7 @@ import contextlib
 import os
 import shutil
 import signal
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -28,10 +28,12 @@ from agent.runtime.oci.pidfd import (
     open_process,
 )
 from agent.runtime.runtime import ExecSpec, Exit
+from shoal.common.aio.child_processes import child_process
 from shoal.common.clock import Clock
 
 PROBE_OUTPUT = 4096
 _START_SECONDS = 30.0
+_KILL_SECONDS = 10.0
 _POLL_SECONDS = 0.005
 _LOST = 255
 _MAX_UNKILLABLE = 8
@@ -178,9 +180,7 @@ async def probe(
     try:
         _write_probe(directory, process)
         child = await asyncio.create_subprocess_exec(
-            *(program.path, "--root", str(program.root), "exec"),
-            *("--pid-file", str(pid_file), "--process", str(directory / conmon.PROCESS)),
-            container,
+            *_exec_command(program, container, directory),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
@@ -207,6 +207,33 @@ async def probe(
         shutil.rmtree(directory, ignore_errors=True)
 
 
+@contextlib.asynccontextmanager
+async def piped(
+    program: OciProgram, container: str, process: Mapping[str, Any], directory: Path
+) -> AsyncIterator[asyncio.subprocess.Process]:
+    """Run a process without conmon. At the end, kill what is left and delete `directory`."""
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), asyncio.subprocess.PIPE)
+    command = _exec_command(program, container, directory)
+    try:
+        _write_probe(directory, process)
+        async with child_process(
+            *command, kill_seconds=_KILL_SECONDS, env=ENVIRONMENT, **pipes
+        ) as child:
+            try:
+                yield child
+            finally:
+                if child.returncode is None:
+                    _kill(child, directory / conmon.PID)
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+def _exec_command(program: OciProgram, container: str, directory: Path) -> tuple[str, ...]:
+    pid_file, process = str(directory / conmon.PID), str(directory / conmon.PROCESS)
+    options = ("--pid-file", pid_file, "--process", process)
+    return program.path, "--root", str(program.root), "exec", *options, container
+
+
 def _write_probe(directory: Path, process: Mapping[str, Any]) -> None:
     directory.mkdir(parents=True, mode=0o700)
     (directory / conmon.PROCESS).write_bytes(msgspec.json.encode(process))
@@ -230,7 +257,7 @@ async def _collect(child: asyncio.subprocess.Process, output: bytearray) -> None
 
 
 def _kill(child: asyncio.subprocess.Process, pid_file: Path) -> list[ProcessID]:
-    """Kill a health check's processes, including those inside the container."""
+    """Kill the processes of a command without conmon, including those inside the container."""
     killed = kill_descendants(child.pid) if child.returncode is None else []
     try:
         inside = identify(int(pid_file.read_text()))

@@ -9,8 +9,8 @@ file system (`agent.runtime.oci.rootfs`). Created by `agent.__main__`.
 import asyncio
 import shutil
 import signal
-from collections.abc import Mapping
-from contextlib import nullcontext
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, nullcontext
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
@@ -297,6 +297,17 @@ class OciRuntime(TaskOwner):
         return await execution.probe(
             tracked.program, container, process, timeout, directory, tracked.killed_probes
         )
+
+    @asynccontextmanager
+    async def piped(
+        self, container: str, process: Mapping[str, Any]
+    ) -> AsyncIterator[asyncio.subprocess.Process]:
+        tracked = self._running(container)
+        tracked.program.check_installed(container)
+        process = await self._exec_process(tracked, process)
+        directory = self._settings.root / "probes" / new_hex_id()[:16]
+        async with execution.piped(tracked.program, container, process, directory) as child:
+            yield child
 
     async def stats(self, container: str) -> Stats:
         tracked = self._running(container)

@@ -21,6 +21,7 @@ MS_NOSUID: Final = 0x2
 MS_NODEV: Final = 0x4
 MS_NOEXEC: Final = 0x8
 MS_REMOUNT: Final = 0x20
+MS_NOSYMFOLLOW: Final = 0x100
 MS_BIND: Final = 0x1000
 MS_REC: Final = 0x4000
 MS_PRIVATE: Final = 0x40000
@@ -30,6 +31,7 @@ _PR_SET_PDEATHSIG: Final = 1
 _OPEN_TREE, _MOVE_MOUNT = 428, 429
 _OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
 _FROM_EMPTY_PATH, _TO_SYMLINKS = 0x4, 0x10
+_KEEP_SIZE, _PUNCH_HOLE = 0x1, 0x2
 
 StrPath = str | os.PathLike[str]
 
@@ -81,6 +83,12 @@ def setns(descriptor: int, kind: int) -> None:
 def die_with_parent() -> None:
     """Have the kernel kill this process when its parent exits."""
     check(LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0), "prctl")
+
+
+def punch_hole(descriptor: int, offset: int, length: int) -> None:
+    """Free a range of a file, which then reads as zeros."""
+    span = ctypes.c_int64(offset), ctypes.c_int64(length)
+    check(LIBC.fallocate64(descriptor, _KEEP_SIZE | _PUNCH_HOLE, *span), "fallocate")
 
 
 def sync_file_system(directory: StrPath) -> None:

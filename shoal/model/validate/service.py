@@ -24,6 +24,7 @@ from shoal.model.validate.limits import check_limits
 from shoal.model.validate.sidecars import check_sidecar
 from shoal.model.validate.spec_errors import SWARM_WORDING, invalid
 from shoal.model.validate.task import check_networks, check_task
+from shoal.model.volumes.dump_settings import DumpSettings
 
 MAX_REPLICAS = 1_000_000
 _NAME = re.compile(r"[a-zA-Z0-9](?:[\w-]*[A-Za-z0-9])?", re.ASCII)
@@ -65,6 +66,13 @@ def _check_labels(spec: ServiceSpec) -> None:
     check_shoal_labels(spec.labels, shoal_labels.OF_SERVICES)
     if shoal_labels.REBALANCE in spec.labels and mode_of(spec) is not Mode.REPLICATED:
         raise invalid(f"Labels.{shoal_labels.REBALANCE}", "only replicated services move tasks")
+    dump = DumpSettings.of(spec.labels)
+    if dump.dump and not dump.load:
+        raise invalid(
+            f"Labels.{shoal_labels.DUMP_COMMAND}",
+            f"a dump command needs the label {shoal_labels.LOAD_COMMAND}: a command that loads"
+            " the dump from its standard input",
+        )
 
 
 def check_service_name(name: str) -> None:

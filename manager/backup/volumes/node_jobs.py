@@ -1,0 +1,211 @@
+"""Has a node back up one volume, or restore one snapshot. `agent.engine.backups` does the work.
+
+A job lasts as long as its request: cancelling a call stops the job, and the node cleans up.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from functools import partial
+from http import HTTPStatus
+
+import msgspec
+
+from manager.agents.agent_http import agent_client
+from manager.agents.connector import AgentConnector
+from manager.backup.volumes.dump_services import dump_loader, dump_sources
+from manager.backup.volumes.repository import Repository
+from manager.control.credentials import registry_auth_of
+from manager.control.secrets_and_configs import secret_bytes
+from manager.dispatcher.assignments import DecryptedSecrets
+from manager.orchestration.orchestrator.slots import name_of
+from manager.store.encryption import Sealer
+from manager.view import View
+from shoal.common.engine_http.client import Client, Response
+from shoal.common.engine_http.client_request import JSON_CONTENT, Request
+from shoal.model.api import shoal_routes
+from shoal.model.api.route import Route
+from shoal.model.api.volume_jobs import BackedUp, BackupJob, JobEvent, RestoreJob, Staged
+from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.volumes.snapshot_content import SnapshotContent
+
+Progress = Callable[[str], None]
+"""Is called with each new step of a job, such as `loading the dump`."""
+
+_SILENT_SECONDS = 120.0
+_SWAP_SECONDS = 600.0
+
+
+class StagedRestore:
+    """A snapshot that is ready beside its volume. `warnings` are for the user."""
+
+    def __init__(self, client: Client, host: str, staged: Staged) -> None:
+        self._client = client
+        self._host = host
+        self._id = staged.id
+        self.warnings = staged.warnings
+
+    async def swap(self) -> None:
+        """Replace the volume's files in one step; no running container may mount it.
+
+        A missing volume is created, and an outdated copy becomes usable again.
+        """
+        request = Request("POST", shoal_routes.JOB_SWAP.path(id=self._id))
+        try:
+            async with asyncio.timeout(_SWAP_SECONDS):
+                await self._client.fetch_json(request)
+        except TimeoutError as error:
+            raise Unavailable(
+                f"node {self._host} did not confirm that it replaced the volume's files"
+            ) from error
+
+
+class NodeJobs:
+    """Runs jobs on nodes. Every failure is a `ClusterError` with a message for the user."""
+
+    def __init__(self, view: View, agents: AgentConnector, sealer: Sealer) -> None:
+        self._view = view
+        self._agents = agents
+        self._sealer = sealer
+
+    async def back_up(
+        self,
+        node: NodeID,
+        volume: str,
+        repository: Repository,
+        tags: Mapping[str, str],
+        *,
+        as_files: bool = False,
+        progress: Progress = lambda _: None,
+    ) -> BackedUp:
+        """Save a snapshot: a dump if a database runs on the volume, otherwise its files.
+
+        The node adds the tags of `SnapshotContent`, and `instance`.
+        """
+        sources = () if as_files else dump_sources(self._view, node, volume)
+        async with (
+            repository.grant(self._agents, node, write=True) as access,
+            AsyncExitStack() as request,
+        ):
+            job = BackupJob(volume=volume, access=access, tags=tags, sources=sources)
+            result = await self._run(request, node, shoal_routes.JOB_BACK_UP, job, progress)
+        if (done := result.backed_up) is None:
+            raise Unavailable(f"node {self._name(node)} reported no snapshot")
+        await repository.record_size(done.snapshot, done.size)
+        return done
+
+    @asynccontextmanager
+    async def stage_restore(
+        self,
+        node: NodeID,
+        volume: str,
+        repository: Repository,
+        snapshot: str,
+        tags: Mapping[str, str],
+        *,
+        labels: Mapping[str, str],
+        progress: Progress = lambda _: None,
+    ) -> AsyncIterator[StagedRestore]:
+        """Restore a snapshot beside a volume, whose services may keep running meanwhile.
+
+        A dump is loaded with the current spec of the service that mounts the volume. At the end
+        of the block the node deletes the staged files, or after a swap the replaced ones.
+
+        Args:
+            node: where the volume is, or is to be.
+            volume: its name, which may differ from that in the snapshot.
+            repository: has the snapshot.
+            snapshot: the snapshot's full ID.
+            tags: the snapshot's tags.
+            labels: for the volume, if it has to be created.
+            progress: is told the steps.
+        """
+        content, loader = SnapshotContent.of(tags), None
+        if content.format is not None:
+            loader = dump_loader(self._view, self._node(node), volume, content, self._secrets())
+        async with AsyncExitStack() as request:
+            async with repository.grant(self._agents, node, write=False) as access:
+                job = RestoreJob(
+                    volume=volume,
+                    access=access,
+                    snapshot=snapshot,
+                    labels=labels,
+                    format=content.format,
+                    loader=loader,
+                )
+                result = await self._run(request, node, shoal_routes.JOB_STAGE, job, progress)
+            if result.staged is None:
+                raise Unavailable(f"node {self._name(node)} reported no restored files")
+            client = agent_client(self._agents, node)
+            yield StagedRestore(client, self._name(node), result.staged)
+
+    async def _run(
+        self,
+        stack: AsyncExitStack,
+        node: NodeID,
+        route: Route,
+        job: BackupJob | RestoreJob,
+        progress: Progress,
+    ) -> JobEvent:
+        """Return a job's result; its request stays open until `stack` closes."""
+        request = Request("POST", route.path(), [JSON_CONTENT], msgspec.json.encode(job))
+        host = self._name(node)
+        try:
+            async with asyncio.timeout(_SILENT_SECONDS) as silence:
+                sending = agent_client(self._agents, node).send(request)
+                response = await stack.enter_async_context(sending)
+                await _check_accepted(response, host)
+                events = await stack.enter_async_context(aclosing(_events(response, host)))
+                return await _result(events, host, silence, progress)
+        except TimeoutError as error:
+            raise Unavailable(
+                f"node {host} has not responded for {_SILENT_SECONDS:.0f} s"
+            ) from error
+
+    def _secrets(self) -> DecryptedSecrets:
+        with_login = (service for service in self._view.services() if service.registry_auth)
+        logins = {s.id: registry_auth_of(self._sealer, s) for s in with_login}
+        return DecryptedSecrets(logins, partial(secret_bytes, self._sealer))
+
+    def _node(self, node: NodeID) -> Node:
+        if (found := self._view.node(node)) is None:
+            raise NotFound(f"node {node} not found")
+        return found
+
+    def _name(self, node: NodeID) -> str:
+        return name_of(self._node(node))
+
+
+async def _check_accepted(response: Response, host: str) -> None:
+    """Raise the node's refusal. A job reports its own errors as events, never as 404."""
+    if response.status == HTTPStatus.NOT_FOUND:
+        raise FailedPrecondition(
+            f"node {host} runs a Shoal older than 0.3, which has no scheduled backups of"
+            " volumes: upgrade it"
+        )
+    await response.raise_for_status()
+
+
+async def _events(response: Response, host: str) -> AsyncGenerator[JobEvent, None]:
+    async for line in response.lines():
+        try:
+            yield msgspec.json.decode(line, type=JobEvent)
+        except msgspec.MsgspecError as error:
+            raise Unavailable(f"node {host} sent an invalid response: {error}") from error
+
+
+async def _result(
+    events: AsyncIterator[JobEvent], host: str, silence: asyncio.Timeout, progress: Progress
+) -> JobEvent:
+    step = ""
+    async for event in events:
+        silence.reschedule(asyncio.get_running_loop().time() + _SILENT_SECONDS)
+        if event.error:
+            raise FailedPrecondition(event.error)
+        if event.backed_up or event.staged:
+            return event
+        if event.step != step:
+            progress(step := event.step)
+    raise Unavailable(f"node {host} ended the job without a result")

@@ -1,0 +1,91 @@
+"""A manager's requests to a node to back up or restore one volume with restic.
+
+POST /shoal/volume-jobs/backup            `BackupJob`; answers lines of `JobEvent`
+POST /shoal/volume-jobs/stage             `RestoreJob`; answers lines of `JobEvent`, and keeps
+                                          the staged files until the manager disconnects
+POST /shoal/volume-jobs/staged/ID/swap    replaces the volume's files with the staged ones
+"""
+
+from collections.abc import Mapping
+
+from msgspec import field
+from typing_extensions import override
+
+from shoal.model.api.repositories import RepositoryAccess
+from shoal.model.assignment import AssignedTask, Payload
+from shoal.model.formats.json_names import FullJSON
+from shoal.model.volumes.dump_settings import DumpSettings
+from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
+
+HEARTBEAT_SECONDS = 5.0
+
+
+class DumpSource(FullJSON, frozen=True, kw_only=True):
+    """A task that mounts the volume; `service` is its service's name in the app."""
+
+    task_id: str
+    service: str
+    settings: DumpSettings = DumpSettings()
+
+
+class BackupJob(FullJSON, frozen=True, kw_only=True):
+    """Back up a volume. Only tasks in `sources` run a dump command."""
+
+    volume: str
+    access: RepositoryAccess
+    tags: Mapping[str, str] = field(default_factory=dict)
+    sources: tuple[DumpSource, ...] = ()
+
+
+class DumpLoader(FullJSON, frozen=True, kw_only=True):
+    """The service that loads a dump, as a task that is never scheduled.
+
+    `path` is where it mounts the volume that is restored.
+    """
+
+    task: AssignedTask
+    path: str
+    secrets: tuple[Payload, ...] = ()
+    configs: tuple[Payload, ...] = ()
+    settings: DumpSettings = DumpSettings()
+
+    @override
+    def __repr__(self) -> str:
+        return f"DumpLoader(service={self.task.service_name!r})"
+
+
+class RestoreJob(FullJSON, frozen=True, kw_only=True):
+    """Stage a snapshot for a volume, which gets `labels` if it has to be created."""
+
+    volume: str
+    access: RepositoryAccess
+    snapshot: str
+    labels: Mapping[str, str] = field(default_factory=dict)
+    format: DumpFormat | None = None
+    loader: DumpLoader | None = None
+
+
+class BackedUp(FullJSON, frozen=True, kw_only=True):
+    """A new snapshot. `size`: the bytes read; `added`: those that the repository lacked."""
+
+    snapshot: str
+    content: SnapshotContent
+    size: int
+    added: int
+    warnings: tuple[str, ...] = ()
+
+
+class Staged(FullJSON, frozen=True, kw_only=True):
+    """A complete copy beside its volume."""
+
+    id: str
+    warnings: tuple[str, ...] = ()
+
+
+class JobEvent(FullJSON, frozen=True, kw_only=True):
+    """What a job does now, repeated as a heartbeat; or its result or error."""
+
+    step: str = ""
+    error: str = ""
+    backed_up: BackedUp | None = None
+    staged: Staged | None = None

@@ -1,0 +1,62 @@
+"""The `shoal.backup.*` labels that say how a service's database is dumped and loaded. Pure."""
+
+import posixpath
+from collections.abc import Mapping
+from datetime import timedelta
+from typing import Self
+
+from shoal.model.formats.json_names import FullJSON
+from shoal.model.shoal_labels import (
+    DUMP_COMMAND,
+    DUMP_PATH,
+    DUMP_TIMEOUT,
+    LOAD_COMMAND,
+    duration,
+)
+from shoal.model.volumes.snapshot_content import DumpFormat
+
+_DEFAULT_TIMEOUT = timedelta(minutes=15)
+_FORMATS = {
+    "postgres": DumpFormat.POSTGRES,
+    "postgresql": DumpFormat.POSTGRES,
+    "mysql": DumpFormat.MYSQL,
+    "mariadb": DumpFormat.MYSQL,
+    "mongo": DumpFormat.MONGODB,
+    "mongodb": DumpFormat.MONGODB,
+    "redis": DumpFormat.REDIS,
+    "valkey": DumpFormat.REDIS,
+}
+
+
+class DumpSettings(FullJSON, frozen=True, kw_only=True):
+    """The labels of one service.
+
+    Attributes:
+        is_off: its volumes are backed up as files.
+        format: None if the image decides.
+        dump: the shell command of the format `CUSTOM`.
+        load: a shell command that replaces the format's own.
+        path: where the volume that the dump stands for is mounted, if a label says so.
+        silent_seconds: how long a dump may write nothing.
+    """
+
+    is_off: bool = False
+    format: DumpFormat | None = None
+    dump: str = ""
+    load: str = ""
+    path: str = ""
+    silent_seconds: float = _DEFAULT_TIMEOUT.total_seconds()
+
+    @classmethod
+    def of(cls, labels: Mapping[str, str]) -> Self:
+        text, path = labels.get(DUMP_COMMAND, "").strip(), labels.get(DUMP_PATH, "").strip()
+        is_off = text.lower() == "false"
+        is_command = bool(text) and not is_off and text.lower() not in _FORMATS
+        return cls(
+            is_off=is_off,
+            format=DumpFormat.CUSTOM if is_command else _FORMATS.get(text.lower()),
+            dump=text if is_command else "",
+            load=labels.get(LOAD_COMMAND, "").strip(),
+            path=posixpath.normpath(path) if path else "",
+            silent_seconds=(duration(labels, DUMP_TIMEOUT) or _DEFAULT_TIMEOUT).total_seconds(),
+        )

@@ -1,0 +1,75 @@
+"""What a snapshot of a volume contains, as the node records it in restic's tags. Pure.
+
+Tags come from storage that others may have written. They select a file and a built-in loader,
+and never a command or an image.
+"""
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Self
+
+import msgspec
+from msgspec import field
+
+from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.json_names import FullJSON
+
+FILES_DIRECTORY = "_data"
+"""The directory in a snapshot of files that has the volume's content, owner and mode."""
+
+
+class DumpFormat(StrEnum):
+    """The program that wrote a dump; `CUSTOM` is a command from a label."""
+
+    POSTGRES = "postgres"
+    MYSQL = "mysql"
+    MONGODB = "mongodb"
+    REDIS = "redis"
+    CUSTOM = "custom"
+
+    @property
+    def file_name(self) -> str:
+        """The name of the only file in the snapshot."""
+        names = {self.MONGODB: "dump.archive", self.REDIS: "dump.rdb", self.CUSTOM: "dump"}
+        return names.get(self, "dump.sql")
+
+
+class SnapshotContent(FullJSON, frozen=True, kw_only=True):
+    """A volume's files, or a dump if `format` is set.
+
+    Attributes:
+        dumped_by: the service that wrote the dump, by its name in the app.
+        labels: the volume's labels.
+    """
+
+    format: DumpFormat | None = None
+    dumped_by: str = ""
+    labels: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def kind(self) -> str:
+        return "files" if self.format is None else "dump"
+
+    def tags(self) -> dict[str, str]:
+        tags = {"kind": self.kind, "labels": msgspec.json.encode(self.labels).decode()}
+        if self.format is not None:
+            tags |= {"format": self.format.value, "dumped-by": self.dumped_by}
+        return tags
+
+    @classmethod
+    def of(cls, tags: Mapping[str, str]) -> Self:
+        """Read a snapshot's tags; raise FailedPrecondition if this version cannot restore it."""
+        kind, labels = tags.get("kind", ""), tags.get("labels", "{}")
+        try:
+            if kind not in ("files", "dump"):
+                raise ValueError(f"unknown kind {kind[:40]!r}")
+            return cls(
+                format=DumpFormat(tags.get("format", "")[:40]) if kind == "dump" else None,
+                dumped_by=tags.get("dumped-by", ""),
+                labels=msgspec.json.decode(labels, type=dict[str, str]),
+            )
+        except (ValueError, msgspec.DecodeError) as error:
+            raise FailedPrecondition(
+                f"this version of Shoal did not write the snapshot ({error}): upgrade Shoal, or"
+                " restore it with restic"
+            ) from error
