@@ -33,6 +33,7 @@ AT_UPDATES = "@update"
 ALIASES = "shoal.network.aliases"
 REBALANCE = "shoal.rebalance"
 REPLACE = "shoal.replace"
+BACKUP_EXCLUDE = "shoal.backup.exclude"
 ABANDON_VOLUMES = "shoal.volumes.abandon"
 PIN_VOLUMES = "shoal.volumes.pin"
 SHARE_VOLUMES = "shoal.volumes.share"
@@ -82,6 +83,18 @@ def flag_domains(labels: Mapping[str, str]) -> str:
 def abandoned_hosts(labels: Mapping[str, str]) -> list[str]:
     """Return the lower-case names or ids of nodes whose volumes may be abandoned."""
     return labels.get(ABANDON_VOLUMES, "").lower().replace(",", " ").split()
+
+
+def backup_exclusions(labels: Mapping[str, str]) -> list[str]:
+    """Return the volume names and container paths to leave out of backups; `true` is all."""
+    words = (word.strip() for word in labels.get(BACKUP_EXCLUDE, "").split(","))
+    return [word for word in words if word and word.lower() != "false"]
+
+
+def _exclusions_correction(_: str, text: str) -> str:
+    if text.strip(", \t\r\n"):
+        return ""
+    return "expected true, or volume names or container paths, such as cache,/var/tmp"
 
 
 def _hosts_correction(name: str, text: str) -> str:
@@ -161,6 +174,7 @@ OF_SERVICES: Mapping[str, Check] = {
     run_options.PREFIX: _run_option_correction,
     UPDATE_DEADLINE: _duration_correction,
     OVERLAP: _bool_correction,
+    BACKUP_EXCLUDE: _exclusions_correction,
     ABANDON_VOLUMES: _hosts_correction,
     PIN_VOLUMES: _bool_correction,
     SHARE_VOLUMES: _bool_correction,

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from manager.backup.volumes.coverage import AppVolume, is_same_volume, volumes_of_app
 from manager.backup.volumes.status import record_of, schedule_of
 from manager.view import View
+from shoal.model.api.repositories import check_retention
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.changes import Change, Create, Delete, Group, Update
@@ -17,7 +18,6 @@ from shoal.model.formats.wording import first_names
 from shoal.model.volumes.backup_records import BackupOrder, VolumeBackupRecord, VolumeSchedule
 
 MAX_APPS = 1000
-MAX_PERIODS = 10_000
 _APP = re.compile(r"\w[\w.-]{0,199}")
 
 
@@ -34,9 +34,7 @@ def select_volumes(view: View, selection: VolumeSelection, now: datetime) -> Gro
         before or VolumeSchedule(id=VolumeSchedule.id_for(SCHEDULED), created_at=now),
         updated_at=now,
         apps=tuple(sorted(set(selection.apps))),
-        keep_daily=selection.keep_daily,
-        keep_weekly=selection.keep_weekly,
-        keep_monthly=selection.keep_monthly,
+        retention=selection.retention,
         round=1 + (before.round if before else max(served, default=0)),
     )
     return Group((Update(schedule) if before else Create(schedule),), "volumes scheduled")
@@ -48,16 +46,7 @@ def check_selection(selection: VolumeSelection) -> None:
     for app in selection.apps:
         if not _APP.fullmatch(app):
             raise InvalidArgument(f"{app[:80]!r} is not a valid app name", field="Apps")
-    for period, count in (
-        ("Daily", selection.keep_daily),
-        ("Weekly", selection.keep_weekly),
-        ("Monthly", selection.keep_monthly),
-    ):
-        if not 0 <= count <= MAX_PERIODS:
-            raise InvalidArgument(
-                f"keep 0 to {MAX_PERIODS} {period.lower()} backups, not {count}",
-                field=f"Keep{period}",
-            )
+    check_retention(selection.retention)
 
 
 def deselecting(view: View) -> tuple[Change, ...]:

@@ -48,6 +48,12 @@ class Schedule(Struct, frozen=True):
     def storage(self) -> str:
         return storage_name(self.cluster.spec.destination)
 
+    @property
+    def mark(self) -> str:
+        """The ID of the destination; empty until this schedule has used it."""
+        is_current = self.volumes.marked_schedule == self.cluster.created_at
+        return self.volumes.mark if is_current else ""
+
     def covers(self, app: str) -> bool:
         return not self.volumes.apps or app in self.volumes.apps
 
@@ -167,13 +173,8 @@ def backup_status(view: View, now: datetime, app: str = "") -> VolumeBackupStatu
     )
     if (schedule := schedule_of(view)) is None or (app and not schedule.covers(app)):
         return status
-    stored = schedule.volumes
-    selection = VolumeSelection(
-        apps=(app,) if app and stored.apps else stored.apps,
-        keep_daily=stored.keep_daily,
-        keep_weekly=stored.keep_weekly,
-        keep_monthly=stored.keep_monthly,
-    )
+    apps = (app,) if app and schedule.volumes.apps else schedule.volumes.apps
+    selection = VolumeSelection(apps=apps, retention=schedule.volumes.retention)
     return replace(status, cron=schedule.cluster.spec.cron, selection=selection)
 
 

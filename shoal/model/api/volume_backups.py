@@ -21,21 +21,16 @@ from the storage, which takes seconds.
 from datetime import datetime
 from enum import StrEnum
 
+from shoal.model.api.repositories import Retention
 from shoal.model.backup import Credentials, Destination
 from shoal.model.formats.json_names import FullJSON
 
 
 class VolumeSelection(FullJSON, frozen=True, kw_only=True):
-    """The apps whose volumes the schedule covers; all, also future ones, if `apps` is empty.
-
-    Besides the newest backups that the schedule keeps, the last one of so many days, weeks and
-    months is kept.
-    """
+    """The apps whose volumes the schedule covers; all, also future ones, if `apps` is empty."""
 
     apps: tuple[str, ...] = ()
-    keep_daily: int = 7
-    keep_weekly: int = 4
-    keep_monthly: int = 6
+    retention: Retention = Retention()
 
 
 class BackupState(StrEnum):
@@ -148,6 +143,7 @@ class RestoreRequest(FullJSON, frozen=True, kw_only=True):
         at: take each volume's newest backup up to this time.
         backup: take the `AppBackup` with this ID instead.
         volumes: only these, by their full or short names in the backup.
+        lost: only those whose node is down or removed.
         node: where to put volumes that have no node, or whose node is down or removed.
         skip_backup: do not back up the present data first.
         snapshots: those of the confirmed plan, so that no newer backup takes their place.
@@ -157,6 +153,7 @@ class RestoreRequest(FullJSON, frozen=True, kw_only=True):
     at: datetime | None = None
     backup: str = ""
     volumes: tuple[str, ...] = ()
+    lost: bool = False
     node: str = ""
     skip_backup: bool = False
     snapshots: tuple[str, ...] = ()
@@ -190,9 +187,10 @@ class RestorePlan(FullJSON, frozen=True, kw_only=True):
 
 
 class RestoreState(StrEnum):
-    """The outcome of a restore."""
+    """The state of a restore. It is `waiting` while a dump needs the app's first deploy."""
 
     RUNNING = "running"
+    WAITING = "waiting"
     DONE = "done"
     FAILED = "failed"
 

@@ -4,6 +4,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from shoal.model.api.repositories import Retention
 from shoal.model.backup import Destination
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
@@ -15,14 +16,15 @@ class VolumeSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         apps: the covered apps; all if it is empty.
         round: counts the requests to back up all volumes; the last was made at `updated_at`.
+        mark: the ID of the destination of the schedule that was created at `marked_schedule`.
     """
 
     table = "volume-backup-schedule"
     apps: tuple[str, ...] = ()
-    keep_daily: int = 0
-    keep_weekly: int = 0
-    keep_monthly: int = 0
+    retention: Retention = Retention()
     round: int = 0
+    mark: str = ""
+    marked_schedule: datetime | None = None
 
 
 class BackupOrder(Struct, frozen=True, kw_only=True):
@@ -78,6 +80,8 @@ class VolumeBackupRecord(KeyedObject, frozen=True, kw_only=True, gc=False):
     origin: VolumeOrigin | None = None
     is_restored: bool = False
     verified_at: datetime | None = None
+    verifications: int = 0
+    pruned_at: datetime | None = None
     damage: str = ""
     warning: str = ""
 
