@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from manager.api.backend import Backend
 from manager.api.live.revisions import following_revisions
 from manager.api.live.snapshot import Picture, difference, snapshot, take_picture
+from manager.monitoring.checklist import checklist
 from manager.monitoring.problem_watch import ProblemWatch
 from shoal.common.aio.broadcast import Broadcast, Relist
 from shoal.common.aio.waiting import wait_for_event
@@ -44,6 +45,11 @@ class StateHandlers:
     @handles(shoal_routes.PROBLEMS)
     async def problems(self, call: Call) -> web.StreamResponse:
         return call.json(await _new_watch(self._backend).current())
+
+    @handles(shoal_routes.CHECKLIST)
+    async def checklist(self, call: Call) -> web.StreamResponse:
+        await self._backend.catch_up(call)
+        return call.json(checklist(self._backend.operations.memory))
 
     @handles(shoal_routes.LIVE_STATE)
     async def state(self, call: Call) -> web.StreamResponse:

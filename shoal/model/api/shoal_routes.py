@@ -133,6 +133,7 @@ CERTIFICATE_REMOVE = Route("DELETE", "/shoal/v1/ingress/certificates/{name}", AD
 
 # Monitoring
 PROBLEMS = Route("GET", "/shoal/v1/problems", VIEWER, unmasked_for=VIEWER, stream=True)
+CHECKLIST = Route("GET", "/shoal/v1/checklist", ADMIN)
 LIVE_STATE = Route("GET", "/shoal/v1/state", VIEWER, unmasked_for=VIEWER, stream=True)
 LOG_SEARCH = Route("GET", "/shoal/v1/logs", VIEWER, unmasked_for=VIEWER, stream=True)
 CHARTS = Route("GET", "/shoal/v1/charts", VIEWER, unmasked_for=VIEWER, stream=True)
