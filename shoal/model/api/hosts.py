@@ -5,8 +5,8 @@ POST   /shoal/v1/nodes/ID/availability                 AvailabilityChange
 POST   /shoal/v1/nodes/ID/remove       demotes and removes a host that is not connected
 POST   /shoal/v1/nodes/ID/prune        removes unused images and build caches -> Pruned
 DELETE /shoal/v1/nodes/ID/KIND/NAME    removes one of its images, volumes or networks
-GET    /shoal/v1/inventory/KIND        Inventory of those, or of secrets or configs. For volumes,
-                                       ?size=1 measures them, and ?all=1 adds those of down nodes
+GET    /shoal/v1/inventory/KIND        Inventory of those, or of secrets or configs
+       ?size=1&all=1                   measures volumes; adds the volumes of down nodes
 GET    /shoal/v1/containers            ContainerList: the standalone containers of all nodes
 """
 
