@@ -1,8 +1,6 @@
 """Backup files in a real S3-compatible store, which checks every signature."""
 
 import os
-import re
-import subprocess
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -12,32 +10,15 @@ from msgspec.structs import replace
 from shoal.common.backup.s3 import PART_BYTES
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
-from shoal.model.backup import Credentials, Destination
+from shoal.model.backup import Destination
 from shoal.model.errors import FailedPrecondition
-from tests.tools import tool
-
-KEYS = Credentials(access_key="test", secret_key="test/secret+")
+from tests.integration.s3_server import KEYS, s3_server
 
 
 @pytest.fixture
 def bucket(tmp_path: Path) -> Iterator[Destination]:
-    (tmp_path / "bucket").mkdir()
-    flags = ("--addr=127.0.0.1:0", f"--auth-key={KEYS.access_key},{KEYS.secret_key}")
-    command = (str(tool("rclone", "s3")), "serve", "s3", *flags, str(tmp_path))
-    environment = {"HOME": str(tmp_path)}
-    if b" s3 " not in subprocess.check_output((*command[:2], "--help"), env=environment):
-        pytest.skip("needs rclone 1.65 or later: install micromamba and run scripts/test")
-    with subprocess.Popen(
-        command, env=environment, stderr=subprocess.PIPE, text=True
-    ) as server:
-        try:
-            assert server.stderr is not None
-            found = (re.search(r"http://127\.0\.0\.1:\d+", line) for line in server.stderr)
-            yield Destination(
-                location="s3://bucket/a b/ü+&", endpoint=next(filter(None, found))[0]
-            )
-        finally:
-            server.kill()
+    with s3_server(tmp_path) as destination:
+        yield destination
 
 
 async def once(data: bytes) -> AsyncIterator[bytes]:
@@ -61,3 +42,24 @@ async def test_files_are_written_listed_read_and_deleted(bucket: Destination) ->
     ) as storage:
         with pytest.raises(FailedPrecondition, match="SignatureDoesNotMatch"):
             await storage.names("")
+
+
+@pytest.mark.parametrize("backend", ["s3", "directory"])
+async def test_folders_sizes_and_ranges(request, tmp_path: Path, backend: str) -> None:
+    directory = Destination(location=str(tmp_path / "new"))
+    destination = request.getfixturevalue("bucket") if backend == "s3" else directory
+    async with open_storage(destination, KEYS, SystemClock()) as storage:
+        assert (await storage.folders("v/"), await storage.sizes("v/")) == ([], {})
+        for name in ("v/a/config", "v/a/config2", "v/a/data/00/1", "v/ab/config", "v/file"):
+            await storage.write(name, once(b"0123456789"))
+        assert sorted(await storage.folders("v/")) == ["a", "ab"]
+        assert await storage.sizes("v/a/config") == {"v/a/config": 10}
+        assert await storage.sizes("v/a/data/") == {"v/a/data/00/1": 10}
+        assert await storage.sizes("v/a/conf") == {}
+        for offset, length, part in (
+            (0, 3, b"012"),
+            (4, 2, b"45"),
+            (7, None, b"789"),
+            (2, 0, b""),
+        ):
+            assert b"".join([c async for c in storage.read("v/file", offset, length)]) == part

@@ -142,7 +142,7 @@ class Repository:
         key = await self.node_key()
         if write:
             await self._remove_stale_locks()
-        if not await self._files.keys(of_nodes=True):
+        if not await self._files.node_keys():
             await self.add_key(key, NODE_USER)
         permission = Permission.APPEND if write else Permission.READ
         async with self._serving(permission) as (server, port, group):

@@ -94,12 +94,9 @@ class RepositoryFiles:
             raise InvalidArgument(f"{snapshot_id[:64]!r} is not a snapshot of {size} bytes")
         return f"{self.folder}/sizes{name}"
 
-    async def keys(self, *, of_nodes: bool) -> dict[str, int]:
-        """Return the sizes of the nodes' keys, or of all others."""
-        found = await self.sizes(KEYS)
-        return {
-            name: found[name] for name in found if await self._is_of_nodes(name) == of_nodes
-        }
+    async def node_keys(self) -> list[str]:
+        """Return the names of the keys for nodes."""
+        return [name for name in await self.sizes(KEYS) if await self._is_of_nodes(name)]
 
     async def _is_of_nodes(self, key: str) -> bool:
         async with aclosing(self.read(KEYS, key, 0, _KEY_BYTES)) as chunks:

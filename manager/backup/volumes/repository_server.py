@@ -150,11 +150,14 @@ class RepositoryServer:
         return web.Response()
 
     async def _list(self, kind: str) -> dict[str, int]:
-        if kind != KEYS or self._permission is Permission.CREATE:
-            self._sizes[kind] = await self._files.sizes(kind)
-        else:  # restic spends half a second on each key that it tries
-            self._sizes[kind] = await self._files.keys(of_nodes=self._permission.is_of_node)
-        return self._sizes[kind]
+        sizes = await self._files.sizes(kind)
+        if kind == KEYS:
+            of_nodes = await self._files.node_keys()
+            # restic tries the keys in this order, and spends half a second on each.
+            others = () if self._permission.is_of_node else sorted(sizes.keys() - of_nodes)
+            sizes = {name: sizes[name] for name in (*others, *of_nodes) if name in sizes}
+        self._sizes[kind] = sizes
+        return sizes
 
     async def _size(self, kind: str, name: str) -> int | None:
         if kind == KEYS and self._permission.is_of_node:

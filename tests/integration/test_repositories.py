@@ -1,0 +1,269 @@
+"""Volume repositories with the real restic, from a node through a manager to the storage.
+
+Each restic command spends half a second on its key, so the tests copy one prepared repository.
+"""
+
+import asyncio
+import hashlib
+import json
+import random
+import shutil
+import subprocess
+from base64 import b64encode
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import aiohttp
+import pytest
+from msgspec.structs import replace
+
+from manager.backup.volumes.repositories import Repositories, open_repositories
+from manager.backup.volumes.repository import VERIFICATION_PARTS, WrongPassphrase
+from manager.backup.volumes.repository_files import RepositoryFiles
+from manager.backup.volumes.repository_server import Permission, RepositoryServer
+from shoal.common.backup.directory import Directory
+from shoal.common.backup.restic import tag_arguments
+from shoal.common.clock import SystemClock
+from shoal.model.backup import Destination
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from tests.integration.repository_node import running_node
+from tests.integration.s3_server import KEYS, PREFIX, s3_server
+from tests.tools import tool
+
+pytestmark = pytest.mark.timeout(600)
+
+PASSPHRASE = "pässphrase, with $pace"
+TAGS = {"kind": "dump", "labels": '{"a,b": "ü = 100%\n"}'}
+CONTENT = random.Random(1).randbytes(1 << 20)
+
+
+@asynccontextmanager
+async def opened(
+    work: Path, destination: Destination | None = None, passphrase: str = PASSPHRASE, mark=""
+) -> AsyncIterator[Repositories]:
+    destination = destination or Destination(location=str(work / "store"))
+    credentials = replace(KEYS, passphrase=passphrase)
+    async with open_repositories(
+        destination, credentials, work / "manager", SystemClock(), mark
+    ) as repositories:
+        yield repositories
+
+
+async def once(data: bytes) -> AsyncIterator[bytes]:
+    yield data
+
+
+async def back_up(work: Path, repository, data) -> None:
+    async with (
+        running_node(work / "node") as node,
+        node.restic(repository, write=True) as restic,
+    ):
+        await restic.run("backup", "--stdin", *tag_arguments(TAGS), stdin=data)
+
+
+def plain_restic(repository: str, *arguments: str) -> bytes:
+    environment = {"RESTIC_PASSWORD": PASSPHRASE, "AWS_ACCESS_KEY_ID": KEYS.access_key}
+    environment |= {"AWS_SECRET_ACCESS_KEY": KEYS.secret_key, "AWS_DEFAULT_REGION": "us-east-1"}
+    command = (tool("restic"), "--no-cache", "--repo", repository, *arguments)
+    return subprocess.check_output(command, env=environment)
+
+
+def files_in(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+@pytest.fixture(scope="module")
+def prepared(tmp_path_factory) -> Path:
+    """A destination with one snapshot of the volume `data`."""
+    tool("restic")
+    work = tmp_path_factory.mktemp("prepared")
+    (work / "store/volumes/data/keys").mkdir(parents=True)
+    (work / "store/volumes/data/keys" / ("0" * 64)).write_text("of an interrupted creation")
+
+    async def prepare() -> None:
+        async with opened(work) as repositories:
+            await back_up(work, await repositories.open_or_create("data"), once(CONTENT))
+
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        runner.run(prepare())
+    return work / "store"
+
+
+@pytest.fixture
+def folder(prepared: Path, tmp_path: Path) -> Path:
+    return shutil.copytree(prepared, tmp_path / "store") / "volumes/data"
+
+
+def test_plain_restic_restores_from_the_directory_with_the_passphrase(folder: Path) -> None:
+    assert plain_restic(str(folder), "dump", "latest", "/stdin") == CONTENT
+
+
+async def test_s3_backup_is_listed_pruned_and_restored_by_plain_restic(
+    prepared: Path, tmp_path: Path
+) -> None:
+    large = CONTENT + random.Random(2).randbytes(10 << 20)  # more than one part of an upload
+    (tmp_path / "s3").mkdir()
+    with s3_server(tmp_path / "s3") as destination:
+        shutil.copytree(prepared, tmp_path / "s3/bucket" / PREFIX)
+        async with opened(tmp_path, destination) as repositories:
+            assert await repositories.volumes() == ["data"]
+            repository = await repositories.open("data")
+            await back_up(tmp_path, repository, once(large))
+            first, second = await repository.snapshots()
+            assert second.tags == TAGS
+            await repository.record_size(first.id[:8], len(CONTENT))
+            assert [s.size for s in await repository.snapshots()] == [len(CONTENT), None]
+            await repository.forget([replace(first, size=len(CONTENT))])
+            await repository.prune()
+        stored = tmp_path / "s3/bucket" / PREFIX / "volumes/data"
+        assert [path.name for path in files_in(stored / "snapshots")] == [second.id]
+        assert not files_in(stored / "sizes")
+        url = f"s3:{destination.endpoint}/bucket/{PREFIX}/volumes/data"
+        assert await asyncio.to_thread(plain_restic, url, "dump", "latest", "/stdin") == large
+
+
+async def test_node_restores_without_changing_the_storage(folder: Path, tmp_path: Path) -> None:
+    before = files_in(folder)
+    async with (
+        opened(tmp_path) as repositories,
+        running_node(tmp_path / "node") as node,
+        node.restic(await repositories.open("data"), write=False) as restic,
+    ):
+        assert await restic.run("dump", "latest", "/stdin") == CONTENT
+    assert files_in(folder) == before
+    assert files_in(tmp_path / "node/restic/cache")
+
+
+async def test_failed_input_leaves_no_snapshot_and_no_lock(
+    folder: Path, tmp_path: Path
+) -> None:
+    async def truncated() -> AsyncIterator[bytes]:
+        yield CONTENT[::-1]  # more than a pipe holds, so restic has begun to read
+        assert files_in(folder / "locks")
+        raise Unavailable("the dump has failed")
+
+    before = files_in(folder / "snapshots")
+    async with opened(tmp_path) as repositories:
+        with pytest.raises(Unavailable, match="the dump has failed"):
+            await back_up(tmp_path, await repositories.open("data"), truncated())
+    assert files_in(folder / "snapshots") == before
+    assert not files_in(folder / "locks")
+
+
+@pytest.mark.root
+async def test_full_destination_ends_the_backup_with_its_cause(folder: Path, tmp_path: Path):
+    before = files_in(folder)
+    mount = ("mount", "-t", "tmpfs", "-o", "size=64k", "tmpfs", folder / "data")
+    await asyncio.to_thread(subprocess.run, mount, check=True)
+    try:
+        async with opened(tmp_path) as repositories:
+            with pytest.raises(FailedPrecondition, match=r"data/.*No space left on device"):
+                await back_up(tmp_path, await repositories.open("data"), once(CONTENT[::-1]))
+        assert not list(folder.rglob("*.partial"))
+    finally:
+        await asyncio.to_thread(subprocess.run, ("umount", "-l", folder / "data"), check=True)
+    assert files_in(folder) == before
+
+
+async def test_wrong_passphrase_changes_nothing_and_a_new_one_replaces_the_old(
+    folder: Path, tmp_path: Path
+) -> None:
+    before = files_in(folder)
+    async with opened(tmp_path, passphrase="new") as repositories:
+        with pytest.raises(WrongPassphrase, match=f"does not open the repository {folder}"):
+            await back_up(tmp_path, await repositories.open_or_create("data"), once(b"x"))
+        assert files_in(folder) == before
+        await repositories.add_passphrase(PASSPHRASE)
+        await repositories.remove_passphrase(PASSPHRASE)
+    async with opened(tmp_path) as repositories:
+        with pytest.raises(WrongPassphrase):
+            await repositories.check_passphrase()
+    users = [json.loads(key)["username"] for key in files_in(folder / "keys").values()]
+    assert sorted(users) == ["root", "shoal-node"]
+
+
+async def test_lock_of_a_killed_restic_is_removed_and_verification_reads_data(
+    folder: Path, tmp_path: Path
+) -> None:
+    command = (tool("restic"), "--no-cache", "--repo", folder, "backup", "--stdin")
+    killed = await asyncio.create_subprocess_exec(
+        *command, stdin=subprocess.PIPE, env={"RESTIC_PASSWORD": PASSPHRASE}
+    )
+    killed.stdin.write(CONTENT)
+    await killed.stdin.drain()
+    killed.kill()
+    await killed.communicate()
+    assert files_in(folder / "locks")
+    pack, content = max(files_in(folder / "data").items(), key=lambda item: len(item[1]))
+    pack.write_bytes(content[:100] + bytes([content[100] ^ 1]) + content[101:])
+    turn = int(pack.name[:2], 16) % VERIFICATION_PARTS  # how restic divides the packs
+    async with opened(tmp_path) as repositories:
+        repository = await repositories.open("data")
+        await repository.verify(turn + 1)
+        with pytest.raises(FailedPrecondition, match="did not pass its check"):
+            await repository.verify(turn + VERIFICATION_PARTS)
+
+
+async def test_repository_without_config_is_not_initialized_again(folder: Path, tmp_path: Path):
+    (folder / "config").unlink()
+    before = files_in(folder)
+    async with opened(tmp_path) as repositories:
+        with pytest.raises(FailedPrecondition, match="`config` is missing"):
+            await repositories.open_or_create("data")
+    assert files_in(folder) == before
+
+
+async def test_unmounted_or_other_directory_is_refused(tmp_path: Path) -> None:
+    async with opened(tmp_path) as repositories:
+        mark = await repositories.mark()
+    async with opened(tmp_path, mark=mark) as repositories:
+        assert (await repositories.mark(), await repositories.volumes()) == (mark, [])
+        with pytest.raises(NotFound, match="no backup of volume data"):
+            await repositories.open("data")
+    shutil.rmtree(tmp_path / "store")
+    for problem in ("is missing", "is of another destination"):
+        with pytest.raises(FailedPrecondition, match=f"{problem}.*mount the same directory"):
+            async with opened(tmp_path, mark=mark):
+                pass
+        async with opened(tmp_path) as repositories:
+            await repositories.mark()
+
+
+@pytest.mark.parametrize("name", ["", "..", "../x", "a/b", "-r", "a\n", "ä", "a" * 256])
+async def test_invalid_volume_name_is_refused(tmp_path: Path, name: str) -> None:
+    async with opened(tmp_path) as repositories:
+        with pytest.raises(InvalidArgument, match="not the name of a local volume"):
+            await repositories.open_or_create(name)
+
+
+@pytest.mark.parametrize("permission", [Permission.READ, Permission.APPEND])
+async def test_node_cannot_change_or_delete_files_or_read_the_passphrase_key(
+    folder: Path, tmp_path: Path, permission: Permission
+) -> None:
+    (folder / "locks" / ("1" * 64)).write_text("of another job")
+    before, failures = files_in(folder), []
+    files = RepositoryFiles(Directory(tmp_path / "store"), "data")
+    server = RepositoryServer(files, permission, failures.append)
+    login = {"Authorization": f"Basic {b64encode(f'shoal:{server.token}'.encode()).decode()}"}
+    async with server.listening() as port, aiohttp.ClientSession() as session:
+
+        async def status(method: str, path: str, data: bytes | None = None, headers=login):
+            url = f"http://127.0.0.1:{port}/{path}"
+            async with session.request(method, url, data=data, headers=headers) as response:
+                await response.read()
+                return response.status
+
+        assert await status("GET", "config", headers={}) == 401
+        for path, content in before.items():
+            kind = path.relative_to(folder).parts[0]
+            target = kind if kind == "config" else f"{kind}/{path.name}"
+            is_hidden = kind == "keys" and json.loads(content)["username"] != "shoal-node"
+            assert await status("GET", target) == (404 if is_hidden else 200)
+            assert await status("POST", target, b"other") in (400, 403)
+            assert await status("DELETE", target) == 403
+        name = hashlib.sha256(b"new").hexdigest()
+        assert await status("POST", f"keys/{name}", b"new") == 403
+        added = await status("POST", f"locks/{name}", b"new")
+        assert added == (200 if permission is Permission.APPEND else 403)
+    assert (files_in(folder), failures) == (before, [])

@@ -1,0 +1,35 @@
+"""restic's cache, and its errors."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from shoal.common.backup.restic import Restic, ResticError
+from shoal.common.backup.restic_cache import prepare_cache, trim_cache
+from shoal.model.errors import FailedPrecondition
+from tests.tools import tool
+
+
+def test_cache_loses_its_least_recently_used_files(tmp_path: Path) -> None:
+    cache = Path(prepare_cache(tmp_path)["RESTIC_CACHE_DIR"], "repository")
+    cache.mkdir()
+    for name, used_at in (("version", 0), ("a" * 64, 2), ("b" * 64, 1), ("c" * 64, 3)):
+        (cache / name).write_bytes(os.urandom(1 << 20))
+        os.utime(cache / name, (used_at, 0))
+    trim_cache(tmp_path, 5 << 19)
+    assert sorted(path.name[0] for path in cache.iterdir()) == ["a", "c", "v"]
+
+
+async def test_missing_restic_is_named_with_its_package(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(FailedPrecondition, match="apt-get install restic"):
+        await Restic(str(tmp_path), "key", tmp_path).run("version")
+
+
+async def test_error_has_the_exit_status_and_the_message_of_restic(tmp_path: Path) -> None:
+    tool("restic")
+    with pytest.raises(ResticError, match=r"restic snapshots failed: .*config") as raised:
+        await Restic(str(tmp_path / "none"), "key", tmp_path).snapshots()
+    assert raised.value.status > 0
+    assert "\n" not in str(raised.value)
