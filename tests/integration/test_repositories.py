@@ -160,7 +160,7 @@ async def test_full_destination_ends_the_backup_with_its_cause(folder: Path, tmp
         async with opened(tmp_path) as repositories:
             with pytest.raises(FailedPrecondition, match=r"data/.*No space left on device"):
                 await back_up(tmp_path, await repositories.open("data"), once(CONTENT[::-1]))
-        assert not list(folder.rglob("*.partial"))
+        assert ".partial" not in {path.suffix for path in files_in(folder)}
     finally:
         await asyncio.to_thread(subprocess.run, ("umount", "-l", folder / "data"), check=True)
     assert files_in(folder) == before
