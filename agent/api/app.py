@@ -1,7 +1,6 @@
 """Builds the route table of the agent's API."""
 
 from functools import partial
-from pathlib import Path
 
 from agent.api import cluster
 from agent.api.attach_exec_logs import StreamHandlers
@@ -57,7 +56,7 @@ def build(
     caches = builds.cache_mounts
     new_images = NewImageHandlers(engine, ImageMaker(images, clock))
     local_networks = LocalNetworks(engine.networks, engine.registry, *subnet, clock)
-    tunnels = RepositoryTunnels(Path(host.root))
+    tunnels = RepositoryTunnels(host.root)
     router.bind_all(
         SystemHandlers(engine, images, caches, gateway, host, clock),
         ReleaseHandlers(host.root, gateway.manager_version),

@@ -30,7 +30,7 @@ _MAX_WAITING = 32
 class RepositoryTunnels:
     """Pairs restic's connections with a manager's requests. `state`: the state directory."""
 
-    def __init__(self, state: Path) -> None:
+    def __init__(self, state: str | Path) -> None:
         self._state = state
         # The job and the manager's first request may arrive in either order.
         self._waiting = WeakValueDictionary[str, asyncio.Queue[Streams]]()
@@ -51,7 +51,7 @@ class RepositoryTunnels:
         server = await asyncio.start_server(accept, "127.0.0.1", 0)
         try:
             url = loopback_url(server.sockets[0].getsockname()[1], access.token)
-            yield Restic(url, access.key, self._state, read_only=access.read_only)
+            yield Restic(url, access.key, Path(self._state), read_only=access.read_only)
         finally:
             server.close()
             while not waiting.empty():

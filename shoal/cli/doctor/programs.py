@@ -34,6 +34,7 @@ RUNC, CRUN = (
     for name, oldest in oci_runtimes.MIN_VERSIONS.items()
 )
 ETCD = Program("etcd", ("--version",), (3, 4, 23), "etcd-server")
+RESTIC = Program("restic", ("version",), (0, 14, 0), "restic")
 
 
 def programs(host: CheckedHost) -> Iterable[Finding]:
@@ -44,6 +45,7 @@ def programs(host: CheckedHost) -> Iterable[Finding]:
     yield from judge_runtimes(runc, crun, v2=v2, configured=configured)
     for program in PROGRAMS:
         yield judge(program, *_find(host, program, program.name))
+    yield judge_restic(*_find(host, RESTIC, RESTIC.name))
 
 
 def etcd(host: CheckedHost) -> Iterable[Finding]:
@@ -90,6 +92,14 @@ def judge(program: Program, path: str, output: str) -> Finding:
             f"install a newer {program.package}",
         )
     return ok(f"{path}{' is ' + version_text(number) if number else ''}")
+
+
+def judge_restic(path: str, output: str) -> Finding:
+    """Check restic, which only scheduled backups of volumes need."""
+    finding = judge(RESTIC, path, output)
+    if finding.level is Level.OK:
+        return finding
+    return warning(f"{finding.says}: scheduled backups of volumes need it", finding.helps)
 
 
 def judge_runtimes(

@@ -243,3 +243,17 @@ def test_missing_program_yields_status_127() -> None:
     answer = CheckedHost(config=HostConfig()).run(("/nonexistent/program",))
     assert isinstance(answer, ProgramResult)
     assert answer.status == 127
+
+
+@pytest.mark.parametrize(
+    ("path", "version", "level"),
+    [
+        ("/x/restic", "0.14.0", Level.OK),
+        ("/x/restic", "0.12.1", Level.WARNING),
+        ("", "", Level.WARNING),
+    ],
+)
+def test_missing_or_old_restic_is_only_a_warning(path: str, version: str, level: Level) -> None:
+    assert (
+        programs.judge_restic(path, f"restic {version} compiled with go1.19.8").level is level
+    )
