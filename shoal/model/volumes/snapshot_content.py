@@ -6,7 +6,7 @@ and never a command or an image.
 
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Self
+from typing import Literal, Self
 
 import msgspec
 from msgspec import field
@@ -58,17 +58,15 @@ class SnapshotContent(FullJSON, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, tags: Mapping[str, str]) -> Self:
-        """Read a snapshot's tags; raise FailedPrecondition if this version cannot restore it."""
-        kind, labels = tags.get("kind", ""), tags.get("labels", "{}")
+        """Read a snapshot's tags; raise FailedPrecondition for unknown content."""
         try:
-            if kind not in ("files", "dump"):
-                raise ValueError(f"unknown kind {kind[:40]!r}")
+            kind = msgspec.convert(tags.get("kind", ""), Literal["files", "dump"])
             return cls(
-                format=DumpFormat(tags.get("format", "")[:40]) if kind == "dump" else None,
+                format=DumpFormat(tags.get("format", "")) if kind == "dump" else None,
                 dumped_by=tags.get("dumped-by", ""),
-                labels=msgspec.json.decode(labels, type=dict[str, str]),
+                labels=msgspec.json.decode(tags.get("labels", "{}"), type=dict[str, str]),
             )
-        except (ValueError, msgspec.DecodeError) as error:
+        except (ValueError, msgspec.MsgspecError) as error:
             raise FailedPrecondition(
                 f"this version of Shoal did not write the snapshot ({error}): upgrade Shoal, or"
                 " restore it with restic"
