@@ -12,6 +12,7 @@ import subprocess
 from base64 import b64encode
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from io import BytesIO
 from pathlib import Path
 
 import aiohttp
@@ -83,7 +84,12 @@ def prepared(tmp_path_factory) -> Path:
 
     async def prepare() -> None:
         async with opened(work) as repositories:
-            await back_up(work, await repositories.open_or_create("data"), once(CONTENT))
+            async with asyncio.TaskGroup() as group:
+                both = [
+                    group.create_task(repositories.open_or_create("data")) for _ in range(2)
+                ]
+            assert len(files_in(work / "store/volumes/data/keys")) == 1
+            await back_up(work, both[0].result(), once(CONTENT))
 
     with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
         runner.run(prepare())
@@ -160,7 +166,7 @@ async def test_full_destination_ends_the_backup_with_its_cause(folder: Path, tmp
         async with opened(tmp_path) as repositories:
             with pytest.raises(FailedPrecondition, match=r"data/.*No space left on device"):
                 await back_up(tmp_path, await repositories.open("data"), once(CONTENT[::-1]))
-        assert ".partial" not in {path.suffix for path in files_in(folder)}
+        assert not files_in(folder / "data")
     finally:
         await asyncio.to_thread(subprocess.run, ("umount", "-l", folder / "data"), check=True)
     assert files_in(folder) == before
@@ -250,7 +256,9 @@ async def test_node_cannot_change_or_delete_files_or_read_the_passphrase_key(
 
         async def status(method: str, path: str, data: bytes | None = None, headers=login):
             url = f"http://127.0.0.1:{port}/{path}"
-            async with session.request(method, url, data=data, headers=headers) as response:
+            async with session.request(
+                method, url, data=data and BytesIO(data), headers=headers
+            ) as response:
                 await response.read()
                 return response.status
 
@@ -262,8 +270,11 @@ async def test_node_cannot_change_or_delete_files_or_read_the_passphrase_key(
             assert await status("GET", target) == (404 if is_hidden else 200)
             assert await status("POST", target, b"other") in (400, 403)
             assert await status("DELETE", target) == 403
+        for path, content in files_in(folder / "data").items():  # does not make them its own
+            assert await status("POST", f"data/{path.name}", content) in (200, 403)
         name = hashlib.sha256(b"new").hexdigest()
         assert await status("POST", f"keys/{name}", b"new") == 403
-        added = await status("POST", f"locks/{name}", b"new")
-        assert added == (200 if permission is Permission.APPEND else 403)
+        for kind in ("locks", "data"):  # the server deletes these two when the job ends
+            added = await status("POST", f"{kind}/{name}", b"new")
+            assert added == (200 if permission is Permission.APPEND else 403)
     assert (files_in(folder), failures) == (before, [])

@@ -17,6 +17,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client import Streams
 from shoal.common.engine_http.reverse_proxy import PlainUpstream, copy_both_ways
 from shoal.common.engine_http.router import handles
+from shoal.common.linux.process_memory import bulk_transfer
 from shoal.model.api import shoal_routes
 from shoal.model.api.repositories import RepositoryAccess
 from shoal.model.errors import InvalidArgument
@@ -51,7 +52,8 @@ class RepositoryTunnels:
         server = await asyncio.start_server(accept, "127.0.0.1", 0)
         try:
             url = loopback_url(server.sockets[0].getsockname()[1], access.token)
-            yield Restic(url, access.key, Path(self._state), read_only=access.read_only)
+            with bulk_transfer():
+                yield Restic(url, access.key, Path(self._state), read_only=access.read_only)
         finally:
             server.close()
             while not waiting.empty():

@@ -26,6 +26,7 @@ from manager.backup.volumes.repository_files import (
 from manager.backup.volumes.repository_server import Permission, RepositoryServer
 from manager.backup.volumes.repository_tunnel import Tunnel
 from shoal.common.backup.restic import Restic, ResticError, Snapshot, loopback_url
+from shoal.common.linux.process_memory import bulk_transfer
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.repositories import RepositoryAccess
 from shoal.model.errors import (
@@ -179,10 +180,17 @@ class Repository:
     async def prune(self) -> None:
         """Delete the data that no snapshot needs. No backup can run meanwhile."""
         await self._remove_stale_locks()
-        async with self._restic() as restic:
-            await restic.run("prune", "--quiet")
+        try:
+            await self._prune()
+        except FailedPrecondition:  # repacking needs free space: make some, and try again
+            await self._prune("--max-repack-size=0")
+            await self._prune()
         if not await self._files.sizes(LOCKS):
             await self._files.delete_unfinished()
+
+    async def _prune(self, *flags: str) -> None:
+        async with self._restic() as restic:
+            await restic.run("prune", "--quiet", *flags)
 
     async def verify(self, turn: int) -> None:
         """Check the structure, and read a part of the data: all of it in successive turns."""
@@ -192,6 +200,8 @@ class Repository:
             async with self._restic() as restic:
                 await restic.run("check", "--quiet", f"--read-data-subset={part}")
         except ResticError as error:
+            if error.status < 0:  # killed, which says nothing about the data
+                raise
             raise FailedPrecondition(
                 f"the repository {self.location} did not pass its check, so some backups may"
                 f" not restore: {error}"
@@ -218,11 +228,8 @@ class Repository:
                     " that it was created with, add the new one to it with `restic key add`, or"
                     " choose another destination"
                 ) from error
-            if "repository is already locked" in error.output:
-                raise Conflict(
-                    f"the repository {self.location} is locked by another job; the lock of an"
-                    " interrupted one expires after 30 minutes"
-                ) from error
+            if error.is_locked:
+                raise Conflict(f"{self.location}: {error}") from error
             raise
 
     @asynccontextmanager
@@ -239,7 +246,8 @@ class Repository:
         try:
             async with server.listening() as port, asyncio.TaskGroup() as group:
                 watching = group.create_task(raise_failure(), name="storage errors")
-                yield server, port, group
+                with bulk_transfer():
+                    yield server, port, group
                 watching.cancel()
         except ExceptionGroup as errors:
             error = first_of(errors)

@@ -38,7 +38,7 @@ _RANGE = re.compile(r"bytes=(\d{1,18})-(\d{0,18})")
 _LISTING = "application/vnd.x.restic.rest.v2"
 _CHUNK_BYTES = 256 << 10
 _SHUTDOWN_SECONDS = 0.1
-_UNLOCK_SECONDS = 15.0
+_CLEANUP_SECONDS = 15.0
 
 
 class Permission(Enum):
@@ -86,11 +86,15 @@ class RepositoryServer:
         self.token = new_hex_id()
         self._authorization = b"Basic " + base64.b64encode(f"shoal:{self.token}".encode())
         self._own_locks: set[str] = set()
+        self._unindexed_packs: set[str] = set()
         self._sizes: dict[str, dict[str, int]] = {}
 
     @asynccontextmanager
     async def listening(self) -> AsyncIterator[int]:
-        """Yield the port. Afterwards, delete the locks that a killed restic has left."""
+        """Yield the port. Afterwards, delete the locks and packs that a failed restic has left.
+
+        Those packs may have filled the storage, where `restic prune` then could not run.
+        """
         server = web.Server(self._serve, access_log=None)
         runner = web.ServerRunner(server, shutdown_timeout=_SHUTDOWN_SECONDS)
         await runner.setup()
@@ -104,11 +108,12 @@ class RepositoryServer:
     async def _close(self, runner: web.ServerRunner) -> None:
         await runner.cleanup()
         try:
-            async with asyncio.timeout(_UNLOCK_SECONDS):
-                for name in self._own_locks:
-                    await self._files.delete(LOCKS, name)
+            async with asyncio.timeout(_CLEANUP_SECONDS):
+                for kind, names in ((LOCKS, self._own_locks), (DATA, self._unindexed_packs)):
+                    for name in tuple(names):
+                        await self._files.delete(kind, name)
         except (ClusterError, TimeoutError) as error:
-            _log.warning("lock not deleted", repository=self._files.folder, reason=str(error))
+            _log.warning("job not cleaned up", repository=self._files.folder, reason=str(error))
 
     async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
         given = request.headers.get("Authorization", "").encode(errors="replace")
@@ -203,8 +208,10 @@ class RepositoryServer:
         return kind != CONFIG and kind in _WRITABLE[self._permission]
 
     async def _write(self, request: web.BaseRequest, kind: str, name: str) -> None:
-        if kind == LOCKS and await self._files.size(kind, name) is None:
-            self._own_locks.add(name)
+        if kind in (INDEX, SNAPSHOTS):  # it may refer to any pack so far
+            self._unindexed_packs.clear()
+        elif kind in (LOCKS, DATA) and await self._files.size(kind, name) is None:
+            (self._own_locks if kind == LOCKS else self._unindexed_packs).add(name)
         await self._files.write(kind, name, _verified_body(request, name))
 
 

@@ -64,12 +64,16 @@ async def _inventory(client: Client, *, sizes: bool) -> Inventory:
     return await client.get(INVENTORY.path(kind="volumes"), Inventory, query=query)
 
 
+def _check_manager_version(volumes: Sequence[InventoryItem]) -> None:
+    if not all(volume.hostname for volume in volumes):
+        raise Unimplemented("this manager runs a Shoal older than 0.3: upgrade the cluster")
+
+
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     await check_version(client)
     inventory = await _inventory(client, sizes=not arguments.no_size)
     volumes = sorted(inventory.items, key=lambda volume: (volume.name, volume.hostname))
-    if not all(volume.hostname for volume in volumes):
-        raise Unimplemented("this manager cannot list volumes by node: run `shoal upgrade`")
+    _check_manager_version(volumes)
     if arguments.app:
         volumes = await _volumes_of(client, arguments.app, volumes)
     if arguments.json:
@@ -106,8 +110,10 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     if await is_manager(client):
         with suppress(NotFound):  # an earlier version has no such route
             known = (await _inventory(client, sizes=False)).items
-    elif arguments.all_nodes:
-        raise FailedPrecondition(f"--all-nodes needs a manager: {ON_A_MANAGER}")
+    elif arguments.all_nodes or app_flag(arguments):
+        raise FailedPrecondition(f"--all-nodes and --app need a manager: {ON_A_MANAGER}")
+    if arguments.all_nodes or app_flag(arguments):
+        _check_manager_version(known)
     names = dict.fromkeys(_full_name(text, arguments, known) for text in arguments.volumes)
     found = [copy for name in names for copy in await _copies(client, name, arguments, known)]
     for volume in found:

@@ -29,16 +29,20 @@ _CHUNK_BYTES = 256 << 10
 _ERROR_BYTES = 16 << 10
 _ERROR_LINES = 4
 _KILL_SECONDS = 10.0
+_LOCKED = (
+    "another job has locked the repository; if its host was lost, the lock expires within 30"
+    " minutes"
+)
 
 
 class ResticError(FailedPrecondition):
     """restic exited with `status`; `output` is the end of its standard error."""
 
     def __init__(self, command: str, status: int, output: str) -> None:
+        self.is_locked = "repository is already locked" in output
         ended = f"was killed by signal {-status}" if status < 0 else "failed"
-        super().__init__(
-            ": ".join(filter(None, (f"restic {command} {ended}", _reason(output))))
-        )
+        reason = _LOCKED if self.is_locked else _reason(output)
+        super().__init__(": ".join(filter(None, (f"restic {command} {ended}", reason))))
         self.status = status
         self.output = output
 

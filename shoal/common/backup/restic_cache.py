@@ -30,7 +30,7 @@ def prepare_cache(state: Path) -> dict[str, str]:
 
 def trim_cache(state: Path, limit: int = MAX_CACHE_BYTES) -> None:
     """Delete the least recently used files until the cache has at most `limit` bytes."""
-    files = sorted(_cached_files(state / _DIRECTORY / "cache"))
+    files = sorted(_cached_files(state / _DIRECTORY))
     excess = sum(size for _, size, _ in files) - limit
     for _, size, path in files:
         if excess <= 0:
