@@ -210,4 +210,6 @@ def _message(line: str) -> str:
         match msgspec.json.decode(line):
             case {"message": str(text)} | {"error": {"message": str(text)}}:
                 line = text
+            case _:
+                pass
     return line.strip().removeprefix("Fatal: ")
