@@ -20,7 +20,11 @@ import pytest
 from msgspec.structs import replace
 
 from manager.backup.volumes.repositories import Repositories, open_repositories
-from manager.backup.volumes.repository import VERIFICATION_PARTS, WrongPassphrase
+from manager.backup.volumes.repository import (
+    VERIFICATION_PARTS,
+    RepositoryDamaged,
+    WrongPassphrase,
+)
 from manager.backup.volumes.repository_files import RepositoryFiles
 from manager.backup.volumes.repository_server import Permission, RepositoryServer
 from shoal.common.backup.directory import Directory
@@ -207,7 +211,7 @@ async def test_lock_of_a_killed_restic_is_removed_and_verification_reads_data(
     async with opened(tmp_path) as repositories:
         repository = await repositories.open("data")
         await repository.verify(turn + 1)
-        with pytest.raises(FailedPrecondition, match="did not pass its check"):
+        with pytest.raises(RepositoryDamaged, match="did not pass its check"):
             await repository.verify(turn + VERIFICATION_PARTS)
 
 

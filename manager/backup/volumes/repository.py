@@ -45,6 +45,10 @@ class WrongPassphrase(FailedPrecondition):
     """No key of a repository matches the passphrase."""
 
 
+class RepositoryDamaged(FailedPrecondition):
+    """A repository has lost data, unlike one that only cannot be reached."""
+
+
 class _MasterKey(msgspec.Struct, frozen=True):
     encrypt: str
 
@@ -72,7 +76,7 @@ class Repository:
             return True
         for kind in (SNAPSHOTS, INDEX, DATA):
             if await self._files.sizes(kind):
-                raise FailedPrecondition(
+                raise RepositoryDamaged(
                     f"the repository {self.location} is damaged: its file `config` is missing."
                     " Put that file back, or move the folder away to start a new history"
                 )
@@ -202,9 +206,10 @@ class Repository:
         except ResticError as error:
             if error.status < 0:  # killed, which says nothing about the data
                 raise
-            raise FailedPrecondition(
+            raise RepositoryDamaged(
                 f"the repository {self.location} did not pass its check, so some backups may"
-                f" not restore: {error}"
+                " not restore, also new ones. Repair it with restic, or move the folder away to"
+                f" start a new history. {error}"
             ) from error
 
     async def _remove_stale_locks(self) -> None:
