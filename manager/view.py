@@ -12,6 +12,7 @@ from typing import Protocol, TypeVar
 import msgspec
 from msgspec import field
 
+from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.defaults import has_one_pinned_replica
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.mesh import MESH_SETTINGS, MeshSettings
@@ -95,7 +96,9 @@ class View(Protocol):
 
     def service_named(self, name: str) -> Service | None: ...
 
-    def services_of_app(self, app: str) -> Sequence[Service]: ...
+    def services_of_app(self, app: str) -> Sequence[Service]:
+        """Return an app's services, without the temporary ones of its one-off tasks."""
+        ...
 
     def sidecars_of(self, owner: str) -> Sequence[Service]:
         """Return the services that join a namespace of the service with this name."""
@@ -226,6 +229,12 @@ def manager_contacts(view: View, me: NodeID, *, prefer_public: bool) -> list[str
 def is_returning(node: Node) -> bool:
     """Whether the node was a manager before a restore, and has not yet rejoined."""
     return node.role is NodeRole.MANAGER and node.assigned_role is NodeRole.WORKER
+
+
+def is_stopped(view: View, service: Service) -> bool:
+    """Whether `shoal app stop` keeps the service without tasks."""
+    record = view.keyed(ServiceStop, service.id)
+    return record is not None and record.spec_version == service.spec_version
 
 
 def adopted_volumes(view: View, service: Service | None) -> AnonymousVolumes | None:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from shoal.model.apps.lifecycle import is_one_off
 from agent.network.desired_state import GWBRIDGE, Attachment
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
@@ -39,6 +40,7 @@ def container_of(task: AssignedTask) -> ContainerCreate:
         working_dir=spec.dir,
         tty=spec.tty,
         open_stdin=spec.open_stdin,
+        stdin_once=spec.open_stdin and is_one_off(spec.labels),
         healthcheck=spec.healthcheck,
         stop_signal=spec.stop_signal,
         stop_timeout=_seconds(spec.stop_grace_period),

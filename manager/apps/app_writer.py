@@ -9,6 +9,13 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from typing_extensions import override
+from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.ids import ServiceID
+from shoal.model.apps.versions import app_of
+from manager.apps.service_stops import starting, stopping
+from manager.view import is_stopped
+from shoal.model.apps.versions import short_name
 from manager.apps.planner import ServiceStep, service_change
 from manager.apps.readiness import update_state
 from manager.apps.versions import stored_versions
@@ -25,34 +32,53 @@ from shoal.model.objects import Service
 from shoal.model.states import UpdateState
 
 
-class AppWriter:
-    """Store writes for one deploy; they fail once a deploy newer than `version` starts."""
+class ServiceWriter:
+    """Writes an app's services. With `starts`, writing a stopped service starts it."""
 
-    def __init__(self, operations: Operations, clock: Clock, version: AppVersion) -> None:
+    def __init__(
+        self, operations: Operations, clock: Clock, app: str, *, starts: bool = True
+    ) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
-        self._version = version
+        self._app = app
+        self._starts = starts
+        self._stopped = {
+            service.spec.name
+            for service in self._memory.services_of_app(app)
+            if is_stopped(self._memory, service)
+        }
 
-    def check_newest(self) -> None:
-        """Raise `Conflict` if another deploy or rollback has begun since this one."""
-        if not stored_versions(self._memory, self._version.app):
-            raise Conflict(f"app {self._version.app} was removed")
-        for other in stored_versions(self._memory, self._version.app):
-            if other.number > self._version.number and other.source != ENGINE_API:
-                raise Conflict(f"superseded by version {other.number} ({other.source})")
+    def check_current(self) -> None:
+        """Raise `Conflict` if a later request has overruled this one."""
+        for record in self._memory.all_keyed(ServiceStop):
+            service = self._memory.service(ServiceID(record.id.partition("/")[2]))
+            if service is None or app_of(service.spec.labels) != self._app:
+                continue
+            if is_stopped(self._memory, service) and service.spec.name not in self._stopped:
+                raise Conflict(f"service {short_name(service.spec)} was stopped meanwhile")
 
     async def apply(self, step: ServiceStep) -> None:
         """Write a service's spec and registry credentials."""
 
-        def decide() -> Change | None:
-            present = self._memory.service_named(step.spec.name)
-            changed = service_change(
-                self._memory, step.spec, self._clock.now(), self._operations.ids
-            )
-            return self._with_credentials(step, present, changed or present)
+        def decide() -> Group:
+            view, now = self._memory, self._clock.now()
+            present = view.service_named(step.spec.name)
+            changed = service_change(view, step.spec, now, self._operations.ids)
+            change = self._with_credentials(step, present, changed or present)
+            changes: tuple[Change, ...] = (change,) if change else ()
+            if present is not None and is_stopped(view, present):
+                wanted = change.object if change else None
+                if self._starts:
+                    service = wanted if isinstance(wanted, Service) else present
+                    return Group(starting(view, service, now), "started")
+                if isinstance(wanted, Service):
+                    changes = stopping(view, wanted, now)
+            return Group(changes, f"deploy of {self._app}")
 
-        await self._write(decide)
+        await self._commit(decide)
+        if self._starts:
+            self._stopped.discard(step.spec.name)
 
     async def restore_credentials(self, step: ServiceStep) -> None:
         """Restore a rolled-back service's credentials for its previous image."""
@@ -116,6 +142,46 @@ class AppWriter:
         with suppress(PermissionDenied):  # a deployer leaves a privileged service as it is
             await self._write(decide)
 
+    async def _write(self, decide: Callable[[], Change | None]) -> None:
+        def group() -> Group:
+            change = decide()
+            return Group((change,) if change is not None else (), f"deploy of {self._app}")
+
+        await self._commit(group)
+
+    async def _commit(self, decide: Callable[[], Group]) -> None:
+        def fenced() -> tuple[Group, None]:
+            self.check_current()
+            return self._guarded(decide()), None
+
+        await uninterrupted(self._operations.writer.write(fenced))
+
+    def _guarded(self, group: Group) -> Group:
+        return group
+
+
+class AppWriter(ServiceWriter):
+    """Store writes for one deploy; they fail once a deploy newer than `version` starts."""
+
+    def __init__(
+        self, operations: Operations, clock: Clock, version: AppVersion, *, starts: bool
+    ) -> None:
+        super().__init__(operations, clock, version.app, starts=starts)
+        self._version = version
+
+    @override
+    def check_current(self) -> None:
+        if not stored_versions(self._memory, self._app):
+            raise Conflict(f"app {self._app} was removed")
+        for other in stored_versions(self._memory, self._app):
+            if other.number > self._version.number and other.source != ENGINE_API:
+                raise Conflict(f"superseded by version {other.number} ({other.source})")
+        super().check_current()
+
+    @override
+    def _guarded(self, group: Group) -> Group:
+        return Group(group.changes, group.reason, (self._version.id,))
+
     async def finish(self, state: VersionState) -> None:
         """Store the deploy's result. A version that succeeded once stays deployed."""
 
@@ -129,12 +195,3 @@ class AppWriter:
             return Update(replace(version, state=state, updated_at=self._clock.now()))
 
         await self._write(decide)
-
-    async def _write(self, decide: Callable[[], Change | None]) -> None:
-        def fenced() -> tuple[Group, None]:
-            self.check_newest()
-            change = decide()
-            changes = (change,) if change is not None else ()
-            return Group(changes, f"deploy of {self._version.app}", (self._version.id,)), None
-
-        await uninterrupted(self._operations.writer.write(fenced))

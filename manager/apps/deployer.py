@@ -10,6 +10,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.apps.stop_notices import stop_notices
 from manager.agents.node_queries import AskAgent
 from manager.apps.app_records import AppRecords
 from manager.apps.dry_run import forecast
@@ -165,10 +166,7 @@ class Deployer:
 
         `patience` is how many seconds a service may make no progress; 0 uses the defaults.
         """
-        if not 0 <= patience <= MAX_TIMEOUT:
-            raise InvalidArgument(
-                f"Timeout: give 0 to {MAX_TIMEOUT} seconds, not {patience}", field="Timeout"
-            )
+        timeout = patience_of(patience)
         if target.binds.not_uploaded:
             raise InvalidArgument(
                 "the cluster does not have the files of"
@@ -185,7 +183,6 @@ class Deployer:
             if await uninterrupted(writer.write(partial(self._next_write, target, copy, plan))):
                 plan = replace(plan, objects=first.objects, risks=risks)
                 await self._record(target, plan)
-                timeout = timedelta(seconds=patience)
                 return Rollout(
                     self._operations, self._clock, target, plan, timeout, self._ask_agent
                 )
@@ -218,7 +215,7 @@ class Deployer:
             copy = tables_of(objects)
             notices = check_ingress_ports(copy, target, is_admin=not caller_is_limited())
             made = Planner(copy, target, sealer, now, ids).plan()
-            made = replace(made, notices=(*made.notices, *notices))
+            made = replace(made, notices=(*made.notices, *notices, *stop_notices(copy, target, made)))
             return copy, replace(made, risks=deploy_risks(copy, target, made.services))
 
         copy, planned = await asyncio.to_thread(plan)
@@ -237,6 +234,15 @@ class Deployer:
         survey = await survey_paths(copy, self._ask_agent, paths)
         me, now = self._operations.me, self._clock.now()
         return await asyncio.to_thread(with_placement, copy, target, plan, survey, me, now)
+
+
+def patience_of(seconds: int) -> timedelta:
+    """Validate the `Timeout` of a request."""
+    if not 0 <= seconds <= MAX_TIMEOUT:
+        raise InvalidArgument(
+            f"Timeout: give 0 to {MAX_TIMEOUT} seconds, not {seconds}", field="Timeout"
+        )
+    return timedelta(seconds=seconds)
 
 
 def _state_of(view: View, target: Target) -> tuple[object, ...]:

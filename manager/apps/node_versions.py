@@ -1,7 +1,7 @@
 """Rejects a deploy that needs a feature which an older node lacks."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import msgspec
 
@@ -12,7 +12,7 @@ from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.endpoint_options import has_endpoint_options
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.domain_label import TLS_PORT_LABEL
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import OVERLAP, is_on
@@ -21,6 +21,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
 
 _SECONDS = 10.0
+_QUICK_SECONDS = 3.0
 _BEFORE_0_3 = ("0.1.", "0.2.")
 
 
@@ -81,6 +82,24 @@ async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> No
         if old or (silent and feature.needs_answer)
     ]:
         raise InvalidArgument.listing(refusals)
+
+
+async def require_new_managers(view: View, ask: AskAgent, feature: str) -> None:
+    """Raise if a manager is too old for a feature: as the leader, it would ignore it."""
+    managers = (node for node in _ready_nodes(view) if node.manager is not None)
+    await require_new_nodes(ask, managers, feature)
+
+
+async def require_new_nodes(ask: AskAgent, nodes: Iterable[Node], feature: str) -> None:
+    """Raise if one of these nodes reports a version before 0.3."""
+    queries, asked = NodeQueries(ask, _QUICK_SECONDS), list(nodes)
+    versions = await asyncio.gather(*(queries.version(node.id) for node in asked))
+    if old := sorted(
+        name_of(node)
+        for node, version in zip(asked, versions, strict=True)
+        if version is not None and version.startswith(_BEFORE_0_3)
+    ):
+        raise FailedPrecondition(f"{feature} needs Shoal 0.3: upgrade {', '.join(old)}")
 
 
 async def _old_and_silent_nodes(view: View, ask: AskAgent) -> tuple[list[str], list[str]]:

@@ -400,7 +400,7 @@ class Planner:
                 if dependency.required or restores
             }
             for name, step in self._steps.items()
-            if name not in self._target.reseeded
+            if name not in self._target.reseeded and not self._target.keeps_order
         }
         return replace(
             version,

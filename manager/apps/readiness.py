@@ -8,6 +8,7 @@ import re
 
 import msgspec
 
+from manager.view import is_stopped
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.orchestration.orchestrator.slots import (
@@ -96,6 +97,8 @@ def readiness_of(view: View, service: Service) -> Readiness:
         # After a rollback, exited tasks may remain from the first time this spec ran.
         if tasks and (tasks[-1] is newest[key] or any(task.wanted for task in tasks)):
             _add_slot(view, found, tasks)
+    if is_stopped(view, service):
+        return Readiness(desired=len(found.completed), completed=found.completed)
     return found
 
 

@@ -6,6 +6,7 @@ from datetime import timedelta
 
 import structlog
 
+from manager.apps.stop_notices import stopped_in
 from manager.agents.node_queries import AskAgent
 from manager.apps.address_budget import AddressBudget
 from manager.apps.app_records import AppRecords
@@ -62,7 +63,8 @@ class Rollout:
         self._plan = plan
         self._ask_agent = ask_agent
         self._app = plan.version.app
-        self._writer = AppWriter(operations, clock, plan.version)
+        self._writer = AppWriter(operations, clock, plan.version, starts=not target.is_edit)
+        self._starts = not target.is_edit and bool(stopped_in(self._memory, plan))
         self._services = {
             step.spec.name: ServiceRollout(step, self._memory, self._writer, clock, timeout)
             for step in plan.services
@@ -131,7 +133,7 @@ class Rollout:
         watched = (service.step for service in services if service.phase is Phase.WATCHING)
         budget = AddressBudget(self._memory, watched)
         for current in services:
-            self._writer.check_newest()
+            self._writer.check_current()
             # A renamed service must not open its volumes while the old service is running.
             if (
                 current.phase is not Phase.WAITING
@@ -204,6 +206,8 @@ class Rollout:
             restores = self._plan.version.restores
             summary = f"Deployed {self._app} version {number}"
             summary += f" (rollback to version {restores})" if restores else ""
+        elif self._starts:
+            summary = f"Started {self._app}, which is at version {number}"
         else:
             summary = f"No changes: {self._app} is at version {number}"
         return Verdict(

@@ -12,8 +12,9 @@ from enum import Enum, auto
 
 from msgspec.structs import replace
 
+from manager.view import is_stopped
 from manager.apps.address_budget import AddressBudget
-from manager.apps.app_writer import AppWriter
+from manager.apps.app_writer import ServiceWriter
 from manager.apps.compose.app_spec import Condition
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.readiness import Readiness, trouble_of, update_state
@@ -63,7 +64,7 @@ class ServiceRollout:
     """
 
     def __init__(
-        self, step: ServiceStep, view: View, writer: AppWriter, clock: Clock, timeout: timedelta
+        self, step: ServiceStep, view: View, writer: ServiceWriter, clock: Clock, timeout: timedelta
     ) -> None:
         self.step = step
         self._view = view
@@ -250,6 +251,9 @@ class ServiceRollout:
         action = self.step.action
         if not watch.is_settled:
             return "Updating" if action is Action.UPDATE else "Starting"
+        service = self._view.service_named(self.step.spec.name)
+        if service is not None and is_stopped(self._view, service):
+            return "Stopped"
         if job_schedule(self.step.spec):
             return "Scheduled"
         if watch.tasks.completed and not watch.tasks.running:

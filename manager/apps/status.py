@@ -2,6 +2,9 @@
 
 from collections.abc import Iterator
 
+from manager.view import is_stopped
+from manager.orchestration.orchestrator.slots import unreachable
+from shoal.model.apps.lifecycle import is_one_off
 from manager.apps.readiness import (
     NO_NODE,
     PAUSED,
@@ -51,13 +54,15 @@ def service_status(
     """Return the status of one service, whether or not it belongs to an app."""
     state, message = _state(view, service, tasks)
     of_any_spec = 0 if is_job(service.spec) else count_tasks(view, service).running
+    running = max(tasks.ready, of_any_spec)
     return ServiceStatus(
         name=short_name(service.spec),
         id=service.id,
         image=image_of(service.spec),
         state=state,
         message=message,
-        running=max(tasks.ready, of_any_spec),
+        running=running,
+        down=not (running or is_job(service.spec)) and (tasks.desired > 0 or tasks.lacks_nodes),
         desired=tasks.desired,
         urls=tuple(urls_of(service.spec)) if active_settings(view) is not None else (),
         ports=tuple(dict.fromkeys(_ports(view, service, tasks, host))),
@@ -65,6 +70,14 @@ def service_status(
 
 
 def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
+    if is_stopped(view, service):
+        left = view.tasks_of_service(service.id)
+        is_over = all(task.ended or unreachable(view, task) for task in left)
+        return "stopped" if is_over else "stopping", ""
+    if is_one_off(service.spec.labels):
+        if tasks.crashed:
+            return "completed", trouble_of(tasks.crashed[0])
+        return "completed" if tasks.completed else "running", "a one-off task"
     if schedule := job_schedule(service.spec):
         return "scheduled", schedule
     update = service.update_status

@@ -56,6 +56,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         credentials: by service, the header `X-Registry-Auth` for its image.
         restores: the version that a rollback returns to.
         is_edit: the specs are edited stored specs, so no defaults are applied.
+        keeps_order: the services have no `depends_on`; the version keeps the stored ones.
         is_unbuilt: some images are not built yet, so more may change than the plan shows.
         resolved_tags: services whose image tag was just resolved to a digest.
         previous_origin: the project that the app was last deployed from.
@@ -71,6 +72,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     credentials: Mapping[str, str] = msgspec.field(default_factory=dict)
     restores: int = 0
     is_edit: bool = False
+    keeps_order: bool = False
     is_unbuilt: bool = False
     resolved_tags: frozenset[str] = frozenset()
     origin: ProjectOrigin | None = None

@@ -8,6 +8,7 @@ port.
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
 from shoal.model.access.records import DeployerImages, DeployerSidecar, EndedSession, User
@@ -57,7 +58,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
     for change in group.changes:
         after = change.object
         match after:
-            case Task() | AppPlacement() | ServiceVersion() | DeployerImages():
+            case Task() | AppPlacement() | ServiceVersion() | DeployerImages() | OneOff() | ServiceStop():
                 continue
             case (
                 AppBinds()
@@ -79,7 +80,9 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 if isinstance(change, Create):
                     yield Description("user", "logout", "")
             case AppVersion():
-                yield from _of_app(change, after)
+                before = view.find(after.id)
+                if not isinstance(before, AppVersion) or before.state is not after.state:
+                    yield from _of_app(change, after)
             case _:
                 action, detail = _action(change, view.find(after.id), group.reason)
                 kind, name = _subject(after)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from manager.view import is_stopped
 from manager.control.lookup import find_node, find_service, visible_payloads
 from manager.serving import is_on_down_node, shown_desired_state
 from manager.view import View
@@ -68,7 +69,9 @@ def count_tasks(view: View, service: Service) -> TaskCounts:
         running += wanted and task.status.state is TaskState.RUNNING
         completed += task.status.state is TaskState.COMPLETE
     mode = mode_of(service.spec)
-    if mode is Mode.REPLICATED:
+    if is_stopped(view, service):
+        desired = 0
+    elif mode is Mode.REPLICATED:
         desired = replicas_of(service.spec)
     elif mode is Mode.REPLICATED_JOB:
         desired = job_size(service.spec).concurrent

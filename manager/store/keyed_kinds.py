@@ -1,5 +1,6 @@
 """The kinds of `KeyedObject` that managers store. To add a kind, add a line here."""
 
+from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.access.records import (
     AccessSettings,
     DeployerImages,
@@ -56,6 +57,8 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppPlacement,  # app-placement/<app>
     AppVersion,  # app-version/<app>/<number>
     VersionNote,  # app-version-note/<app>/<number>
+    ServiceStop,  # service-stop/<service>
+    OneOff,  # one-off/<service>
     ComposeFiles,  # compose-files/app/<app>, compose-files/service/<id>
     AccessSettings,  # access/settings
     User,  # user/<name>

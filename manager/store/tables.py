@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Any, TypeVar, cast
 
+from shoal.model.apps.lifecycle import is_one_off
 from manager.store.network_use import NO_CLAIMS, NetworkClaims, add_claims, add_count, claims_of
 from manager.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals
 from shoal.model.apps.versions import app_of
@@ -69,7 +70,7 @@ def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
         case Service():
             networks = obj.spec.task_template.networks
             on = [("service on", attachment.target) for attachment in networks]
-            if app := app_of(obj.spec.labels):
+            if (app := app_of(obj.spec.labels)) and not is_one_off(obj.spec.labels):
                 on.append(("app", app))
             on.extend(("sidecar of", owner) for owner in owner_names(obj.spec))
             return [("service", ""), ("name", obj.spec.name), *on]

@@ -1,8 +1,9 @@
 """Stdio of a container or exec: one connection to conmon, shared by all attached clients.
 
 conmon blocks the container while a client does not read. So a connection exists only while a
-client is attached, it is always read, and a client whose buffer is full is dropped. Called by
-`agent.runtime.oci.runtime`.
+client is attached, it is always read, and a client whose buffer is full is dropped. Only a
+process that belongs to its client (`half_close`: an exec, `docker run -i`, `shoal run`) waits
+for a slow one, as in a pipe. Called by `agent.runtime.oci.runtime`.
 """
 
 import asyncio
@@ -19,6 +20,7 @@ BUFFER = 4 << 20  # bytes of output buffered for a slow client before it is drop
 _PACKET = 8193  # one byte for the stream, and at most 8192 that conmon reads at once
 _CHUNK = 8192
 _BURST = 64  # packets to read before yielding to the event loop
+_LAST_PACKETS = 4096  # more than fit into the socket's buffer
 
 
 class StdioAttachment:
@@ -48,6 +50,8 @@ class StdioAttachment:
             await self._changed.wait()
         item = self._items.popleft()
         self._size -= len(item[1])
+        if self._size < BUFFER // 2:
+            self._connection.resume(self)
         return item
 
     async def write(self, data: bytes) -> None:
@@ -66,7 +70,7 @@ class StdioAttachment:
 
     def push(self, stream: int, data: bytes) -> None:
         """Buffer output for this client, or drop the client if its buffer is full."""
-        if self._size + len(data) > BUFFER:
+        if self._size + len(data) > BUFFER and not self._connection.pause(self):
             self._dropped = True
             self._items.clear()
             self.end()
@@ -96,6 +100,7 @@ class StdioConnection:
         self._stdin_open = stdin
         self._socket: socket.socket | None = None
         self._attachments: set[StdioAttachment] = set()
+        self._slow: set[StdioAttachment] = set()
         # The event loop wakes only one sender per descriptor.
         self._send_lock = asyncio.Lock()
 
@@ -132,14 +137,33 @@ class StdioConnection:
         if not self._attachments:
             self.close()
 
+    def pause(self, attachment: StdioAttachment) -> bool:
+        """Stop reading until this client has caught up; False if the process must not wait."""
+        if self._half_close and self._socket is not None:
+            self._slow.add(attachment)
+            asyncio.get_running_loop().remove_reader(self._socket)
+        return self._half_close
+
+    def resume(self, attachment: StdioAttachment) -> None:
+        if attachment in self._slow:
+            self._slow.remove(attachment)
+            if not self._slow and self._socket is not None:
+                asyncio.get_running_loop().add_reader(self._socket, self._drain)
+
     def remove(self, attachment: StdioAttachment) -> None:
         """Remove a client; disconnect from conmon after the last one."""
         self._attachments.discard(attachment)
+        self.resume(attachment)
         if not self._attachments and not (self._half_close and self._stdin_open):
             self.close()
 
     def close(self) -> None:
         """Disconnect and end all attachments."""
+        if self._half_close and self._attachments:
+            self._drain(_LAST_PACKETS)  # the last output of a process whose client is slow
+        self._disconnect()
+
+    def _disconnect(self) -> None:
         if self._socket is not None:
             asyncio.get_running_loop().remove_reader(self._socket)
             self._socket.close()
@@ -164,8 +188,8 @@ class StdioConnection:
         self._socket = sock
         asyncio.get_running_loop().add_reader(sock, self._drain)
 
-    def _drain(self) -> None:
-        for _ in range(_BURST):
+    def _drain(self, packets: int = _BURST) -> None:
+        for _ in range(packets):
             if self._socket is None:
                 return
             try:
@@ -177,7 +201,7 @@ class StdioConnection:
             except OSError:
                 packet = b""
             if not packet:
-                self.close()
+                self._disconnect()
                 return
             stream = STDERR if packet[0] == 3 else STDOUT
             for attachment in tuple(self._attachments):

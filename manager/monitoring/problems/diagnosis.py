@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 
+from manager.view import is_stopped
 from manager.monitoring.problems import cluster, hosts, ingress, volumes
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.facts import Facts
@@ -39,6 +40,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
     quorum = quorum_of(view, () if facts.quorum else facts.silent)
     broken = {trouble.name for trouble in troubles if trouble.severity != Severity.WARNING}
+    broken |= {service.spec.name for service in view.services() if is_stopped(view, service)}
     problems = [
         *cluster.quorum_problems(view, facts),
         *(

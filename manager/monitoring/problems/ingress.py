@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
 from datetime import datetime
 
+from manager.view import is_stopped
 from manager.ingress.port_conflicts import web_ports
 from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.facts import Facts
@@ -47,7 +48,7 @@ def missing_ingress(view: View) -> Iterator[Problem]:
         service.spec.name: hosts
         for service in view.services()
         if DOMAIN_LABEL in service.spec.labels or (was_on and not holders)
-        if (hosts := routes_of(service.spec).hosts)
+        if (hosts := routes_of(service.spec).hosts) and not is_stopped(view, service)
     }
     if not domains:
         return
@@ -82,6 +83,8 @@ def failing_routes(view: View, facts: Facts, troubled: Container[str]) -> Iterat
                 reports[route.service].append((name_of(node), route))
     for name, found in reports.items():
         if name in troubled or (service := view.service_named(name)) is None:
+            continue
+        if is_stopped(view, service):
             continue
         changed_at = _last_change(view, service)
         current = [

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
+from shoal.model.apps.lifecycle import is_one_off
 from manager.apps.readiness import NO_NODE, PAUSED, update_state
 from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
@@ -97,6 +98,8 @@ class Trouble(Struct, frozen=True):
 def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
     """Diagnose a service; None if it is healthy or converging normally."""
     service, task, now = standing.service, standing.witness(facts.now), facts.now
+    if is_one_off(service.spec.labels):  # whoever runs it sees its result
+        return None
     failure, status = standing.failure(now), service.update_status
     output = facts.outputs.get(task.id, _NO_OUTPUT) if task else _NO_OUTPUT
     cause = cause_of(task, output, failure.count if failure else 0) if task else None

@@ -10,6 +10,8 @@ and finally cleanup.
 
 from collections.abc import Iterable
 
+from manager.orchestration.control_loop import lifecycle_rules
+from manager.orchestration.orchestrator import one_off_tasks, stopped_services
 from manager.orchestration.allocator import (
     attachments,
     networks,
@@ -472,6 +474,8 @@ TABLE: tuple[Row, ...] = (
     Row("volume holds", _holds, _hold_names, volume_holds.decide),
     Row("orphans", _node, _nodes_of_tasks, task_reaper.orphan_tasks, NODE_MESSAGE),
     Row("removal", _service, _services_of_tasks, service_removal.decide, UPDATE_MESSAGE),
+    Row("stopped", lifecycle_rules.stopped_service, lifecycle_rules.stopped_services, stopped_services.decide),
+    Row("one-off tasks", lifecycle_rules.run, lifecycle_rules.runs, one_off_tasks.decide),
     Row("replicated", _tasks_or_their_node, _services, replicated_mode.decide, UPDATE_MESSAGE),
     Row("global", _tasks_or_any_node, _services, global_mode.decide, UPDATE_MESSAGE),
     Row("jobs", _tasks_or_any_node, _services, job_modes.decide, UPDATE_MESSAGE),

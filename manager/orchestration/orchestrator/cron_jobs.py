@@ -12,7 +12,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.new_tasks import iteration_of
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.ids import IdSource, ServiceID
@@ -94,7 +94,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     schedule = job_schedule(service.spec) if service is not None else ""
     if service is None or not schedule:
         return NOTHING
-    if _is_under_way(view, service):
+    if _is_under_way(view, service) or is_stopped(view, service):
         return NOTHING
     if schedule == AT_UPDATES:
         has_run = (service.job_status or JobStatus()).last_execution is not None

@@ -18,7 +18,7 @@ from manager.orchestration.orchestrator.slots import (
     by_slot,
     is_finished,
 )
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.constraints import Constraint, first_unmet, parse_all
 from shoal.model.defaults import Mode, mode_of
@@ -33,6 +33,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Ensure that each eligible node has a task of a global service."""
     service = view.service(ServiceID(key))
     if service is None or mode_of(service.spec) is not Mode.GLOBAL:
+        return NOTHING
+    if is_stopped(view, service):
         return NOTHING
     if (converted := one_shots.conversion(view, service, now)) is not None:
         return converted

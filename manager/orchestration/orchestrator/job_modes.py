@@ -13,7 +13,7 @@ from manager.orchestration.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestration.orchestrator.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.orchestrator.restart import heal
 from manager.orchestration.orchestrator.slots import SlotKey, by_slot, is_finished
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, job_schedule, job_size, mode_of
@@ -27,7 +27,7 @@ TasksBySlot = dict[SlotKey, list[Task]]
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Create, replace and stop the tasks of one job's current iteration."""
     service = view.service(ServiceID(key))
-    if service is None:
+    if service is None or is_stopped(view, service):
         return NOTHING
     mode = mode_of(service.spec)
     if mode not in (Mode.REPLICATED_JOB, Mode.GLOBAL_JOB):

@@ -15,7 +15,7 @@ from manager.orchestration.orchestrator.restart import heal
 from manager.orchestration.orchestrator.slots import SlotKey, by_slot, is_finished
 from manager.serving import gets_requests
 from manager.sidecars import shares_namespaces
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ids import IdSource, NodeID, ServiceID
@@ -29,6 +29,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Bring one replicated service to its number of slots, and replace tasks that ended."""
     service = view.service(ServiceID(key))
     if service is None or mode_of(service.spec) is not Mode.REPLICATED:
+        return NOTHING
+    if is_stopped(view, service):
         return NOTHING
     if (converted := one_shots.conversion(view, service, now)) is not None:
         return converted

@@ -32,7 +32,7 @@ from manager.orchestration.orchestrator.slots import (
 )
 from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of, starts_first
 from manager.serving import awaits_successor
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import UpdateRule, is_job, longest_stop_time
@@ -53,7 +53,7 @@ failed start.
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Take one step of one service's update, if it needs one."""
     service = view.service(ServiceID(key))
-    if service is None or is_job(service.spec):
+    if service is None or is_job(service.spec) or is_stopped(view, service):
         return NOTHING
     tasks_by_slot = by_slot(view.tasks_of_service(service.id))
     outdated = _outdated_slots(view, service, tasks_by_slot)

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from shlex import join
 
+from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
 from manager.view import View
@@ -27,7 +28,8 @@ def placement_of(view: View, spec: ServiceSpec) -> AppPlacement | None:
 def path_rules(view: View, spec: ServiceSpec) -> list[PathRule]:
     """Return the placement rules for the host paths that a spec mounts."""
     record = placement_of(view, spec)
-    rules = record.paths.get(spec.name, ()) if record is not None else ()
+    name = spec.labels.get(RUN_OF_LABEL, spec.name)
+    rules = record.paths.get(name, ()) if record is not None else ()
     used = host_paths(spec) if rules else {}
     return [rule for rule in rules if rule.path in used]
 

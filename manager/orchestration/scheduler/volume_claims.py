@@ -11,6 +11,7 @@ from functools import cache
 
 from msgspec.structs import replace
 
+from shoal.model.apps.lifecycle import is_one_off
 from manager.orchestration.scheduler.outdated_copies import left_behind, recording
 from manager.view import View
 from shoal.model import shoal_labels
@@ -35,7 +36,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Update a service's volume claims, dropping those on abandoned nodes."""
     del ids
     service = view.service(ServiceID(key))
-    if service is None:
+    if service is None or is_one_off(service.spec.labels):
         return NOTHING
     stored = {record.id: record for record in view.all_keyed(VolumeClaim, service.spec.name)}
     newest = dict(stored)

@@ -53,7 +53,6 @@ class RunRequest(FullJSON, frozen=True, kw_only=True):
     user: str = ""
     workdir: str = ""
     tty: bool = False
-    stdin: bool = False
     no_volumes: bool = False
     detach: bool = False
 

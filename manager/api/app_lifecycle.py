@@ -1,0 +1,105 @@
+"""HTTP handlers that stop, start, restart and scale apps, and run their one-off tasks."""
+
+from contextlib import suppress
+from datetime import timedelta
+from functools import partial
+
+from aiohttp import web
+
+from manager.agents import agent_http
+from manager.api.backend import Backend
+from manager.apps.deployer import Deployer, UnconfirmedRisks, patience_of
+from manager.apps.lifecycle.runs import Runs
+from manager.apps.lifecycle.scale import scale_target
+from manager.apps.lifecycle.start import Start
+from manager.apps.lifecycle.stop import Stop
+from manager.apps.node_versions import require_new_managers
+from manager.apps.rollout import Send
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.app_lifecycle import LifecycleRequest, RunRequest, ScaleRequest
+from shoal.model.api.apps import DeployEvent
+
+
+class LifecycleHandlers:
+    """The handlers of `shoal.model.api.app_lifecycle`."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._operations = backend.operations
+        self._clock = backend.clock
+        self._ask = partial(agent_http.get, backend.agents)
+
+    @handles(shoal_routes.APP_STOP)
+    async def stop(self, call: Call) -> web.StreamResponse:
+        work = Stop(self._operations, self._clock, *await self._selection(call))
+        await require_new_managers(self._operations.memory, self._ask, "stopping an app")
+        return await _run(call, work)
+
+    @handles(shoal_routes.APP_START)
+    async def start(self, call: Call) -> web.StreamResponse:
+        selection = await self._selection(call)
+        return await _run(call, Start(self._operations, self._clock, *selection, restarts=False))
+
+    @handles(shoal_routes.APP_RESTART)
+    async def restart(self, call: Call) -> web.StreamResponse:
+        selection = await self._selection(call)
+        return await _run(call, Start(self._operations, self._clock, *selection, restarts=True))
+
+    @handles(shoal_routes.APP_SCALE)
+    async def scale(self, call: Call) -> web.StreamResponse:
+        request = await call.body(ScaleRequest)
+        await self._operations.barrier.wait()
+        target = scale_target(self._operations.memory, call.parts["app"], request)
+        deployer = Deployer(self._operations, self._clock, self._ask)
+        try:
+            rollout = await deployer.begin(target, request.timeout)
+        except UnconfirmedRisks as error:
+            response, send = await _events(call)
+            await send(DeployEvent(unconfirmed=error.risks))
+            return response
+        response, send = await _events(call)
+        await rollout.run(send)
+        return response
+
+    @handles(shoal_routes.APP_RUN)
+    async def run(self, call: Call) -> web.StreamResponse:
+        request, runs = await call.body(RunRequest), self._runs(call)
+        await require_new_managers(self._operations.memory, self._ask, "a one-off task")
+        service = await runs.create(request)
+        stream = await call.stream("application/json")
+        await runs.follow(service, stream.json)
+        return stream.response
+
+    @handles(shoal_routes.APP_RUN_START)
+    async def start_run(self, call: Call) -> web.StreamResponse:
+        await self._runs(call).start(call.parts["id"])
+        return call.empty(204)
+
+    def _runs(self, call: Call) -> Runs:
+        return Runs(self._operations, self._clock, self._ask, call.parts["app"])
+
+    async def _selection(self, call: Call) -> tuple[str, tuple[str, ...], timedelta]:
+        request = await call.body(LifecycleRequest)
+        timeout = patience_of(request.timeout)
+        await self._operations.barrier.wait()
+        return call.parts["app"], request.services, timeout
+
+
+async def _run(call: Call, work: Start | Stop) -> web.StreamResponse:
+    await work.check()
+    response, send = await _events(call)
+    await work.run(send)
+    return response
+
+
+async def _events(call: Call) -> tuple[web.StreamResponse, Send]:
+    """Start a stream of events whose work continues if the client disconnects."""
+    stream = await call.stream("application/json")
+
+    async def send(event: DeployEvent) -> None:
+        with suppress(ConnectionError):
+            await stream.json(event)
+
+    return stream.response, send

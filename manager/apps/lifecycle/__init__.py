@@ -1,0 +1,1 @@
+"""Stops, starts, restarts and scales apps, and runs their one-off tasks."""

@@ -1,0 +1,47 @@
+"""The changes that stop and start a service. Pure.
+
+Each includes a write of the service. That wakes the deciders, has the caller's rights checked,
+and enters the audit log. It also drops the status of a rolling update, whose tasks are gone,
+and makes a cron job skip the runs that it has missed.
+"""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.view import View
+from shoal.model.apps.lifecycle import OneOff, ServiceStop
+from shoal.model.apps.versions import short_name
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.errors import FailedPrecondition
+from shoal.model.ids import ServiceID
+from shoal.model.objects import Service
+
+
+def stopping(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
+    """Return the changes that store the service, and stop it with this spec."""
+    present = view.keyed(ServiceStop, service.id)
+    record = replace(
+        present or ServiceStop(id=ServiceStop.id_for(service.id), spec_version=0),
+        spec_version=service.spec_version,
+        updated_at=now,
+    )
+    return _written(service, now), Update(record) if present else Create(record)
+
+
+def starting(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
+    """Return the changes that store the service and start it."""
+    for run in view.all_keyed(OneOff):
+        tasks = view.tasks_of_service(ServiceID(run.id.partition("/")[2]))
+        live = [task for task in tasks if not task.ended]
+        if run.origin == service.id and run.is_server and live:
+            raise FailedPrecondition(
+                f"the one-off task {live[0].service_spec.name} runs the program of"
+                f" {short_name(service.spec)} on the same data: end that `shoal run` first"
+            )
+    record = view.keyed(ServiceStop, service.id)
+    return _written(service, now), *((Delete(record),) if record else ())
+
+
+def _written(service: Service, now: datetime) -> Change:
+    return Update(replace(service, update_status=None, updated_at=now))

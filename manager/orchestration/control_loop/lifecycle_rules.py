@@ -1,0 +1,46 @@
+"""Wake rules for stopped services and one-off tasks.
+
+Whoever writes a stop record also writes its service, which wakes the other deciders.
+"""
+
+from collections.abc import Iterable
+
+from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.view import View
+from shoal.model.apps.lifecycle import OneOff, ServiceStop
+from shoal.model.changes import Event
+from shoal.model.objects import KeyedObject, Node, Service, Task
+
+
+def stopped_services(view: View) -> Iterable[str]:
+    return [_service_id(record) for record in view.all_keyed(ServiceStop)]
+
+
+def runs(view: View) -> Iterable[str]:
+    return [_service_id(record) for record in view.all_keyed(OneOff)]
+
+
+@on_change_of(ServiceStop, Service, Task)
+def stopped_service(event: Event, view: View) -> Iterable[str]:
+    """Wake a service that has a stop record, when it or one of its tasks changes."""
+    key = _service_id(event.object)
+    return (key,) if view.keyed(ServiceStop, key) is not None else ()
+
+
+@on_change_of(OneOff, Service, Task, Node)
+def run(event: Event, view: View) -> Iterable[str]:
+    """Wake a run when it changes, and all runs when a node or a sidecar's owner may have."""
+    del event
+    return runs(view)
+
+
+def _service_id(stored: object) -> str:
+    match stored:
+        case Task():
+            return stored.service_id
+        case Service():
+            return stored.id
+        case KeyedObject():
+            return stored.id.partition("/")[2]
+        case _:
+            return ""

@@ -1,0 +1,40 @@
+"""Stopped services: ends their tasks, and deletes stop records that no longer apply. Pure.
+
+The deciders that create tasks skip a stopped service. Its slots, volume claims, IP addresses and
+ports stay as they are.
+"""
+
+from datetime import datetime
+
+from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.orchestrator.slots import by_slot, is_finished
+from manager.view import View, is_stopped
+from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.changes import NOTHING, Decision, Delete, Group
+from shoal.model.defaults import job_schedule
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.states import TaskState
+
+REASON = "its service was stopped"
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Stop the tasks of one stopped service."""
+    record, service = view.keyed(ServiceStop, key), view.service(ServiceID(key))
+    if record is None:
+        return NOTHING
+    if service is None or not is_stopped(view, service):
+        return Decision(groups=(Group((Delete(record),), "the service was changed"),))
+    make = TaskMaker(view, service, now, ids)
+    groups = []
+    for tasks in by_slot(view.tasks_of_service(service.id)).values():
+        kept = [task for task in tasks if task.desired_state < TaskState.REMOVE]
+        if is_finished(kept) and kept[-1].status.state is TaskState.COMPLETE:
+            continue  # a start must not repeat a completed job
+        if is_finished(kept) and not job_schedule(service.spec):
+            # Its restart policy has given up. A start fills the slot only if it is empty.
+            changes = tuple(make.remove(task, REASON) for task in kept)
+        else:
+            changes = tuple(make.stop(task, REASON) for task in kept if task.wanted)
+        groups += [Group(changes, REASON)] if changes else []
+    return Decision(groups=tuple(groups)) if groups else NOTHING

@@ -1,0 +1,46 @@
+"""Stopped services and one-off tasks (`shoal app stop`, `shoal run`). Pure."""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from shoal.model.ids import ServiceID
+from shoal.model.objects import KeyedObject
+
+RUN_OF_LABEL = "io.shoal.run-of"
+"""On the temporary service of a one-off task and on its container: the service that it copies."""
+
+
+class ServiceStop(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Keeps a service without tasks, although its spec is unchanged; keyed by service ID.
+
+    It applies only while the service has `spec_version`, so `docker service update` starts it.
+    """
+
+    table = "service-stop"
+
+    spec_version: int
+
+
+class OneOff(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The state of a one-off task, keyed by the ID of its temporary service.
+
+    Attributes:
+        origin: the service that it copies.
+        until: the end of the lease, which the client's manager renews; None without a client.
+        has_task: its only task was created.
+        may_start: the client has attached to the container, or there is no client.
+        is_server: it runs the service's own program on the service's data.
+    """
+
+    table = "one-off"
+
+    origin: ServiceID
+    until: datetime | None = None
+    has_task: bool = False
+    may_start: bool = False
+    is_server: bool = False
+
+
+def is_one_off(labels: Mapping[str, str]) -> bool:
+    """Whether a service or a container with these labels belongs to a one-off task."""
+    return RUN_OF_LABEL in labels
