@@ -9,8 +9,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from shoal.model.apps.lifecycle import is_one_off
 from agent.network.desired_state import GWBRIDGE, Attachment
+from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
 from shoal.model.endpoint_options import INTERFACE_NAME, LINK_LOCAL_IPS, option_of

@@ -62,6 +62,7 @@ def cluster_api(backend: Backend) -> Router:
         EventHandlers(backend),
     )
     router.bind_lazily("editor", partial(load_editor, backend))
+    router.bind_lazily("lifecycle", partial(load_lifecycle, backend))
     ContainerHandlers(backend).add_to(router)
     return router
 
@@ -78,3 +79,11 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
     from manager.api.editor.verdicts import VerdictHandlers
 
     return ChangeHandlers(backend), SourceHandlers(backend), VerdictHandlers(backend)
+
+
+async def load_lifecycle(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers that stop, start and scale apps; they need the deployer."""
+    await import_in_thread("manager.api.app_lifecycle")
+    from manager.api.app_lifecycle import LifecycleHandlers
+
+    return (LifecycleHandlers(backend),)

@@ -40,7 +40,9 @@ class LifecycleHandlers:
     @handles(shoal_routes.APP_START)
     async def start(self, call: Call) -> web.StreamResponse:
         selection = await self._selection(call)
-        return await _run(call, Start(self._operations, self._clock, *selection, restarts=False))
+        return await _run(
+            call, Start(self._operations, self._clock, *selection, restarts=False)
+        )
 
     @handles(shoal_routes.APP_RESTART)
     async def restart(self, call: Call) -> web.StreamResponse:

@@ -8,10 +8,13 @@ from aiohttp import web
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
+from manager.api.live.node_inventory import read_inventory, remove_volume
 from manager.apps.removal import AppRemover
 from manager.apps.status import app_status
 from manager.apps.stored_compose_files import KeptFiles
 from manager.apps.versions import history, missing_app
+from manager.apps.volume_removal import VolumeNodes
+from manager.control.lookup import find_node
 from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
@@ -135,7 +138,14 @@ class AppHandlers:
         return call.json(await self._remover(call).remove())
 
     def _remover(self, call: Call) -> AppRemover:
-        return AppRemover(self._backend.operations, self._backend.clock, call.parts["app"])
+        operations, agents = self._backend.operations, self._backend.agents
+        view = operations.memory
+        nodes = VolumeNodes(
+            partial(read_inventory, view, agents, "volumes", of_silent_nodes=True),
+            lambda item: remove_volume(agents, find_node(view, item.nodes[0]), item.name),
+        )
+        with_volumes = nodes if call.flag("volumes") else None
+        return AppRemover(operations, self._backend.clock, call.parts["app"], with_volumes)
 
 
 async def _begin(

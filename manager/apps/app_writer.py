@@ -8,26 +8,24 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from msgspec.structs import replace
-
 from typing_extensions import override
-from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.ids import ServiceID
-from shoal.model.apps.versions import app_of
-from manager.apps.service_stops import starting, stopping
-from manager.view import is_stopped
-from shoal.model.apps.versions import short_name
+
 from manager.apps.planner import ServiceStep, service_change
 from manager.apps.readiness import update_state
+from manager.apps.service_stops import starting, stopping
 from manager.apps.versions import stored_versions
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
+from manager.view import is_stopped
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
+from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict, PermissionDenied
+from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
 from shoal.model.states import UpdateState
 

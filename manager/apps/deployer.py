@@ -10,7 +10,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from manager.apps.stop_notices import stop_notices
 from manager.agents.node_queries import AskAgent
 from manager.apps.app_records import AppRecords
 from manager.apps.dry_run import forecast
@@ -25,6 +24,7 @@ from manager.apps.project_binds import ProjectBinds
 from manager.apps.risks import deploy_risks
 from manager.apps.rollout import Rollout
 from manager.apps.start_checks import StartChecks
+from manager.apps.stop_notices import stop_notices
 from manager.apps.stored_compose_files import KeptFiles
 from manager.apps.target import (
     Target,
@@ -215,7 +215,9 @@ class Deployer:
             copy = tables_of(objects)
             notices = check_ingress_ports(copy, target, is_admin=not caller_is_limited())
             made = Planner(copy, target, sealer, now, ids).plan()
-            made = replace(made, notices=(*made.notices, *notices, *stop_notices(copy, target, made)))
+            made = replace(
+                made, notices=(*made.notices, *notices, *stop_notices(copy, target, made))
+            )
             return copy, replace(made, risks=deploy_risks(copy, target, made.services))
 
         copy, planned = await asyncio.to_thread(plan)

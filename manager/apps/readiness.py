@@ -8,7 +8,6 @@ import re
 
 import msgspec
 
-from manager.view import is_stopped
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.orchestration.orchestrator.slots import (
@@ -19,7 +18,7 @@ from manager.orchestration.orchestrator.slots import (
     is_finished,
     why_it_must_leave,
 )
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, is_job, job_size, mode_of, replicas_of
 from shoal.model.objects import Service, Task

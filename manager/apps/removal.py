@@ -1,4 +1,4 @@
-"""Removes an app and its history. Volumes are kept."""
+"""Removes an app and its history. Its volumes are kept, unless the caller asks."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -6,8 +6,8 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.apps.bind_volumes import known_volumes
-from manager.apps.external_volumes import named_volumes
 from manager.apps.versions import kept_versions, stored_versions
+from manager.apps.volume_removal import AppVolumes, VolumeNodes
 from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.networks import users_of
 from manager.control.operations import Operations
@@ -15,7 +15,7 @@ from manager.control.wait_until import wait_until
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import View
 from shoal.common.clock import Clock
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.model.api.apps import AppRemoval
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
@@ -23,7 +23,7 @@ from shoal.model.apps.compose_files import ComposeFiles, app_owner
 from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
-from shoal.model.defaults import secret_and_config_ids
+from shoal.model.defaults import longest_stop_time, secret_and_config_ids
 from shoal.model.errors import NotFound
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
@@ -36,9 +36,15 @@ _Shared = Network | Secret | Config
 
 
 class AppRemover:
-    """Removes one app. If interrupted, repeating the request finishes the removal."""
+    """Removes one app. If interrupted, repeating the request finishes the removal.
 
-    def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
+    With `nodes`, it deletes the app's volumes too, even if nothing else is left of the app.
+    """
+
+    def __init__(
+        self, operations: Operations, clock: Clock, app: str, nodes: VolumeNodes | None = None
+    ) -> None:
+        self._nodes = nodes
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
@@ -47,16 +53,22 @@ class AppRemover:
     async def plan(self) -> AppRemoval:
         """Return what would be removed. Raises if the caller may not remove all of it."""
         await self._operations.barrier.wait()
+        volumes = AppVolumes(self._memory, self._app)
+        removal = await self._plan_objects(volumes)
+        if self._nodes is not None:
+            removal = await volumes.plan(self._nodes, removal)
+        has_objects = removal.services or removal.versions or _objects(self._memory, self._app)
+        if not (has_objects or removal.volumes or removal.is_incomplete):
+            raise _not_found(self._memory, self._app)
+        return removal
+
+    async def _plan_objects(self, volumes: AppVolumes) -> AppRemoval:
         view, app = self._memory, self._app
         services, versions = list(view.services_of_app(app)), kept_versions(view, app)
         objects = _objects(view, app)
-        if not (services or versions or objects):
-            raise NotFound(f"app {app} not found")
         unused = [item for item in objects if not _is_used_outside(view, app, item)]
         changes: list[Change] = [Delete(item) for item in (*services, *unused)]
         await self._operations.writer.admit([*changes, *self._recreations()])
-        specs = [spec for version in versions for spec in version.services.values()]
-        specs += [service.spec for service in services]
         return AppRemoval(
             services=tuple(sorted(short_name(service.spec) for service in services)),
             objects=tuple(sorted(map(_description, unused))),
@@ -64,9 +76,8 @@ class AppRemover:
             kept_objects=tuple(
                 sorted(_description(item) for item in objects if item not in unused)
             ),
-            kept_volumes=tuple(
-                sorted({name for spec in specs for name in named_volumes(spec)})
-            ),
+            kept_volumes=tuple(volumes.names),
+            anonymous_volumes=tuple(volumes.anonymous),
         )
 
     def _recreations(self) -> Iterator[Change]:
@@ -82,7 +93,12 @@ class AppRemover:
     async def remove(self) -> AppRemoval:
         """Remove the app, and return what was removed and what was kept."""
         removal, operations = await self.plan(), self._operations
-        await operations.writer.write(self._history_deletion)  # aborts a deploy in progress
+        volumes = AppVolumes(self._memory, self._app)
+        stop_times = [
+            longest_stop_time(s.spec) for s in self._memory.services_of_app(self._app)
+        ]
+        # This aborts a deploy in progress.
+        await operations.writer.write(partial(self._history_deletion, volumes))
         removed: set[ServiceID] = set()
         while batch := await operations.writer.write(self._service_deletion):
             removed.update(batch)
@@ -93,10 +109,16 @@ class AppRemover:
                 await operations.writer.write(partial(self._payload_deletion, item))
         await operations.writer.record("app", "remove", self._app)
         stopped = partial(_have_stopped, self._memory, removed)
-        has_stopped = await wait_until(self._memory, stopped, STOP_SECONDS)
+        extra = max(stop_times).total_seconds() if self._nodes and stop_times else 0
+        has_stopped = await wait_until(self._memory, stopped, STOP_SECONDS + extra)
+        if self._nodes is not None:
+            removal = await volumes.remove(self._nodes, removal)
+            if removal.volumes:
+                detail = ", ".join(removal.volumes)
+                await operations.writer.record("app", "remove volumes", self._app, detail)
         return replace(removal, is_stopping=not has_stopped)
 
-    def _history_deletion(self) -> tuple[Group, None]:
+    def _history_deletion(self, volumes: AppVolumes) -> tuple[Group, None]:
         view, app = self._memory, self._app
         records = (
             *stored_versions(view, app),
@@ -107,12 +129,13 @@ class AppRemover:
             None if known_volumes(view, app) else view.keyed(AppBinds, app),
             view.keyed(AddressPlan, app),
         )
-        return Group(
-            tuple(Delete(item) for item in records if item), f"app {app} removed"
-        ), None
+        deletions = (Delete(item) for item in records if item)
+        changes = (*deletions, *volumes.record_changes(self._clock.now()))
+        return Group(changes, f"app {app} removed"), None
 
     def _service_deletion(self) -> tuple[Group, list[ServiceID]]:
-        services = self._memory.services_of_app(self._app)[:_BATCH]
+        everything = self._memory.services()  # with those of one-off tasks
+        services = [s for s in everything if app_of(s.spec.labels) == self._app][:_BATCH]
         group = Group(tuple(map(Delete, services)), f"app {self._app} removed")
         return group, [service.id for service in services]
 
@@ -121,6 +144,17 @@ class AppRemover:
         if present is None or _is_used_outside(self._memory, self._app, payload):
             return Group(()), None
         return Group((Delete(present),), f"app {self._app} removed"), None
+
+
+def _not_found(view: View, app: str) -> NotFound:
+    service = view.service_named(app)
+    if service is None or not caller_sees(owner := app_of(service.spec.labels)):
+        return NotFound(f"app {app} not found")
+    if owner:
+        return NotFound(f"app {app} not found: that is a service of app {owner}")
+    return NotFound(
+        f"app {app} not found: that is a service, which `docker service rm` removes"
+    )
 
 
 def _objects(view: View, app: str) -> list[_Shared]:

@@ -6,7 +6,6 @@ from datetime import timedelta
 
 import structlog
 
-from manager.apps.stop_notices import stopped_in
 from manager.agents.node_queries import AskAgent
 from manager.apps.address_budget import AddressBudget
 from manager.apps.app_records import AppRecords
@@ -20,6 +19,7 @@ from manager.apps.service_rollout import Phase, ServiceRollout
 from manager.apps.service_specs import has_open_replicas
 from manager.apps.service_watch import Trouble
 from manager.apps.status import app_status
+from manager.apps.stop_notices import stopped_in
 from manager.apps.target import Target
 from manager.apps.versions import kept_versions
 from manager.control.operations import Operations

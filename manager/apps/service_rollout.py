@@ -12,7 +12,6 @@ from enum import Enum, auto
 
 from msgspec.structs import replace
 
-from manager.view import is_stopped
 from manager.apps.address_budget import AddressBudget
 from manager.apps.app_writer import ServiceWriter
 from manager.apps.compose.app_spec import Condition
@@ -25,7 +24,7 @@ from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import compare_specs, name_of, unreachable
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.sidecars import is_healthy
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.common.clock import Clock
 from shoal.model.api.apps import Progress, ServiceFailure
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
@@ -64,7 +63,12 @@ class ServiceRollout:
     """
 
     def __init__(
-        self, step: ServiceStep, view: View, writer: ServiceWriter, clock: Clock, timeout: timedelta
+        self,
+        step: ServiceStep,
+        view: View,
+        writer: ServiceWriter,
+        clock: Clock,
+        timeout: timedelta,
     ) -> None:
         self.step = step
         self._view = view

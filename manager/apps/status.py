@@ -2,9 +2,6 @@
 
 from collections.abc import Iterator
 
-from manager.view import is_stopped
-from manager.orchestration.orchestrator.slots import unreachable
-from shoal.model.apps.lifecycle import is_one_off
 from manager.apps.readiness import (
     NO_NODE,
     PAUSED,
@@ -16,10 +13,11 @@ from manager.apps.readiness import (
 from manager.apps.versions import current_number, stored_versions
 from manager.control.list_filters import count_tasks
 from manager.ingress.traefik_service import active_settings
-from manager.orchestration.orchestrator.slots import creation_order, name_of
+from manager.orchestration.orchestrator.slots import creation_order, name_of, unreachable
 from manager.serving import is_down
-from manager.view import View, contact_address_of, has_mesh, public_addresses_of
+from manager.view import View, contact_address_of, has_mesh, is_stopped, public_addresses_of
 from shoal.model.api.apps import AppStatus, ServiceStatus
+from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import VersionState, app_of, short_name
 from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
 from shoal.model.ids import NodeID

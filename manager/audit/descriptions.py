@@ -8,7 +8,6 @@ port.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
 from shoal.model.access.records import DeployerImages, DeployerSidecar, EndedSession, User
@@ -16,9 +15,10 @@ from shoal.model.alerts import AlertSilence
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
-from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
+from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group, Update
@@ -58,13 +58,21 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
     for change in group.changes:
         after = change.object
         match after:
-            case Task() | AppPlacement() | ServiceVersion() | DeployerImages() | OneOff() | ServiceStop():
+            case (
+                Task()
+                | AppPlacement()
+                | ServiceVersion()
+                | DeployerImages()
+                | OneOff()
+                | ServiceStop()
+            ):
                 continue
             case (
                 AppBinds()
                 | AddressPlan()
                 | AppEdits()
                 | AppOrigin()
+                | ExternalVolumes()
                 | VersionNote()
                 | NetworkDemand()
                 | DeployerSidecar()

@@ -8,10 +8,9 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from manager.view import is_stopped
 from manager.control.lookup import find_node, find_service, visible_payloads
 from manager.serving import is_on_down_node, shown_desired_state
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.common.engine_http.query import Filters
 from shoal.model.defaults import Mode, endpoint_of, job_size, mode_of, replicas_of
 from shoal.model.objects import Config, Node, Secret, Service, Task

@@ -1,6 +1,5 @@
 """The kinds of `KeyedObject` that managers store. To add a kind, add a line here."""
 
-from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.access.records import (
     AccessSettings,
     DeployerImages,
@@ -15,9 +14,10 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles
+from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
-from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
+from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
 from shoal.model.apps.versions import AppVersion
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.ingress.certificates import (
@@ -57,6 +57,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppPlacement,  # app-placement/<app>
     AppVersion,  # app-version/<app>/<number>
     VersionNote,  # app-version-note/<app>/<number>
+    ExternalVolumes,  # external-volumes/<app>
     ServiceStop,  # service-stop/<service>
     OneOff,  # one-off/<service>
     ComposeFiles,  # compose-files/app/<app>, compose-files/service/<id>

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Any, TypeVar, cast
 
-from shoal.model.apps.lifecycle import is_one_off
 from manager.store.network_use import NO_CLAIMS, NetworkClaims, add_claims, add_count, claims_of
 from manager.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals
+from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import host_ports
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID

@@ -34,12 +34,17 @@ GROUPS = {
         Verb(
             "deploy", "shoal.cli.apps.deploy", "build and deploy the project in this directory"
         ),
+        Verb("status", "shoal.cli.apps.status", "show problems and the state of each app"),
         Verb("ps", "shoal.cli.apps.ps", "list apps, or an app's services and tasks"),
         Verb("logs", "shoal.cli.apps.logs", "show the logs of an app or a service"),
         Verb("exec", "shoal.cli.apps.exec", "run a command in a task of a service"),
+        Verb("run", "shoal.cli.apps.run", "run a command in a new, one-off task of a service"),
+        Verb("scale", "shoal.cli.apps.scale", "change the number of replicas of services"),
+        Verb("open", "shoal.cli.apps.open_app", "open an app in the browser"),
         Verb("history", "shoal.cli.apps.history", "list the recent versions of an app"),
         Verb("rollback", "shoal.cli.apps.rollback", "roll an app back to an earlier version"),
-        Verb("app", "shoal.cli.apps.app", "remove an app and its history"),
+        Verb("app", "shoal.cli.apps.app", "stop, start, restart or remove an app"),
+        Verb("rm", "shoal.cli.apps.remove", "remove an app; short for `shoal app rm`"),
     ),
     "Data": (
         Verb(

@@ -61,7 +61,10 @@ class Runs:
             [origin] = named_services(view, self._app, [request.service]).values()
             if serves := is_server(origin, request):
                 check_data_is_free(view, origin)
-            spec, now = run_spec(view, origin, request, identity[-_SUFFIX_LENGTH:]), self._clock.now()
+            spec, now = (
+                run_spec(view, origin, request, identity[-_SUFFIX_LENGTH:]),
+                self._clock.now(),
+            )
             login = seal_registry_auth(sealer, identity, registry_auth_of(sealer, origin), spec)
             service = replace(new_service(view, spec, identity, now), registry_auth=login)
             record = OneOff(
@@ -88,7 +91,9 @@ class Runs:
         await require_new_nodes(self._ask, filter(None, nodes), "a one-off task")
         await self._update(record, may_start=True)
 
-    async def follow(self, service: Service, send: Callable[[RunEvent], Awaitable[None]]) -> None:
+    async def follow(
+        self, service: Service, send: Callable[[RunEvent], Awaitable[None]]
+    ) -> None:
         """Send the run's events. With a client, keep the run until cancelled, then remove it.
 
         The run outlives its last event, because the client may still be reading its output.
@@ -163,7 +168,9 @@ class _Watch:
             record = self._memory.keyed(OneOff, service.id)
             if record is not None and record.has_task:
                 return replace(event, error="the one-off task lost its node")
-            return replace(event, error=self._after(ERROR_WAIT, "the leader has created no task"))
+            return replace(
+                event, error=self._after(ERROR_WAIT, "the leader has created no task")
+            )
         node = self._memory.node(task.node_id) if task.node_id else None
         container = task.status.container
         return replace(
@@ -172,6 +179,7 @@ class _Watch:
             node=name_of(node) if node is not None else "",
             container_id=container.container_id if container is not None else "",
             message=task.status.err or task.status.message,
+            has_started=task.status.state >= TaskState.RUNNING,
             exit_code=_exit_code(task),
             error=self._error(task),
         )

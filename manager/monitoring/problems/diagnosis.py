@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 
-from manager.view import is_stopped
 from manager.monitoring.problems import cluster, hosts, ingress, volumes
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.facts import Facts
@@ -11,7 +10,7 @@ from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

@@ -4,7 +4,6 @@ from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
 from datetime import datetime
 
-from manager.view import is_stopped
 from manager.ingress.port_conflicts import web_ports
 from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.facts import Facts
@@ -13,7 +12,7 @@ from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import gets_requests
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.api.host_usage import FailingRoute
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import INGRESS_ENABLE

@@ -5,7 +5,6 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from shoal.model.apps.lifecycle import is_one_off
 from manager.apps.readiness import NO_NODE, PAUSED, update_state
 from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
@@ -16,6 +15,7 @@ from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
+from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.defaults import is_job
 from shoal.model.objects import Task
 

@@ -10,8 +10,6 @@ and finally cleanup.
 
 from collections.abc import Iterable
 
-from manager.orchestration.control_loop import lifecycle_rules
-from manager.orchestration.orchestrator import one_off_tasks, stopped_services
 from manager.orchestration.allocator import (
     attachments,
     networks,
@@ -20,7 +18,7 @@ from manager.orchestration.allocator import (
     task_addresses,
     virtual_ips,
 )
-from manager.orchestration.control_loop import sidecar_rules, volume_rules
+from manager.orchestration.control_loop import lifecycle_rules, sidecar_rules, volume_rules
 from manager.orchestration.control_loop.failing_keys import (
     NEW_TASKS_ERROR,
     NODE_MESSAGE,
@@ -35,11 +33,13 @@ from manager.orchestration.orchestrator import (
     global_mode,
     job_modes,
     node_health,
+    one_off_tasks,
     replicated_mode,
     restart,
     rolling_update,
     service_removal,
     sidecar_pairs,
+    stopped_services,
     task_reaper,
 )
 from manager.orchestration.scheduler import (
@@ -474,7 +474,12 @@ TABLE: tuple[Row, ...] = (
     Row("volume holds", _holds, _hold_names, volume_holds.decide),
     Row("orphans", _node, _nodes_of_tasks, task_reaper.orphan_tasks, NODE_MESSAGE),
     Row("removal", _service, _services_of_tasks, service_removal.decide, UPDATE_MESSAGE),
-    Row("stopped", lifecycle_rules.stopped_service, lifecycle_rules.stopped_services, stopped_services.decide),
+    Row(
+        "stopped",
+        lifecycle_rules.stopped_service,
+        lifecycle_rules.stopped_services,
+        stopped_services.decide,
+    ),
     Row("one-off tasks", lifecycle_rules.run, lifecycle_rules.runs, one_off_tasks.decide),
     Row("replicated", _tasks_or_their_node, _services, replicated_mode.decide, UPDATE_MESSAGE),
     Row("global", _tasks_or_any_node, _services, global_mode.decide, UPDATE_MESSAGE),

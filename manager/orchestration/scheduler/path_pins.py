@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from shlex import join
 
-from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
 from manager.view import View
+from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_global

@@ -11,10 +11,10 @@ from functools import cache
 
 from msgspec.structs import replace
 
-from shoal.model.apps.lifecycle import is_one_off
 from manager.orchestration.scheduler.outdated_copies import left_behind, recording
 from manager.view import View
 from shoal.model import shoal_labels
+from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.ids import IdSource, NodeID, ServiceID

@@ -3,16 +3,14 @@
 import argparse
 import asyncio
 import contextlib
-import os
 import sys
-import threading
-import webbrowser
 from collections.abc import AsyncIterator
 from functools import partial
 
 import msgspec
 from yarl import URL
 
+from shoal.cli.browser import open_in_browser
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.relay import RemoteConnection, tcp_relay
@@ -99,8 +97,5 @@ def _show(invitation: api.Invitation, host: str, port: int, flags: argparse.Name
         "The browser will warn about the certificate. Continue if its SHA-256 fingerprint is\n"
     )
     print(f"  {invitation.fingerprint}", flush=True)
-    # Without a desktop Python would start a text browser, which cannot run the page.
-    has_desktop = any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
-    if not flags.no_open and (has_desktop or sys.platform != "linux"):
-        # may block until the browser exits
-        threading.Thread(target=webbrowser.open, args=(url,)).start()
+    if not flags.no_open:
+        open_in_browser(url)

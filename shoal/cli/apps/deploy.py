@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec import convert
 from msgspec.structs import replace
 
+from shoal.cli.apps.app_selection import APP_VARIABLE, app_variable
 from shoal.cli.apps.bind_files import BindFiles
 from shoal.cli.apps.bind_notices import code_notices
 from shoal.cli.apps.builds import build_images
@@ -56,7 +57,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_list("-f", "--file", help="a compose file, or - for standard input; several are merged")
     add(
-        "-p", "--name", default="", metavar="APP", help="default: the project or directory name"
+        "-p",
+        "--name",
+        "-a",
+        "--app",
+        dest="name",
+        default="",
+        metavar="APP",
+        help=f"default: {APP_VARIABLE}, or the project or directory name",
     )
     add_list(
         "--domain",
@@ -97,7 +105,7 @@ def run(arguments: argparse.Namespace) -> int:
             environment=os.environ,
             files=arguments.file,
             stdin=sys.stdin.buffer.read() if STDIN in arguments.file else b"",
-            name=arguments.name,
+            name=arguments.name or app_variable(),
             project_directory=arguments.project_directory,
             env_files=arguments.env_file,
             profiles=arguments.profile,

@@ -4,8 +4,9 @@ import argparse
 
 import msgspec
 
-from shoal.cli.apps.app_selection import app_name
+from shoal.cli.apps.app_selection import add_app_argument, app_name
 from shoal.cli.apps.listings import ago
+from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
@@ -16,8 +17,11 @@ from shoal.model.apps.records import Commit
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("app", type=app_name, metavar="APP")
+    parser.add_argument(
+        "target", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
+    )
     parser.add_argument("--json", action="store_true", help="print JSON, with times and images")
+    add_app_argument(parser)
     add_connection_arguments(parser)
 
 
@@ -26,7 +30,8 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
-    entries = await client.get(APP_HISTORY.path(app=arguments.app), list[HistoryEntry])
+    app = await named_app(client, arguments, arguments.target)
+    entries = await client.get(APP_HISTORY.path(app=app), list[HistoryEntry])
     if arguments.json:
         print(msgspec.json.encode(entries).decode())
         return 0

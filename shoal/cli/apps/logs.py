@@ -8,8 +8,16 @@ import zlib
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 
+from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.log_reader import LogLine, read_kept_logs, read_log
-from shoal.cli.apps.targets import Replica, Target, find_target, list_replicas, target_name
+from shoal.cli.apps.targets import (
+    Replica,
+    Target,
+    find_target,
+    list_replicas,
+    qualified_name,
+    target_name,
+)
 from shoal.cli.client.api import Client, Query
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.clock import SystemClock
@@ -24,13 +32,21 @@ _COLORS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("target", type=target_name, metavar="APP[/SERVICE[.REPLICA]]")
+    add(
+        "target",
+        nargs="?",
+        type=target_name,
+        metavar="APP[/SERVICE[.REPLICA]]",
+        help="or a service of the selected app (default: the selected app)",
+    )
     add("-a", "--all", action="store_true", help="include removed tasks (implied by --since)")
     add("-f", "--follow", action="store_true", help="follow log output, including new tasks")
     add("-n", "--tail", type=_line_count, default="all", metavar="N", help="lines per task")
     add("--since", default="", metavar="TIME", help="such as 10m or 2026-01-02T13:00:00Z")
     add("-t", "--timestamps", action="store_true", help="show timestamps")
     add("--no-log-prefix", action="store_true", help="do not print task names")
+    add("--a", dest="all", action="store_true", help=argparse.SUPPRESS)  # as before --app
+    add_app_argument(parser, short=False)
     add_connection_arguments(parser)
 
 
@@ -46,6 +62,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
+    arguments.target = await qualified_name(client, arguments, arguments.target)
     try:
         target = await find_target(client, arguments.target)
         replicas = await list_replicas(client, target)

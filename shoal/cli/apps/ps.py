@@ -4,8 +4,9 @@ import argparse
 
 import msgspec
 
+from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.listings import addresses, ago, print_services
-from shoal.cli.apps.targets import find_target, list_replicas, target_name
+from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
@@ -26,11 +27,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--json", action="store_true", help="print the apps or services as JSON"
     )
+    parser.add_argument(
+        "--a", dest="all", action="store_true", help=argparse.SUPPRESS
+    )  # as before --app
+    add_app_argument(parser, short=False)
     add_connection_arguments(parser)
 
 
 def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _show_app if arguments.target else _list_apps)
+    return run_with_client(
+        arguments, _show_app if arguments.target or app_flag(arguments) else _list_apps
+    )
 
 
 async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
@@ -52,7 +59,9 @@ def _app_row(app: AppStatus) -> tuple[str, ...]:
 
 
 async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
-    target = await find_target(client, arguments.target)
+    target = await find_target(
+        client, await qualified_name(client, arguments, arguments.target)
+    )
     if arguments.json:
         print(msgspec.json.encode(target.services).decode())
         return 0

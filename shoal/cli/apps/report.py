@@ -54,6 +54,7 @@ def _print_addresses(status: AppStatus) -> None:
         (service.name, at)
         for service in status.services
         for at in (*service.urls, *service.ports)
+        if service.state != "stopped"
     ]
     width = max((len(name) for name, _ in rows), default=0)
     for name, address in rows:

@@ -1,12 +1,20 @@
 """`shoal rollback`: rolls an app back to an earlier version."""
 
 import argparse
+import re
 
-from shoal.cli.apps.app_selection import app_name
+from shoal.cli.apps.app_selection import (
+    add_app_argument,
+    app_flag,
+    app_name,
+    current_app,
+    list_apps,
+)
 from shoal.cli.apps.deploy_request import credentials_for
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
+from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.model.api.apps import HistoryEntry, RollbackRequest, Verdict
@@ -15,7 +23,9 @@ from shoal.model.formats.numbers import parse_integer
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("app", type=app_name, metavar="APP")
+    parser.add_argument(
+        "target", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
+    )
     parser.add_argument(
         "version",
         nargs="?",
@@ -25,6 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="a version from `shoal history` (default: the last working one that differs)",
     )
     add_rollout_arguments(parser)
+    add_app_argument(parser)
     add_connection_arguments(parser)
 
 
@@ -40,8 +51,21 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:
-    rollout = RolloutClient(client, arguments.app, yes=arguments.yes)
+    if await _is_version(client, arguments):
+        arguments.target, arguments.version = None, _version(arguments.target)
+    app = await named_app(client, arguments, arguments.target)
+    rollout = RolloutClient(client, app, yes=arguments.yes)
     return await report(rollout, _roll_back(rollout, arguments))
+
+
+async def _is_version(client: Client, arguments: argparse.Namespace) -> bool:
+    """Whether the only argument is a version, as in `shoal rollback 7`. An app's name wins."""
+    if arguments.version or not re.fullmatch(r"[vV]?[1-9][0-9]{0,8}", arguments.target or ""):
+        return False
+    if flag := app_flag(arguments):
+        return bool(flag != arguments.target)
+    is_app = any(app.name == arguments.target for app in await list_apps(client))
+    return not is_app and bool(current_app(arguments))
 
 
 async def _roll_back(rollout: RolloutClient, arguments: argparse.Namespace) -> Verdict:

@@ -3,7 +3,8 @@
 import argparse
 import asyncio
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from contextlib import aclosing
 from functools import partial
 
 import msgspec
@@ -13,28 +14,32 @@ from shoal.cli.apps.display import Display
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
+from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.verification import verify
 from shoal.model.api.apps import (
-    KEEP_ALIVE_SECONDS,
     DeployEvent,
     DeployRequest,
     Progress,
     RollbackRequest,
     Verdict,
 )
+from shoal.model.api.route import Route
 from shoal.model.api.shoal_routes import APP_DEPLOY, APP_ROLLBACK
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.errors import Unavailable
 from shoal.model.formats.units import parse_duration
 
 _RECONNECT_SECONDS = 60
-_SILENCE_SECONDS = 6 * KEEP_ALIVE_SECONDS
 
 
 def add_rollout_arguments(parser: argparse.ArgumentParser) -> None:
     add_yes_argument(parser)
+    add_progress_arguments(parser)
+
+
+def add_progress_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--timeout",
         type=_seconds,
@@ -80,13 +85,18 @@ class RolloutClient:
 
         The services in `names` (default: all) must respond.
         """
-        verdict = await self._retrying(partial(self._follow, request, display), display)
+        route = APP_DEPLOY if isinstance(request, DeployRequest) else APP_ROLLBACK
+        verdict = await self.follow(route, request, display)
         if not verdict.succeeded:
             return verdict
         step = partial(
             verify, RemoteCluster(self.client), verdict, display, request.timeout, names, email
         )
         return await self._retrying(step, display)
+
+    async def follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
+        """Send a request that answers with `DeployEvent`s, and return its verdict."""
+        return await self._retrying(partial(self._follow, route, request, display), display)
 
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
         """Ask the user to confirm new risky changes, if prompting is enabled."""
@@ -119,11 +129,11 @@ class RolloutClient:
                 raise
             await asyncio.sleep(1)
 
-    async def _follow(
-        self, request: DeployRequest | RollbackRequest, display: Display
-    ) -> Verdict:
+    async def _follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
         while True:
-            last = await self._send(replace(request, confirmed=self._confirmed), display)
+            if "confirmed" in request.__struct_fields__:
+                request = replace(request, confirmed=self._confirmed)
+            last = await self._send(route, request, display)
             if last.verdict is not None:
                 return last.verdict
             self._is_asking = True
@@ -131,26 +141,24 @@ class RolloutClient:
             self._is_asking = False
 
     async def _send(
-        self, request: DeployRequest | RollbackRequest, display: Display
+        self, route: Route, request: msgspec.Struct, display: Display
     ) -> DeployEvent:
         """Show the events of one request, and return the last one."""
-        route = APP_DEPLOY if isinstance(request, DeployRequest) else APP_ROLLBACK
-        path, rest = route.path(app=self.app), b""
-        async with self.client.stream("POST", path, body=request) as chunks:
-            while chunk := await _next_chunk(chunks):
-                *lines, rest = (rest + chunk).split(b"\n")
-                for line in lines:
-                    event = msgspec.json.decode(line, type=DeployEvent)
-                    if event.unconfirmed:
-                        return event
-                    self.has_begun = True
-                    if event.verdict is not None:
-                        return event
-                    if event.progress is not None:
-                        self._note_progress(event.progress)
-                        display.update(event.progress)
-                    if event.notice:
-                        display.note(event.notice)
+        async with (
+            self.client.stream("POST", route.path(app=self.app), body=request) as chunks,
+            aclosing(json_lines(chunks, DeployEvent)) as events,
+        ):
+            async for event in events:
+                if event.unconfirmed:
+                    return event
+                self.has_begun = True
+                if event.verdict is not None:
+                    return event
+                if event.progress is not None:
+                    self._note_progress(event.progress)
+                    display.update(event.progress)
+                if event.notice:
+                    display.note(event.notice)
         raise Unavailable(f"the manager at {self.client.url} has stopped responding")
 
     def _note_progress(self, progress: Progress) -> None:
@@ -158,12 +166,3 @@ class RolloutClient:
         if progress not in self._seen:
             self._seen.add(progress)
             self._give_up_at = math.inf
-
-
-async def _next_chunk(chunks: AsyncIterator[bytes]) -> bytes:
-    """Return the next chunk, or b"" at the end of the stream or on a timeout."""
-    try:
-        async with asyncio.timeout(_SILENCE_SECONDS):
-            return await anext(chunks, b"")
-    except TimeoutError:
-        return b""

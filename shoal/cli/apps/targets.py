@@ -127,6 +127,13 @@ async def qualified_name(
     return f"{flag}/{text}" if flag not in ("", text) else text
 
 
+async def named_app(client: Client, arguments: argparse.Namespace, text: str | None) -> str:
+    """Return the app that an optional `APP` argument names, or else the selected app."""
+    if text and app_flag(arguments) not in ("", text):
+        raise InvalidArgument(f"name one app, not {text} and --app {app_flag(arguments)}")
+    return text or await selected_app(client, arguments)
+
+
 def _from_cluster_name(app: AppStatus, text: str) -> str:
     """Return `shop/web.2` for `shop_web.2`, or "" if the app has no such service."""
     name, dot, replica = text.partition(".")

@@ -98,10 +98,11 @@ class Client:
         *,
         protocol: str = "tcp",
         body: object = None,
+        query: Query | None = None,
         headers: Iterable[tuple[str, str]] = (),
     ) -> AsyncIterator[Streams]:
         """POST with `Upgrade` and yield the raw connection. `write_eof` ends only the input."""
-        request = _request("POST", build_target(path), body, headers)
+        request = _request("POST", build_target(path, query=query or {}), body, headers)
         async with self._client.send(replace(request, upgrade=protocol)) as response:
             await _check_status(response)
             if response.hijacked is None:

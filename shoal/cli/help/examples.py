@@ -4,15 +4,27 @@ EXAMPLES = """
 shoal deploy
 shoal deploy --domain shop.example.com
 shoal deploy --dry-run
+shoal status
+shoal status --app shop --json
 shoal ps
 shoal ps shop
 shoal logs shop/web --follow
 shoal exec shop/web sh
 shoal exec -u postgres shop/db psql
+shoal run web python manage.py migrate
+shoal run --app shop -e DEBUG=1 web sh
+shoal scale web=3 worker=2
+shoal scale shop/web=3
+shoal open
 shoal history shop
 shoal rollback shop
 shoal rollback shop 7
+shoal app stop
+shoal app start shop
+shoal app restart shop/web
 shoal app rm shop
+shoal rm
+shoal rm shop --volumes --yes
 shoal volume ls
 shoal volume rm shop/data
 shoal volume backup shop_data data.backup

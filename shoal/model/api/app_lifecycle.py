@@ -74,5 +74,6 @@ class RunEvent(FullJSON, frozen=True, kw_only=True):
     node: str = ""
     container_id: str = ""
     message: str = ""
+    has_started: bool = False
     exit_code: int | None = None
     error: str = ""

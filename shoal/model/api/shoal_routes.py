@@ -24,12 +24,14 @@ APP_ROLLBACK = Route("POST", "/shoal/v1/apps/{app}/rollback", DEPLOYER, stream=T
 APP_MARK_FAILED = Route("POST", "/shoal/v1/apps/{app}/versions/{number}/fail", DEPLOYER)
 APP_PLAN_REMOVAL = Route("GET", "/shoal/v1/apps/{app}/removal", DEPLOYER, stream=True)
 APP_REMOVE = Route("DELETE", "/shoal/v1/apps/{app}", DEPLOYER)
-APP_STOP = Route("POST", "/shoal/v1/apps/{app}/stop", DEPLOYER)
-APP_START = Route("POST", "/shoal/v1/apps/{app}/start", DEPLOYER)
-APP_RESTART = Route("POST", "/shoal/v1/apps/{app}/restart", DEPLOYER)
-APP_SCALE = Route("POST", "/shoal/v1/apps/{app}/scale", DEPLOYER)
-APP_RUN = Route("POST", "/shoal/v1/apps/{app}/runs", DEPLOYER, stream=True)
-APP_RUN_START = Route("POST", "/shoal/v1/apps/{app}/runs/{id}/start", DEPLOYER)
+APP_STOP = Route("POST", "/shoal/v1/apps/{app}/stop", DEPLOYER, feature="lifecycle")
+APP_START = Route("POST", "/shoal/v1/apps/{app}/start", DEPLOYER, feature="lifecycle")
+APP_RESTART = Route("POST", "/shoal/v1/apps/{app}/restart", DEPLOYER, feature="lifecycle")
+APP_SCALE = Route("POST", "/shoal/v1/apps/{app}/scale", DEPLOYER, feature="lifecycle")
+APP_RUN = Route("POST", "/shoal/v1/apps/{app}/runs", DEPLOYER, stream=True, feature="lifecycle")
+APP_RUN_START = Route(
+    "POST", "/shoal/v1/apps/{app}/runs/{id}/start", DEPLOYER, feature="lifecycle"
+)
 FILES_UPLOAD = Route("POST", "/shoal/v1/files", DEPLOYER, audit="files upload")
 SERVICE_PROBE = Route("POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True)
 

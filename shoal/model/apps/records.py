@@ -90,3 +90,14 @@ class AppEdits(KeyedObject, frozen=True, kw_only=True, gc=False):
     table = "app-edits"
 
     edits: tuple[ManualEdit, ...] = ()
+
+
+class ExternalVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Volumes that a removed app had declared external, keyed by app name.
+
+    They may still have the app's label, and a later `shoal rm --volumes` must spare them too.
+    """
+
+    table = "external-volumes"
+
+    names: tuple[str, ...] = ()

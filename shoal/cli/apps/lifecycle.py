@@ -1,0 +1,71 @@
+"""`shoal app stop|start|restart`."""
+
+import argparse
+from functools import partial
+
+from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.display import open_display
+from shoal.cli.apps.report import report
+from shoal.cli.apps.rollout import RolloutClient, add_progress_arguments
+from shoal.cli.apps.targets import find_target, qualified_name, target_name
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.subcommands import Subcommands
+from shoal.model.api.app_lifecycle import LifecycleRequest
+from shoal.model.api.apps import Verdict
+from shoal.model.api.route import Route
+from shoal.model.api.shoal_routes import APP_RESTART, APP_START, APP_STOP
+from shoal.model.errors import InvalidArgument
+
+_COMMANDS = (
+    ("stop", APP_STOP, "Stopping", "stop an app or some services; keeps settings and data"),
+    ("start", APP_START, "Starting", "start what was stopped, in the order of depends_on"),
+    ("restart", APP_RESTART, "Restarting", "replace the tasks, as a rolling update does"),
+)
+
+
+def add_commands(commands: Subcommands) -> None:
+    for name, route, title, meaning in _COMMANDS:
+        parser = commands.add_parser(name, help=meaning, description=meaning)
+        parser.add_argument(
+            "targets",
+            nargs="*",
+            type=target_name,
+            metavar="APP[/SERVICE]",
+            help="an app, or services of one app (default: the whole selected app)",
+        )
+        add_app_argument(parser)
+        add_progress_arguments(parser)
+        add_connection_arguments(parser)
+        parser.set_defaults(action=partial(run_with_client, verb=partial(_main, route, title)))
+
+
+async def _main(route: Route, title: str, client: Client, arguments: argparse.Namespace) -> int:
+    app, services = await _selection(client, arguments)
+    rollout = RolloutClient(client, app)
+
+    async def work() -> Verdict:
+        request = LifecycleRequest(services=services, timeout=arguments.timeout)
+        with open_display(f"{title} {app}", arguments.progress) as display:
+            return await rollout.follow(route, request, display)
+
+    return await report(rollout, work())
+
+
+async def _selection(
+    client: Client, arguments: argparse.Namespace
+) -> tuple[str, tuple[str, ...]]:
+    """Return the app and the named services; none stand for all."""
+    names = [
+        await qualified_name(client, arguments, text) for text in arguments.targets or [""]
+    ]
+    apps = sorted({name.partition("/")[0] for name in names})
+    services = []
+    for name in names:
+        target = await find_target(client, name)
+        if target.replica:
+            raise InvalidArgument(f"{name} is a task: name a service or an app")
+        services.append(target.services[0].name if name.partition("/")[2] else "")
+    if len(apps) > 1:
+        raise InvalidArgument(f"name one app at a time, not {' and '.join(apps)}")
+    return apps[0], tuple(dict.fromkeys(services)) if all(services) else ()

@@ -1,0 +1,59 @@
+"""`shoal open`: prints the URL of an app, and opens it in a browser."""
+
+import argparse
+import re
+from collections.abc import Iterator, Sequence
+
+from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.targets import find_target, qualified_name, target_name
+from shoal.cli.browser import open_in_browser
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.common.error_text import printable
+from shoal.model.api.apps import ServiceStatus
+from shoal.model.errors import FailedPrecondition
+
+_PUBLIC_PORT = re.compile(r"(\S+):(\d+)/tcp")
+"""A port that is published on one IP address has ` on HOST` after it, and does not match."""
+_NOT_HTTP = frozenset({22, 25, 53, 465, 587, 993, 1433, 3306, 5432, 5672, 6379, 11211, 27017})
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "target",
+        nargs="?",
+        type=target_name,
+        metavar="APP[/SERVICE]",
+        help="default: the selected app",
+    )
+    parser.add_argument("--no-open", action="store_true", help="only print the URL")
+    add_app_argument(parser)
+    add_connection_arguments(parser)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _open)
+
+
+async def _open(client: Client, arguments: argparse.Namespace) -> int:
+    name = await qualified_name(client, arguments, arguments.target)
+    url = next(urls_of((await find_target(client, name)).services), None)
+    if url is None:
+        raise FailedPrecondition(
+            f"{name} has no URL: it has no domain that the ingress serves, and publishes no web"
+            " port. Add a domain with `shoal domain add DOMAIN`"
+        )
+    print(printable(url), flush=True)
+    if not arguments.no_open:
+        open_in_browser(url)
+    return 0
+
+
+def urls_of(services: Sequence[ServiceStatus]) -> Iterator[str]:
+    """Yield the URLs that a browser can open, the likeliest start page first."""
+    urls = (url for service in services for url in service.urls if "*" not in url)
+    yield from sorted(urls, key=lambda url: (url.rstrip("/").count("/"), url.count(".")))
+    for port in (port for service in services for port in service.ports):
+        if (match := _PUBLIC_PORT.fullmatch(port)) and int(match[2]) not in _NOT_HTTP:
+            scheme = "https" if match[2] in ("443", "8443") else "http"
+            yield f"{scheme}://{match[1]}:{match[2]}"

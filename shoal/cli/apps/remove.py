@@ -1,0 +1,104 @@
+"""`shoal app rm`, and its short form `shoal rm`."""
+
+import argparse
+import shlex
+from collections.abc import Iterator
+
+from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.targets import qualified_name, target_name
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.subcommands import Subcommands
+from shoal.common.error_text import printable
+from shoal.model.api.apps import AppRemoval
+from shoal.model.api.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVE
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.formats.wording import counted
+
+
+def add_commands(commands: Subcommands) -> None:
+    meaning = "remove an app and its history; keeps its volumes unless --volumes"
+    parser = commands.add_parser("rm", help=meaning, description=meaning)
+    add_arguments(parser)
+    parser.set_defaults(action=run)
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "target", nargs="?", type=target_name, metavar="APP", help="default: the selected app"
+    )
+    parser.add_argument(
+        "--volumes",
+        action="store_true",
+        help="delete its volumes on all nodes, except external ones and those that others use",
+    )
+    add_app_argument(parser)
+    add_yes_argument(parser)
+    add_connection_arguments(parser)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _remove)
+
+
+async def _remove(client: Client, arguments: argparse.Namespace) -> int:
+    app = await _app_to_remove(client, arguments)
+    query = {"volumes": "1"} if arguments.volumes else {}
+    if arguments.volumes or not arguments.yes:
+        plan = await client.get(APP_PLAN_REMOVAL.path(app=app), AppRemoval, query=query)
+        if arguments.volumes and set(plan.kept_volumes) - plan.volume_notes.keys():
+            raise FailedPrecondition(f"--volumes needs Shoal 0.3: upgrade {client.url}")
+        if not arguments.yes:
+            await _ask(app, plan)
+    removal = await client.call("DELETE", APP_REMOVE.path(app=app), AppRemoval, query=query)
+    print(f"Removed app {app}:")
+    for line in _summary(removal, "removed", "kept"):
+        print(printable(line))
+    if removal.is_stopping:
+        print("Some of its tasks are still stopping.")
+    return int(removal.is_incomplete)
+
+
+async def _app_to_remove(client: Client, arguments: argparse.Namespace) -> str:
+    app, slash, service = (await qualified_name(client, arguments, arguments.target)).partition(
+        "/"
+    )
+    if slash and service:
+        name = shlex.quote(f"{app}/{service}")
+        raise InvalidArgument(
+            f"{arguments.target} names a service of app {app}, and this command removes only"
+            f" whole apps. To stop the service, run `shoal app stop {name}`; to remove it, delete"
+            " it from the Compose file and run `shoal deploy --remove-orphans`"
+        )
+    return app
+
+
+async def _ask(app: str, plan: AppRemoval) -> None:
+    has_data = bool(plan.volumes or plan.anonymous_volumes)
+    if not has_terminal():
+        what = "services, history and data" if has_data else "services and history"
+        raise FailedPrecondition(
+            f"removing app {app} deletes its {what}: there is no terminal for a prompt, so"
+            " confirm with --yes"
+        )
+    question = f"Remove {app}" + (", and delete this data for good?" if has_data else "?")
+    await confirm([f"App {app}:", *_summary(plan, "remove", "keep")], question)
+
+
+def _summary(removal: AppRemoval, remove: str, keep: str) -> Iterator[str]:
+    for service in removal.services:
+        yield f"- {remove} service {service}"
+    for item in removal.objects:
+        yield f"- {remove} {item}"
+    if removal.versions:
+        yield f"- {remove} its history of {counted(removal.versions, 'version')}"
+    for volume in removal.anonymous_volumes:
+        yield f"- {remove} the anonymous volume {volume} with its data"
+    for volume in removal.volumes:
+        yield f"- {remove} volume {volume} with its data"
+    for item in removal.kept_objects:
+        yield f"- {keep} {item}, which is in use outside the app"
+    for volume in removal.kept_volumes:
+        note = removal.volume_notes.get(volume)
+        yield f"- {keep} volume {volume} with its data" + (f": {note}" if note else "")

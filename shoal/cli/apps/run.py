@@ -1,0 +1,131 @@
+"""`shoal run`: runs a command in a one-off task of a service, and returns its exit status."""
+
+import argparse
+import asyncio
+import shlex
+import sys
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from typing import Any
+
+from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.targets import find_service, target_name
+from shoal.cli.apps.terminal import add_process_arguments, choose_tty, copy_streams, variables
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.json_lines import json_lines
+from shoal.common.clock import monotonic
+from shoal.common.error_text import printable
+from shoal.model.api.app_lifecycle import RunEvent, RunRequest
+from shoal.model.api.shoal_routes import APP_RUN, APP_RUN_START
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
+
+_QUIET_SECONDS = 3.0
+"""A start that takes longer says what it is waiting for."""
+_CANNOT_EXECUTE = (126, 127)
+_NO_DETACH_KEYS = {"detachKeys": "ctrl-@,ctrl-^,ctrl-_,ctrl-@"}
+"""Nobody types these. Docker's default would hold back Ctrl-P, which shells use."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add_process_arguments(parser)
+    add("--entrypoint", metavar="COMMAND", help='replace the entrypoint; "" removes it')
+    add("--no-volumes", action="store_true", help="do not mount the service's data")
+    add("--rm", action="store_true", help=argparse.SUPPRESS)  # Compose's flag; always the case
+    add_app_argument(parser)
+    add_connection_arguments(parser)
+    add("target", type=target_name, metavar="SERVICE")
+    add(
+        "program",
+        nargs=argparse.REMAINDER,
+        metavar="COMMAND",
+        help="default: the service's command",
+    ).required = False
+
+
+def run(arguments: argparse.Namespace) -> int:
+    choose_tty(arguments)
+    return run_with_client(arguments, _run)
+
+
+async def _run(client: Client, arguments: argparse.Namespace) -> int:
+    app, service = await find_service(client, arguments, arguments.target)
+    request = RunRequest(
+        service=service.name,
+        command=tuple(arguments.program),
+        entrypoint=_entrypoint(arguments.entrypoint),
+        env=tuple(variables(arguments)),
+        user=arguments.user,
+        workdir=arguments.workdir,
+        tty=arguments.tty,
+        no_volumes=arguments.no_volumes,
+    )
+    async with (
+        client.stream("POST", APP_RUN.path(app=app), body=request) as chunks,
+        aclosing(json_lines(chunks, RunEvent)) as events,
+    ):
+        event = await _until_created(events)
+        path = f"/containers/{event.container_id}"
+        query = dict.fromkeys(("stream", "stdin", "stdout", "stderr"), "1")
+        async with (
+            client.hijack(f"{path}/attach", query=query | _NO_DETACH_KEYS) as streams,
+            asyncio.TaskGroup() as group,
+        ):
+            await client.send("POST", APP_RUN_START.path(app=app, id=event.id))
+            has_started = asyncio.Event()
+            ending = group.create_task(_until_ended(events, has_started))
+            if not (arguments.interactive or arguments.tty):
+                streams[1].write_eof()
+            await copy_streams(client, path, streams, arguments, has_started)
+            is_cut_off = not ending.done() and await _is_running(client, path)
+            if is_cut_off:
+                print("shoal: lost the command's output; waiting for its end", file=sys.stderr)
+    event = ending.result()
+    if event.exit_code in _CANNOT_EXECUTE and not event.message.startswith("task: "):
+        print(f"shoal: {printable(event.message)}", file=sys.stderr)
+    return event.exit_code or int(is_cut_off)
+
+
+async def _is_running(client: Client, path: str) -> bool:
+    """Whether the command has outlived the connection, as after a restart of its agent."""
+    try:
+        return bool((await client.get(f"{path}/json", dict[str, Any]))["State"]["Running"])
+    except ClusterError:
+        return True
+
+
+def _entrypoint(text: str | None) -> tuple[str, ...]:
+    try:
+        return () if text is None else tuple(shlex.split(text)) or ("",)
+    except ValueError as error:
+        raise InvalidArgument(f"--entrypoint: {str(error).lower()}") from error
+
+
+async def _until_created(events: AsyncIterator[RunEvent]) -> RunEvent:
+    """Return the first event that has a container."""
+    quiet_until, said = monotonic() + _QUIET_SECONDS, ""
+    async for event in events:
+        if event.error:
+            raise FailedPrecondition(f"the task cannot start: {event.error}")
+        if event.container_id:
+            return event
+        if monotonic() > quiet_until and event.message != said:
+            said = event.message
+            print(printable(f"{event.node or 'scheduler'}: {said}"), file=sys.stderr)
+    raise Unavailable("the manager has stopped responding; the command was not run")
+
+
+async def _until_ended(events: AsyncIterator[RunEvent], has_started: asyncio.Event) -> RunEvent:
+    """Return the event that has the exit code."""
+    async for event in events:
+        if event.has_started:
+            has_started.set()
+        if event.error:
+            raise FailedPrecondition(event.error)
+        if event.exit_code is not None:
+            return event
+    raise Unavailable(
+        "the manager has stopped responding, so the command's result is unknown; if it still"
+        " runs, it is stopped within two minutes"
+    )

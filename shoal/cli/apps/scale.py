@@ -1,0 +1,58 @@
+"""`shoal scale`: changes the number of replicas of an app's services."""
+
+import argparse
+
+from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.display import open_display
+from shoal.cli.apps.report import report
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
+from shoal.cli.apps.targets import find_service, target_name
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.apps import Verdict
+from shoal.model.api.shoal_routes import APP_SCALE
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.numbers import parse_integer_in_range
+
+_MOST_REPLICAS = (1 << 31) - 1
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("counts", nargs="+", type=_count, metavar="SERVICE=N")
+    add_app_argument(parser)
+    add_rollout_arguments(parser)
+    add_connection_arguments(parser)
+
+
+def _count(text: str) -> tuple[str, int]:
+    name, _, number = text.rpartition("=")
+    count = parse_integer_in_range(number, 0, _MOST_REPLICAS)
+    if not name or count is None:
+        raise argparse.ArgumentTypeError(
+            f"{text!r} is not a service and a number of replicas, such as web=3"
+        )
+    return target_name(name), count
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _scale)
+
+
+async def _scale(client: Client, arguments: argparse.Namespace) -> int:
+    apps: dict[str, dict[str, int]] = {}
+    for text, count in arguments.counts:
+        app, service = await find_service(client, arguments, text)
+        if apps.setdefault(app, {}).setdefault(service.name, count) != count:
+            raise InvalidArgument(f"{app}/{service.name} is given twice: keep one number")
+    if len(apps) > 1:
+        raise InvalidArgument(f"scale one app at a time, not {' and '.join(apps)}")
+    [(app, replicas)] = apps.items()
+    rollout = RolloutClient(client, app, yes=arguments.yes)
+
+    async def work() -> Verdict:
+        request = ScaleRequest(replicas=replicas, timeout=arguments.timeout)
+        with open_display(f"Scaling {app}", arguments.progress) as display:
+            return await rollout.follow(APP_SCALE, request, display)
+
+    return await report(rollout, work())

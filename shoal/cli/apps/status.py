@@ -1,0 +1,143 @@
+"""`shoal status`: the cluster's problems and each app's state. Exits 1 if something is down."""
+
+import argparse
+from collections.abc import Sequence
+
+import msgspec
+
+from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app
+from shoal.cli.apps.listings import addresses, print_services
+from shoal.cli.apps.targets import app_status, qualified_name, target_name
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.tables import print_table
+from shoal.common.error_text import printable
+from shoal.model.api.apps import AppStatus
+from shoal.model.api.problems import Problem, ProblemKind, Severity
+from shoal.model.api.shoal_routes import APP_LIST, PROBLEMS
+from shoal.model.apps.names import service_name
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.json_names import FullJSON
+
+_AT_REST = ("running", "completed", "scheduled")
+
+
+class Status(FullJSON, frozen=True, kw_only=True):
+    """The output of `--json`. Without a quorum, `apps` is empty."""
+
+    down: bool
+    problems: Sequence[Problem]
+    apps: Sequence[AppStatus]
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "target",
+        nargs="?",
+        type=target_name,
+        metavar="APP",
+        help="like --app: report only on this app",
+    )
+    parser.add_argument("--json", action="store_true", help="print one JSON object")
+    add_app_argument(parser)
+    add_connection_arguments(parser)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _show)
+
+
+async def _show(client: Client, arguments: argparse.Namespace) -> int:
+    problems, apps = await client.get(PROBLEMS.path(), list[Problem]), list[AppStatus]()
+    has_quorum = all(problem.kind is not ProblemKind.QUORUM_LOST for problem in problems)
+    is_named = bool(arguments.target or app_flag(arguments))
+    if has_quorum and is_named:
+        name = await qualified_name(client, arguments, arguments.target)
+        apps = [await app_status(client, name.partition("/")[0])]
+        problems = problems_of(apps[0], problems)
+    elif has_quorum:
+        apps = await client.get(APP_LIST.path(), list[AppStatus])
+    status = Status(
+        down=is_down(problems, apps, of_cluster=not is_named), problems=problems, apps=apps
+    )
+    if arguments.json:
+        print(msgspec.json.encode(status).decode())
+        return int(status.down)
+    _print_problems(problems)
+    if has_quorum:
+        _print_apps(apps, apps[0].name if is_named else _app_of_directory(arguments))
+    else:
+        print(
+            "\nWithout a quorum the state of the apps is unknown. Running tasks keep running."
+        )
+    return int(status.down)
+
+
+def problems_of(app: AppStatus, problems: Sequence[Problem]) -> list[Problem]:
+    """Return the problems that affect the app's services, or name no service."""
+    names = {service_name(app.name, service.name) for service in app.services}
+    return [p for p in problems if not p.services or names.intersection(p.services)]
+
+
+def is_down(
+    problems: Sequence[Problem], apps: Sequence[AppStatus], *, of_cluster: bool
+) -> bool:
+    """Whether there is an outage. For the cluster, a node that is lost unplanned is one."""
+    return any(service.down for app in apps for service in app.services) or any(
+        problem.severity is Severity.CRITICAL
+        or ((of_cluster and problem.kind is ProblemKind.HOST_LOST)
+        and problem.severity is Severity.ERROR)
+        for problem in problems
+    )
+
+
+def app_state(app: AppStatus) -> str:
+    """Sum up the services: `running`, `stopped`, `down: web`, `updating: web`."""
+    if down := [service.name for service in app.services if service.down]:
+        return f"down: {', '.join(down)}"
+    names: dict[str, list[str]] = {}
+    for service in app.services:
+        names.setdefault(service.state, []).append(service.name)
+    if len(names) == 1:
+        return next(iter(names))
+    unusual = (
+        f"{state}: {', '.join(names[state])}" for state in names if state not in _AT_REST
+    )
+    return "; ".join(unusual) or next((s for s in _AT_REST if s in names), "no services")
+
+
+def _app_of_directory(arguments: argparse.Namespace) -> str:
+    try:
+        return current_app(arguments)
+    except InvalidArgument:  # a broken Compose file must not hide an outage
+        return ""
+
+
+def _print_problems(problems: Sequence[Problem]) -> None:
+    if not problems:
+        print("No problems.")
+    for problem in problems:
+        print(printable(f"{problem.severity}: {problem.title}"))
+        print(f"  {printable(problem.reason)}")
+        for action in problem.actions:
+            if action.command:
+                print(f"  {printable(action.label)}: {printable(action.command)}")
+
+
+def _print_apps(apps: Sequence[AppStatus], selected: str) -> None:
+    print()
+    if not apps:
+        print("No apps. Deploy one with `shoal deploy`.")
+        return
+    print_table(("APP", "VERSION", "REPLICAS", "STATE", "ADDRESSES"), map(_row, apps))
+    for app in apps:
+        if app.name == selected:
+            print()
+            print_services(app.services)
+
+
+def _row(app: AppStatus) -> tuple[str, ...]:
+    running = sum(service.running for service in app.services)
+    desired = sum(service.desired for service in app.services)
+    replicas = f"{running}/{desired}"
+    return app.name, str(app.version), replicas, app_state(app), addresses(app.services)

@@ -1,0 +1,29 @@
+"""Reads a response that has one JSON object per line, and keep-alive lines."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from typing import TypeVar
+
+import msgspec
+
+from shoal.model.api.apps import KEEP_ALIVE_SECONDS
+
+T = TypeVar("T")
+_SILENCE_SECONDS = 6 * KEEP_ALIVE_SECONDS
+
+
+async def json_lines(chunks: AsyncIterator[bytes], kind: type[T]) -> AsyncGenerator[T, None]:
+    """Yield the objects until the response ends, or is silent for a minute."""
+    rest = b""
+    while chunk := await _next_chunk(chunks):
+        *lines, rest = (rest + chunk).split(b"\n")
+        for line in lines:
+            yield msgspec.json.decode(line, type=kind)
+
+
+async def _next_chunk(chunks: AsyncIterator[bytes]) -> bytes:
+    try:
+        async with asyncio.timeout(_SILENCE_SECONDS):
+            return await anext(chunks, b"")
+    except TimeoutError:
+        return b""
