@@ -92,21 +92,23 @@ async def require_new_managers(view: View, ask: AskAgent, feature: str) -> None:
 
 async def require_new_nodes(ask: AskAgent, nodes: Iterable[Node], feature: str) -> None:
     """Raise if one of these nodes reports a version before 0.3."""
-    queries, asked = NodeQueries(ask, _QUICK_SECONDS), list(nodes)
-    versions = await asyncio.gather(*(queries.version(node.id) for node in asked))
-    if old := sorted(
-        name_of(node)
-        for node, version in zip(asked, versions, strict=True)
-        if version is not None and version.startswith(_BEFORE_0_3)
-    ):
+    old, _ = await _old_and_silent(NodeQueries(ask, _QUICK_SECONDS), nodes)
+    if old:
         raise FailedPrecondition(f"{feature} needs Shoal 0.3: upgrade {', '.join(old)}")
 
 
 async def _old_and_silent_nodes(view: View, ask: AskAgent) -> tuple[list[str], list[str]]:
     """Return the ready nodes that are older than 0.3, and the unresponsive ones."""
+    old, silent = await _old_and_silent(NodeQueries(ask, _SECONDS), _ready_nodes(view))
+    still_ready = {node.id for node in _ready_nodes(view)}
+    return old, sorted(name_of(node) for node in silent if node.id in still_ready)
+
+
+async def _old_and_silent(
+    queries: NodeQueries, nodes: Iterable[Node]
+) -> tuple[list[str], list[Node]]:
     old: list[str] = []
     silent: list[Node] = []
-    queries = NodeQueries(ask, _SECONDS)
 
     async def check(node: Node) -> None:
         if (version := await queries.version(node.id)) is None:
@@ -115,10 +117,9 @@ async def _old_and_silent_nodes(view: View, ask: AskAgent) -> tuple[list[str], l
             old.append(name_of(node))
 
     async with asyncio.TaskGroup() as group:
-        for node in _ready_nodes(view):
+        for node in nodes:
             group.create_task(check(node), name=f"version of {node.id}")
-    still_ready = {node.id for node in _ready_nodes(view)}
-    return sorted(old), sorted(name_of(node) for node in silent if node.id in still_ready)
+    return sorted(old), silent
 
 
 def _ready_nodes(view: View) -> list[Node]:

@@ -78,6 +78,10 @@ def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
         return "completed" if tasks.completed else "running", "a one-off task"
     if schedule := job_schedule(service.spec):
         return "scheduled", schedule
+    return _state_of_tasks(view, service, tasks)
+
+
+def _state_of_tasks(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
     update = service.update_status
     if update is not None and update_state(service) in _UPDATE_WORDS:
         return _UPDATE_WORDS[update.state], update.message

@@ -88,9 +88,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 if isinstance(change, Create):
                     yield Description("user", "logout", "")
             case AppVersion():
-                before = view.find(after.id)
-                if not isinstance(before, AppVersion) or before.state is not after.state:
-                    yield from _of_app(change, after)
+                yield from _of_app(change, view.find(after.id), after)
             case _:
                 action, detail = _action(change, view.find(after.id), group.reason)
                 kind, name = _subject(after)
@@ -167,9 +165,12 @@ def _public_values(stored: StoredObject) -> dict[str, str]:
     return values
 
 
-def _of_app(change: Change, version: AppVersion) -> Iterator[Description]:
+def _of_app(
+    change: Change, before: StoredObject | None, version: AppVersion
+) -> Iterator[Description]:
     """Yield an audit description if this version change starts or ends a deploy."""
-    if isinstance(change, Delete):
+    is_same = isinstance(before, AppVersion) and before.state is version.state
+    if isinstance(change, Delete) or is_same:
         return
     number = f"version {version.number}"
     if version.state is VersionState.UNFINISHED:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from manager.access import deployer_images, deployer_sidecars
 from manager.access.control import AccessControl
+from manager.access.one_off_rights import with_origins
 from manager.control.credentials import keeps_login
 from manager.gateway.host_resources import HostResources
 from manager.ingress.route_conflicts import route_conflicts
@@ -45,7 +46,8 @@ class StoreLimits:
     async def admit(self, changes: Sequence[Change]) -> Sequence[Change]:
         """Raise if the changes are forbidden; return the deployer records to add."""
         by_deployer = caller_is_limited()
-        await (self._admit_deployer if by_deployer else self._admit_admin)(changes)
+        checked = with_origins(self._view, changes)
+        await (self._admit_deployer if by_deployer else self._admit_admin)(checked)
         now = self._clock.now()
         return list(
             deployer_sidecars.recording(self._view, changes, now, by_deployer=by_deployer)

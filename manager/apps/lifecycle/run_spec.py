@@ -30,9 +30,11 @@ from shoal.model.volumes.locations import VolumeClaim
 
 _KEPT_LABELS = (APP_LABEL, IMAGE_LABEL, shoal_labels.PIN_VOLUMES, shoal_labels.ABANDON_VOLUMES)
 _DROPPED_OPTIONS = (run_options.PUBLISH, POST_START, PRE_STOP)
-_SERVERS = frozenset(
-    ["clickhouse-server", "cockroach", "elasticsearch", "etcd", "influxd", "keydb-server", "mariadbd", "mariadbd-safe", "minio", "mongod", "mysqld", "mysqld_safe", "pg_ctl", "postgres", "postmaster", "rabbitmq-server", "redis-server", "sqlservr", "valkey-server"]
-)
+_SERVERS = """
+    clickhouse-server cockroach elasticsearch etcd influxd keydb-server mariadbd mariadbd-safe
+    minio mongod mysqld mysqld_safe pg_ctl postgres postmaster rabbitmq-server redis-server
+    sqlservr valkey-server
+"""
 """Programs that own their data directory. Their lock files do not work across containers."""
 
 
@@ -44,8 +46,10 @@ def run_spec(view: View, service: Service, request: RunRequest, suffix: str) -> 
         name: value
         for name, value in spec.labels.items()
         if name in _KEPT_LABELS
-        or (name.startswith(run_options.PREFIX)
-        and name.removeprefix(run_options.PREFIX) not in _DROPPED_OPTIONS)
+        or (
+            name.startswith(run_options.PREFIX)
+            and name.removeprefix(run_options.PREFIX) not in _DROPPED_OPTIONS
+        )
     }
     task = _model_task(view, service)
     container = _container(service, request, _mounts(view, service, request, task))
@@ -73,7 +77,7 @@ def is_server(service: Service, request: RunRequest) -> bool:
     ):
         return True
     programs = (*request.entrypoint[:1], *request.command[:1])
-    return any(posixpath.basename(program) in _SERVERS for program in programs)
+    return any(posixpath.basename(program) in _SERVERS.split() for program in programs)
 
 
 def check_data_is_free(view: View, service: Service) -> None:

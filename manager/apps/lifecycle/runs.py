@@ -1,7 +1,7 @@
 """Creates one-off tasks, and follows them for their clients.
 
-The leader does the rest (`manager.orchestration.orchestrator.one_off_tasks`). A run with a client
-has a lease, so it also ends if the client's manager dies.
+The leader does the rest (`manager.orchestration.orchestrator.one_off_tasks`). A run with a
+client has a lease, so it also ends if the client's manager dies.
 """
 
 from collections.abc import Awaitable, Callable

@@ -115,8 +115,10 @@ class Stop:
     def _has_stopped(self, name: str) -> bool:
         return all(
             task.ended
-            or ((task.status.state < TaskState.ASSIGNED or unreachable(self._memory, task))
-            and not task.wanted)
+            or (
+                (task.status.state < TaskState.ASSIGNED or unreachable(self._memory, task))
+                and not task.wanted
+            )
             for task in self._memory.tasks_of_service(self._services[name].id)
         )
 

@@ -1,7 +1,7 @@
 """Stopped services: ends their tasks, and deletes stop records that no longer apply. Pure.
 
-The deciders that create tasks skip a stopped service. Its slots, volume claims, IP addresses and
-ports stay as they are.
+The deciders that create tasks skip a stopped service. Its slots, volume claims, IP addresses
+and ports stay as they are.
 """
 
 from datetime import datetime

@@ -68,8 +68,8 @@ async def _app_to_remove(client: Client, arguments: argparse.Namespace) -> str:
         name = shlex.quote(f"{app}/{service}")
         raise InvalidArgument(
             f"{arguments.target} names a service of app {app}, and this command removes only"
-            f" whole apps. To stop the service, run `shoal app stop {name}`; to remove it, delete"
-            " it from the Compose file and run `shoal deploy --remove-orphans`"
+            f" whole apps. To stop the service, run `shoal app stop {name}`; to remove it,"
+            " delete it from the Compose file and run `shoal deploy --remove-orphans`"
         )
     return app
 

@@ -85,8 +85,10 @@ def is_down(
     """Whether there is an outage. For the cluster, a node that is lost unplanned is one."""
     return any(service.down for app in apps for service in app.services) or any(
         problem.severity is Severity.CRITICAL
-        or ((of_cluster and problem.kind is ProblemKind.HOST_LOST)
-        and problem.severity is Severity.ERROR)
+        or (
+            (of_cluster and problem.kind is ProblemKind.HOST_LOST)
+            and problem.severity is Severity.ERROR
+        )
         for problem in problems
     )
 

@@ -7,7 +7,7 @@ from shoal.model.ids import ServiceID
 from shoal.model.objects import KeyedObject
 
 RUN_OF_LABEL = "io.shoal.run-of"
-"""On the temporary service of a one-off task and on its container: the service that it copies."""
+"""On the temporary service and the container of a one-off task: the service that it copies."""
 
 
 class ServiceStop(KeyedObject, frozen=True, kw_only=True, gc=False):

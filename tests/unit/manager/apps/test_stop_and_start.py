@@ -1,0 +1,269 @@
+"""Stopping, starting, restarting and scaling an app, against the real control loop."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.deployer import UnconfirmedRisks
+from manager.apps.lifecycle.scale import scale_target
+from manager.apps.lifecycle.start import Start
+from manager.apps.lifecycle.stop import Stop
+from manager.apps.node_versions import require_new_managers
+from manager.apps.status import app_status
+from manager.apps.versions import stored_versions
+from manager.control.services import ServiceUpdate
+from manager.monitoring.problems.service_state import standing_of
+from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.volumes.locations import VolumeClaim
+from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
+
+DB = {"image": "slow", "volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
+SHOP = project(
+    db=DB,
+    migrate={**after("job", "db"), "restart": "no"},
+    web={**after("web", "migrate", "completed_successfully"), "deploy": {"replicas": 3}},
+    agent={"image": "agent", "deploy": {"mode": "global"}},
+    report={
+        "image": "once",
+        "deploy": {"mode": "replicated-job", "labels": {"shoal.job.schedule": "*/5 * * * *"}},
+    },
+) | {"volumes": {"data": {}}}
+PAIR = project(db="slow", web=after("web", "db"))
+
+
+async def _run(cluster, kind, names, **options):
+    cluster.events = events = []
+
+    async def send(event):
+        events.append(event)
+
+    manager = cluster.manager
+    work = kind(manager.operations, manager.clock, APP, names, timedelta(), **options)
+    await work.check()
+    await work.run(send)
+    return events[-1].verdict
+
+
+def stop(cluster, *names):
+    return _run(cluster, Stop, names)
+
+
+def start(cluster, *names):
+    return _run(cluster, Start, names, restarts=False)
+
+
+def restart(cluster, *names):
+    return _run(cluster, Start, names, restarts=True)
+
+
+def scale(cluster, confirmed=None, **replicas):
+    request = ScaleRequest(replicas=replicas, confirmed=confirmed)
+    return cluster.roll_out(scale_target(cluster.memory, APP, request), 0)
+
+
+def states(cluster):
+    status = app_status(cluster.memory, APP, cluster.manager.operations.me)
+    return {service.name: service.state for service in status.services}
+
+
+def live(cluster):
+    return [task for task in cluster.memory.tasks() if not task.ended]
+
+
+def tasks(cluster, name):
+    return cluster.memory.tasks_of_service(cluster.service(name).id)
+
+
+def steps(cluster, state):
+    progress = (event.progress for event in cluster.events if event.progress)
+    return list(dict.fromkeys(step.name for step in progress if step.state == state))
+
+
+@simulated
+async def test_stop_ends_every_kind_of_service_and_start_brings_back_the_same(cluster):
+    assert (await cluster.deploy(SHOP)).succeeded
+    before, claims = states(cluster), list(cluster.memory.all_keyed(VolumeClaim))
+    counts = {name: len(cluster.running(name)) for name in before}
+
+    verdict = await stop(cluster)
+    assert (verdict.succeeded, verdict.summary) == (True, "Stopped shop")
+    known = {task.id for task in cluster.memory.tasks()}
+    await asyncio.sleep(1000)  # three runs of the cron job
+    assert {task.id for task in cluster.memory.tasks()} == known
+    assert not live(cluster)
+    assert set(states(cluster).values()) == {"stopped"}
+    assert not any(service.down for service in verdict.status.services)
+    assert standing_of(cluster.memory, cluster.service("web")).is_calm
+    assert claims
+    assert list(cluster.memory.all_keyed(VolumeClaim)) == claims
+
+    assert (await start(cluster)).summary == "Started shop"
+    assert states(cluster) == before
+    assert {name: len(cluster.running(name)) for name in before} == counts
+    assert counts["web"] == 3
+    assert len(tasks(cluster, "migrate")) == 1, "a completed job must not run again"
+    assert not tasks(cluster, "report"), "missed runs are skipped"
+    await asyncio.sleep(300)
+    assert tasks(cluster, "report")
+    assert cluster.versions() == {1: "deployed"}
+    assert not cluster.memory.all_keyed(ServiceStop)
+
+
+@simulated
+async def test_dependents_stop_first_and_start_last(cluster):
+    await cluster.deploy(project(a="slow", b=after("lingering", "a")))
+    await stop(cluster)
+    [a], [b] = tasks(cluster, "a"), tasks(cluster, "b")
+    assert steps(cluster, "Stopping") == ["b", "a"]
+    assert "tasks of b are still stopping" in cluster.events[-1].verdict.summary
+    assert states(cluster) == {"a": "stopped", "b": "stopping"}
+    await asyncio.sleep(500)
+
+    await start(cluster)
+    [new_a], [new_b] = ([t for t in tasks(cluster, n) if not t.ended] for n in "ab")
+    assert {new_a.id, new_b.id}.isdisjoint({a.id, b.id})
+    assert new_b.created_at >= new_a.status.timestamp
+
+
+@simulated
+async def test_repeated_stop_and_start_change_nothing(cluster):
+    await cluster.deploy(PAIR)
+    running = cluster.running("web")
+    assert (await start(cluster)).summary == "No changes: shop is not stopped"
+    assert cluster.running("web") == running
+    await stop(cluster)
+    assert (await stop(cluster)).summary == "No changes: shop is stopped"
+
+
+@simulated
+async def test_start_of_one_service_starts_its_dependencies(cluster):
+    await cluster.deploy(project(db="slow", web=after("web", "db"), other="other"))
+    await stop(cluster, "web")
+    assert states(cluster) == {"db": "running", "other": "running", "web": "stopped"}
+    await stop(cluster)
+    assert (await start(cluster, "web")).summary == "Started shop/web"
+    assert states(cluster) == {"db": "running", "other": "stopped", "web": "running"}
+    with pytest.raises(NotFound, match="no service 'wbe', only db, other, web"):
+        await stop(cluster, "wbe")
+
+
+@simulated
+async def test_start_retries_a_service_that_had_given_up_and_reports_its_failure(cluster):
+    await cluster.deploy(project(db={"image": "crash", "restart": "no"}))
+    [first] = tasks(cluster, "db")
+    await stop(cluster)
+    verdict = await start(cluster)
+    assert verdict.summary == "the start of shop has failed: db failed"
+    assert verdict.failures[0].task_id not in ("", first.id)
+    assert verdict.status.services[0].down
+
+
+@simulated
+async def test_deploy_starts_a_stopped_app_and_says_so(cluster):
+    await cluster.deploy(PAIR)
+    await stop(cluster)
+    verdict = await cluster.deploy(PAIR)
+    assert verdict.summary == "Started shop, which is at version 1"
+    assert "this deploy starts what was stopped: db, web" in cluster.notices
+    await stop(cluster)
+    await cluster.deploy(project(db="db:2", web=after("web", "db")), services=("db",))
+    assert "stopped until `shoal app start shop`: web" in cluster.notices
+    assert states(cluster) == {"db": "running", "web": "stopped"}
+
+
+@simulated
+async def test_stop_aborts_a_deploy_in_progress(cluster):
+    await cluster.deploy(PAIR)
+    changed = project(db="slow:2", web=after("web:2", "db"))
+    async with asyncio.TaskGroup() as group:
+        deploy = group.create_task(cluster.deploy(changed))
+        await asyncio.sleep(10)
+        assert (await stop(cluster)).succeeded
+    assert "was stopped meanwhile" in deploy.result().summary
+    await asyncio.sleep(600)
+    assert not live(cluster)
+    assert (await start(cluster)).succeeded
+    assert cluster.images() == {"db": "slow:2", "web": "web"}
+
+
+@simulated
+async def test_service_update_starts_a_stopped_service(cluster):
+    await cluster.deploy(project(web="web", api="api"))
+    await stop(cluster)
+    web, spec = cluster.service("web"), cluster.service("web").spec
+    labelled = replace(spec, labels={**spec.labels, "a": "b"})
+    services = cluster.manager.operations.services
+    await services.update(web.id, ServiceUpdate(spec=labelled, version=web.version))
+    await services.remove("shop_api")
+    await asyncio.sleep(5)
+    assert cluster.running("web")
+    assert not cluster.memory.all_keyed(ServiceStop)
+
+
+@simulated
+async def test_restart_replaces_tasks_but_runs_no_job_and_adds_no_version(cluster):
+    await cluster.deploy(SHOP)
+    old = {name: cluster.running(name) for name in ("db", "web", "agent")}
+    assert (await restart(cluster)).summary == "Restarted shop"
+    for name, before in old.items():
+        assert len(cluster.running(name)) == len(before)
+        assert cluster.running(name).isdisjoint(before)
+    assert len(tasks(cluster, "migrate")) == 1
+    assert cluster.versions() == {1: "deployed"}
+    assert (await cluster.deploy(SHOP)).summary == "No changes: shop is at version 1"
+
+
+@simulated
+async def test_restart_starts_a_stopped_app(cluster):
+    await cluster.deploy(PAIR)
+    await stop(cluster)
+    assert (await restart(cluster)).succeeded
+    assert set(states(cluster).values()) == {"running"}
+
+
+@simulated
+async def test_scale_keeps_tasks_and_the_order_and_survives_a_deploy(cluster):
+    await cluster.deploy(PAIR)
+    first = cluster.running("web")
+    assert (await scale(cluster, web=3)).succeeded
+    assert first < cluster.running("web")
+    assert stored_versions(cluster.memory, APP)[-1].depends_on == {
+        "shop_web": {"shop_db": "service_healthy"}
+    }
+    await cluster.deploy(PAIR)
+    assert len(cluster.running("web")) == 3
+
+
+@simulated
+async def test_scale_leaves_a_stopped_service_stopped(cluster):
+    await cluster.deploy(PAIR)
+    await stop(cluster)
+    assert (await scale(cluster, web=2)).succeeded
+    assert "stopped until `shoal app start shop`: web" in cluster.notices
+    await asyncio.sleep(60)
+    assert not live(cluster)
+    await start(cluster)
+    assert len(cluster.running("web")) == 2
+
+
+@simulated
+async def test_scale_refuses_other_modes_and_asks_before_sharing_a_volume(cluster):
+    await cluster.deploy(SHOP)
+    with pytest.raises(InvalidArgument, match="agent is global: only replicated"):
+        await scale(cluster, agent=2)
+    with pytest.raises(InvalidArgument, match="0 or more"):
+        await scale(cluster, web=-1)
+    with pytest.raises(UnconfirmedRisks, match="2 replicas will write to volume shop_data"):
+        await scale(cluster, confirmed=(), db=2)
+
+
+@simulated
+async def test_old_manager_is_named_because_it_would_ignore_a_stop(cluster):
+    await require_new_managers(cluster.memory, cluster.answer, "stopping an app")
+    cluster.agent_version = "0.2.0"
+    with pytest.raises(FailedPrecondition, match=r"stopping an app needs Shoal 0\.3: upgrade "):
+        await require_new_managers(cluster.memory, cluster.answer, "stopping an app")
