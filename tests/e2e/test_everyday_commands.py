@@ -1,0 +1,172 @@
+"""`shoal status`, `run`, `scale`, `open`, `app stop|start|restart` and `rm` on one app."""
+
+import json
+import os
+import pty
+import subprocess
+import time
+
+import pytest
+
+from tests.e2e.cluster import eventually
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+
+APP = "daily"
+COMPOSE = """
+x-service: &service
+  image: busybox:latest
+  init: true
+services:
+  db:
+    <<: *service
+    command: [httpd, -f, -p, "80", -h, /data]
+    volumes: ["data:/data", "given:/given"]
+    secrets: [key]
+    environment: {COLOR: blue}
+    deploy:
+      update_config: {monitor: 1s}
+      placement: {constraints: [node.hostname == w1]}
+  web:
+    <<: *service
+    command: [httpd, -f, -p, "80"]
+    depends_on: [db]
+    ports: ["8391:80"]
+    deploy:
+      update_config: {monitor: 1s}
+volumes:
+  data:
+  given: {external: true, name: daily_given}
+secrets:
+  key: {file: ./key.txt}
+"""
+
+
+class Shell:
+    """Runs `shoal` in the project's folder."""
+
+    def __init__(self, cluster, folder):
+        self.cluster = cluster
+        environment = {**os.environ, "DOCKER_HOST": cluster.hosts["m2"]["docker_host"]}
+        self._options = {"cwd": folder, "env": environment}
+
+    def start(self, *words, **options):
+        return subprocess.Popen([*self.cluster.shoal, *words], **self._options, **options)
+
+    def run(self, *words, status=0, stdin=b""):
+        done = subprocess.run(
+            [*self.cluster.shoal, *words], input=stdin, capture_output=True, **self._options
+        )
+        assert done.returncode == status, done.stderr.decode()
+        return done
+
+    def __call__(self, *words, status=0):
+        done = self.run(*words, status=status)
+        return (done.stdout + done.stderr).decode()
+
+    def services(self):
+        names = self.cluster.docker("m1", "service", "ls", "--format", "{{.Name}}").split()
+        return sorted(name for name in names if name.startswith(APP))
+
+
+@pytest.fixture(scope="module")
+def shoal(cluster, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("project") / APP
+    folder.mkdir()
+    (folder / "compose.yaml").write_text(COMPOSE)
+    (folder / "key.txt").write_text("open sesame")
+    cluster.docker("w1", "volume", "create", "daily_given")
+    shell = Shell(cluster, folder)
+    try:
+        shell("deploy")
+        yield shell
+    finally:
+        shell.start("rm", "--volumes", "--yes").wait()
+        eventually(
+            lambda: cluster.run("w1", "volume", "rm", "-f", "daily_given").returncode,
+            lambda status: status == 0,
+        )
+
+
+def test_run_has_data_secrets_and_network_and_returns_the_exit_status(shoal):
+    script = (
+        "cat > /data/index.html; wget -qO- db; cat /run/secrets/key; echo $COLOR $SIZE >&2; exit 7"
+    )
+    done = shoal.run("run", "-e", "SIZE=2", "db", "sh", "-c", script, stdin=b"rows,", status=7)
+    assert done.stdout == b"rows,open sesame"
+    assert done.stderr.endswith(b"blue 2\n")
+    assert "nothing" in shoal("run", "daily_web", "nothing", status=127)
+    assert "a second time on volume daily_data" in shoal("run", "db", status=1)
+    eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])
+
+
+def test_run_loses_no_output_when_the_reader_is_slow(shoal):
+    size = 24 << 20
+    command = f"head -c {size} /dev/zero"
+    with shoal.start(
+        "run", "web", "sh", "-c", command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE
+    ) as client:
+        first = client.stdout.read(1)
+        time.sleep(2)  # the buffers on the way fill up
+        assert len(first + client.stdout.read()) == size
+    assert client.returncode == 0
+
+
+def test_run_has_a_terminal_and_ends_with_its_client(shoal):
+    ours, theirs = pty.openpty()
+    try:
+        with shoal.start("run", "web", "sh", stdin=theirs, stdout=theirs) as client:
+            try:
+                screen = b""
+                while b"# " not in screen:
+                    screen += os.read(ours, 4096)
+                os.write(ours, b"tty\n")
+                while b"/dev/pts/" not in screen:
+                    screen += os.read(ours, 4096)
+                assert len(shoal.services()) == 3
+            finally:
+                client.kill()
+    finally:
+        os.close(ours)
+        os.close(theirs)
+    eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])
+
+
+def test_scaled_app_stops_and_starts_with_its_replicas_and_data(shoal):
+    shoal("exec", "db", "sh", "-c", "echo kept > /data/file")
+    shoal("scale", "web=2")
+    assert "Stopped daily" in shoal("app", "stop")
+    assert not shoal.cluster.containers_of("daily_web")
+    status = json.loads(shoal("status", "--app", APP, "--json"))
+    assert [service["State"] for service in status["Apps"][0]["Services"]] == ["stopped"] * 2
+    assert not [problem for problem in status["Problems"] if problem["Services"]]
+    assert shoal.run("run", "db", "cat", "/data/file").stdout == b"kept\n"
+
+    assert "Started daily" in shoal("app", "start")
+    assert "Restarted daily/web" in shoal("app", "restart", "daily_web")
+    assert shoal.cluster.running("m1", "daily_web") == 2
+    assert [entry["Version"] for entry in json.loads(shoal("history", "--json"))] == [1, 2]
+    assert shoal("open", "--no-open").strip().endswith(":8391")
+
+
+def test_status_fails_while_a_service_is_down(shoal):
+    update = ("service", "update", "-d", "--update-order", "stop-first")
+    shoal.cluster.docker("m1", *update, "--args", "false", "--replicas", "1", "daily_web")
+
+    def status():
+        with shoal.start("status", "-a", APP, stdout=subprocess.PIPE) as client:
+            return client.communicate()[0].decode(), client.returncode
+
+    eventually(status, lambda result: result[1] == 1 and "daily_web is down" in result[0], 120)
+
+
+def test_rm_keeps_volumes_until_asked_and_spares_external_ones(shoal):
+    def volumes():
+        return [v for v in shoal.cluster.docker("w1", "volume", "ls", "-q").split() if APP in v]
+
+    assert "names a service of app daily" in shoal("rm", "daily_db", "--yes", status=1)
+    assert "confirm with --yes" in shoal("rm", "--volumes", status=1)
+    assert "kept volume daily_data with its data" in shoal("rm", "--yes")
+    assert volumes() == ["daily_data", "daily_given"]
+    assert "removed volume daily_data on w1" in shoal("rm", "--volumes", "--yes")
+    assert volumes() == ["daily_given"]
