@@ -54,6 +54,7 @@ SHARED_MODULES = (
     "shoal.model.api.host_usage",
     "shoal.model.api.metrics",
     "shoal.model.logs.search",
+    "shoal.model.apps.lifecycle",
     "shoal.model.apps.names",
     "shoal.model.apps.versions",
     "shoal.model.assignment",

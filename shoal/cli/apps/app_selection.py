@@ -26,6 +26,8 @@ def add_app_argument(parser: argparse.ArgumentParser, *, short: bool = True) -> 
     """Add `--app`, and `-a` if `short`. A command may add it to its subcommands too."""
     parser.add_argument(
         *(("-a", "--app") if short else ("--app",)),
+        dest="app_flag",  # `app` is the positional argument of some commands
+        metavar="APP",
         type=app_name,
         default=argparse.SUPPRESS,
         help=f"the app (default: {APP_VARIABLE}, or the project in this directory)",
@@ -34,7 +36,7 @@ def add_app_argument(parser: argparse.ArgumentParser, *, short: bool = True) -> 
 
 def app_flag(arguments: argparse.Namespace) -> str:
     """Return the value of `--app`, or an empty string."""
-    return str(vars(arguments).get("app", ""))
+    return str(vars(arguments).get("app_flag", ""))
 
 
 def app_variable() -> str:

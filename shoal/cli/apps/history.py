@@ -18,7 +18,7 @@ from shoal.model.apps.records import Commit
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "target", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
+        "app", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
     )
     parser.add_argument("--json", action="store_true", help="print JSON, with times and images")
     add_app_argument(parser)
@@ -30,7 +30,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
-    app = await named_app(client, arguments, arguments.target)
+    app = await named_app(client, arguments, arguments.app)
     entries = await client.get(APP_HISTORY.path(app=app), list[HistoryEntry])
     if arguments.json:
         print(msgspec.json.encode(entries).decode())

@@ -26,7 +26,7 @@ def add_commands(commands: Subcommands) -> None:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "target", nargs="?", type=target_name, metavar="APP", help="default: the selected app"
+        "app", nargs="?", type=target_name, metavar="APP", help="default: the selected app"
     )
     parser.add_argument(
         "--volumes",
@@ -61,13 +61,13 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _app_to_remove(client: Client, arguments: argparse.Namespace) -> str:
-    app, slash, service = (await qualified_name(client, arguments, arguments.target)).partition(
+    app, slash, service = (await qualified_name(client, arguments, arguments.app)).partition(
         "/"
     )
     if slash and service:
         name = shlex.quote(f"{app}/{service}")
         raise InvalidArgument(
-            f"{arguments.target} names a service of app {app}, and this command removes only"
+            f"{arguments.app} names a service of app {app}, and this command removes only"
             f" whole apps. To stop the service, run `shoal app stop {name}`; to remove it,"
             " delete it from the Compose file and run `shoal deploy --remove-orphans`"
         )

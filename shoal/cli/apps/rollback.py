@@ -24,7 +24,7 @@ from shoal.model.formats.numbers import parse_integer
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "target", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
+        "app", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
     )
     parser.add_argument(
         "version",
@@ -52,19 +52,19 @@ def run(arguments: argparse.Namespace) -> int:
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:
     if await _is_version(client, arguments):
-        arguments.target, arguments.version = None, _version(arguments.target)
-    app = await named_app(client, arguments, arguments.target)
+        arguments.app, arguments.version = None, _version(arguments.app)
+    app = await named_app(client, arguments, arguments.app)
     rollout = RolloutClient(client, app, yes=arguments.yes)
     return await report(rollout, _roll_back(rollout, arguments))
 
 
 async def _is_version(client: Client, arguments: argparse.Namespace) -> bool:
     """Whether the only argument is a version, as in `shoal rollback 7`. An app's name wins."""
-    if arguments.version or not re.fullmatch(r"[vV]?[1-9][0-9]{0,8}", arguments.target or ""):
+    if arguments.version or not re.fullmatch(r"[vV]?[1-9][0-9]{0,8}", arguments.app or ""):
         return False
     if flag := app_flag(arguments):
-        return bool(flag != arguments.target)
-    is_app = any(app.name == arguments.target for app in await list_apps(client))
+        return bool(flag != arguments.app)
+    is_app = any(app.name == arguments.app for app in await list_apps(client))
     return not is_app and bool(current_app(arguments))
 
 
