@@ -37,9 +37,7 @@ from shoal.model.formats.units import format_size
 
 def add_commands(commands: Subcommands) -> None:
     listing = commands.add_parser("ls", help="list the volumes of all nodes")
-    listing.add_argument(
-        "-a", "--app", type=app_name, default="", help="only this app's volumes"
-    )
+    listing.add_argument("-a", "--app", type=app_name, help="only this app's volumes")
     listing.add_argument(
         "--no-size", action="store_true", help="do not measure the volumes, which takes time"
     )
