@@ -38,6 +38,7 @@ from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.disk.state_files import StateFiles
+from agent.engine.backups.leftovers import remove_leftovers
 from agent.engine.engine import Engine
 from agent.engine.grace_periods import grace_at_shutdown
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
@@ -218,6 +219,7 @@ async def _start_network(
 async def _adopt_containers(engine: Engine, dns: ContainerDns, images: ImageStore) -> None:
     """Adopt the previous agent's containers, then free unused resources."""
     await engine.adopt()
+    await remove_leftovers(engine)
     await dns.close_unclaimed()
     await images.delete_hidden()
 

@@ -29,6 +29,7 @@ from agent.api.remote_containers import ContainerRouter
 from agent.api.start_check import StartCheckHandlers
 from agent.api.system import HostInfo, SystemHandlers
 from agent.api.volume_archives import VolumeArchiveHandlers
+from agent.api.volume_jobs import VolumeJobHandlers
 from agent.api.volumes import VolumeHandlers
 from agent.build.builder.cache_usage import BuildCacheUsage
 from agent.engine.engine import Engine
@@ -78,6 +79,7 @@ def build(
         HostPathHandlers(engine.plugins),
         StartCheckHandlers(engine.plugins),
         tunnels,
+        VolumeJobHandlers(engine, images, gateway.node_images, tunnels),
         NotImplementedHandlers(),
     )
     router.bind_lazily("builder", builds.load)

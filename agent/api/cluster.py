@@ -16,6 +16,7 @@ import structlog
 from aiohttp import web
 
 from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinRequest
 from shoal.common.cluster.advertise import is_beside_swarm
 from shoal.common.engine_http import reverse_proxy
@@ -157,6 +158,13 @@ class ClusterGateway:
         )
         self._membership = membership
         self._commands = commands
+
+    def node_images(self) -> NodeImages:
+        """Return how this node's tasks get their images."""
+        agent = self._membership.agent
+        if agent is None or agent.images is None:
+            raise Unavailable("this node is not part of a cluster")
+        return agent.images
 
     def stop_waiting(self) -> None:
         """Stop waiting for a stopped manager, so requests don't delay a restart."""

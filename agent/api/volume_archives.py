@@ -12,6 +12,7 @@ from aiohttp import web
 from agent.api.cluster import WORKER, Cluster
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine.engine import Engine
+from agent.engine.volume_replacement import check_unused, plain_volume, replace_files, running_users, staging_directory
 from agent.volumes import archives
 from agent.volumes.image_content import is_empty
 from agent.volumes.local_driver import Volume, check_volume
@@ -55,7 +56,7 @@ class VolumeArchiveHandlers:
     @handles(shoal_routes.VOLUME_SEED_STATE)
     async def seed_state(self, call: Call) -> web.StreamResponse:
         try:
-            volume = self._plain(call.text("name"))
+            volume = plain_volume(self._engine, call.text("name"))
         except NotFound:
             return call.json(SeedState())
         except FailedPrecondition:  # it is never seeded
@@ -66,7 +67,7 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_BACKUP)
     async def read(self, call: Call) -> web.StreamResponse:
-        volume = self._plain(call.text("name"))
+        volume = plain_volume(self._engine, call.text("name"))
         reader = f"a copy ({id(call):x})"
         self._volumes.claim(volume.name, reader)
         try:
@@ -91,24 +92,15 @@ class VolumeArchiveHandlers:
             for key, _, value in (label.partition("=") for label in call.texts("label"))
         }
         await self._check_replaceable(call)
-        staged = await asyncio.to_thread(self._volumes.new_staging_directory)
-        try:
+        async with staging_directory(self._engine) as staged:
             await archives.unpack(call.chunks(1 << 18), staged)
-            volume = await asyncio.to_thread(self._volumes.ensure, name, labels=labels)
-            async with self._engine.seeder.lock(name):
-                await self._check_replaceable(call)
-                async with self._engine.seeder.replacing(volume, labels):
-                    archives.exchange(staged, Path(volume.mountpoint))
-                    await asyncio.to_thread(sync_file_system, staged)
-            await asyncio.to_thread(self._volumes.unmark, name)
-        finally:
-            await uninterrupted(asyncio.to_thread(remove_tree_if_possible, staged))
-        self._engine.events.publish("volume", "create", name, {"driver": "local"})
+            check = partial(self._check_replaceable, call)
+            await replace_files(self._engine, name, staged, labels, check)
         return call.empty()
 
     @handles(shoal_routes.VOLUME_USE)
     async def unmark(self, call: Call) -> web.StreamResponse:
-        await asyncio.to_thread(self._volumes.unmark, self._plain(call.text("name")).name)
+        await asyncio.to_thread(self._volumes.unmark, plain_volume(self._engine, call.text("name")).name)
         return call.empty()
 
     @handles(shoal_routes.VOLUME_REMOVE)
@@ -142,14 +134,13 @@ class VolumeArchiveHandlers:
 
     async def _check_replaceable(self, call: Call) -> None:
         use = await self._use(name := call.text("name"))
-        if use.users:
-            raise Conflict(f"container {use.users[0].name} uses volume {name}: stop it first")
+        check_unused(self._engine, name)
         if use.has_files and not call.flag("force"):
             raise Conflict(f"volume {name} has files: add --force to replace them")
 
     async def _use(self, name: str) -> VolumeUse:
         try:
-            volume = self._plain(name)
+            volume = plain_volume(self._engine, name)
         except NotFound:
             return VolumeUse()
         has_files = not await asyncio.to_thread(is_empty, Path(volume.mountpoint))
@@ -159,8 +150,7 @@ class VolumeArchiveHandlers:
                 name=container.record.name.lstrip("/"),
                 service=container.record.config.labels.get(_SERVICE, ""),
             )
-            for container in map(self._engine.find, self._engine.users_of(name))
-            if container.state.running
+            for container in running_users(self._engine, name)
         )
         disk = await asyncio.to_thread(shutil.disk_usage, volume.mountpoint)
         return VolumeUse(
@@ -170,16 +160,3 @@ class VolumeArchiveHandlers:
             users=users,
             disk_used=disk.used,
         )
-
-    def _plain(self, name: str) -> Volume:
-        if (other := self._engine.plugins.records.get(name)) is not None:
-            raise FailedPrecondition(
-                f"volume {name} belongs to the plugin {other.driver}: back it up where the"
-                " plugin keeps it"
-            )
-        volume = self._volumes.get(name)
-        if volume.options:
-            raise FailedPrecondition(
-                f"volume {name} only mounts {volume.options.get('device')}: back that up"
-            )
-        return volume

@@ -124,16 +124,7 @@ class EngineController:
             owner=self._task.id,
             attachments=attachments_of(self._task),
             labels=self._task.labels,
-            files=[
-                MountPoint(
-                    type="bind",
-                    name=CONFIG_FILE if file.is_config else "",
-                    source=file.source,
-                    destination=file.target,
-                    rw=False,
-                )
-                for file in files
-            ],
+            files=[mount_of_file(file) for file in files],
         )
 
     async def start(self) -> None:
@@ -341,6 +332,14 @@ class EngineController:
             elif state.error == EXIT_CODE_LOST:
                 reason += f": {state.error}"
             raise RuntimeFailure(reason, exit_code=state.exit_code)
+
+
+def mount_of_file(file: ProvidedFile) -> MountPoint:
+    """Return the read-only mount of a secret or config."""
+    name = CONFIG_FILE if file.is_config else ""
+    return MountPoint(
+        type="bind", name=name, source=file.source, destination=file.target, rw=False
+    )
 
 
 def _report_delays(container: Container) -> None:

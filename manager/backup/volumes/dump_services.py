@@ -65,6 +65,7 @@ def dump_loader(
     assigned, resolved = TaskAssignments().of(view, task, node, secrets, drained=False)
     return DumpLoader(
         task=assigned,
+        service=short_name(task.service_spec),
         path=path,
         secrets=resolved.secrets,
         configs=resolved.configs,

@@ -40,10 +40,11 @@ class BackupJob(FullJSON, frozen=True, kw_only=True):
 class DumpLoader(FullJSON, frozen=True, kw_only=True):
     """The service that loads a dump, as a task that is never scheduled.
 
-    `path` is where it mounts the volume that is restored.
+    `service` is its name in the app, and `path` where it mounts the volume that is restored.
     """
 
     task: AssignedTask
+    service: str
     path: str
     secrets: tuple[Payload, ...] = ()
     configs: tuple[Payload, ...] = ()

@@ -1,0 +1,108 @@
+"""Handles a manager's requests to back up or restore a volume with restic."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING
+
+import structlog
+from aiohttp import web
+
+from agent.engine.engine import Engine
+from agent.engine.task_images import ImagePuller
+from agent.images.store import ImageStore
+from agent.volumes.backups.tunnels import RepositoryTunnels
+from shoal.common.aio.late_imports import import_in_thread
+from shoal.common.aio.waiting import wait_for_event
+from shoal.common.engine_http.call import Call, Stream
+from shoal.common.engine_http.router import handles
+from shoal.common.error_text import printable
+from shoal.model.api import shoal_routes
+from shoal.model.api.volume_jobs import HEARTBEAT_SECONDS, BackupJob, JobEvent, RestoreJob
+from shoal.model.errors import ClusterError, first_of
+
+if TYPE_CHECKING:
+    from agent.engine.backups.jobs import VolumeJobs
+
+_log = structlog.get_logger(__name__)
+
+
+class _Events:
+    """The response of a job."""
+
+    def __init__(self, stream: Stream) -> None:
+        self.stream = stream
+        self._step = "starting"
+        self._changed = asyncio.Event()
+
+    def report(self, step: str) -> None:
+        self._step = step
+        self._changed.set()
+
+    async def send_steps(self) -> None:
+        """Send each step, and repeat it: then each side notices if the other is gone."""
+        while True:
+            self._changed.clear()
+            await self.stream.json(JobEvent(step=self._step))
+            await wait_for_event(self._changed, HEARTBEAT_SECONDS)
+
+
+class VolumeJobHandlers:
+    """Handlers over `agent.engine.backups`. `images` returns how tasks get their images."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        store: ImageStore,
+        images: Callable[[], ImagePuller],
+        tunnels: RepositoryTunnels,
+    ) -> None:
+        self._parts = engine, store, images, tunnels
+        self._loaded: VolumeJobs | None = None
+
+    @handles(shoal_routes.JOB_BACK_UP)
+    async def back_up(self, call: Call) -> web.StreamResponse:
+        job, jobs = await call.body(BackupJob), await self._jobs()
+        events = _Events(await call.stream("application/json"))
+        async with _reporting(events, job.volume):
+            done = await jobs.back_up(job, events.report)
+            await events.stream.json(JobEvent(backed_up=done))
+        return events.stream.response
+
+    @handles(shoal_routes.JOB_STAGE)
+    async def stage(self, call: Call) -> web.StreamResponse:
+        job, jobs = await call.body(RestoreJob), await self._jobs()
+        events = _Events(await call.stream("application/json"))
+        async with _reporting(events, job.volume), jobs.stage(job, events.report) as staged:
+            await events.stream.json(JobEvent(staged=staged))
+            await asyncio.Event().wait()  # until the manager disconnects
+        return events.stream.response
+
+    @handles(shoal_routes.JOB_SWAP)
+    async def swap(self, call: Call) -> web.StreamResponse:
+        await (await self._jobs()).swap(call.parts["id"])
+        return call.empty()
+
+    async def _jobs(self) -> "VolumeJobs":
+        await import_in_thread("agent.engine.backups.jobs")
+        from agent.engine.backups.jobs import VolumeJobs
+
+        self._loaded = self._loaded or VolumeJobs(*self._parts)
+        return self._loaded
+
+
+@asynccontextmanager
+async def _reporting(events: _Events, volume: str) -> AsyncIterator[None]:
+    """Send a job's steps during the block, and then its error, if any."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            sending = group.create_task(events.send_steps(), name="steps of a volume job")
+            yield
+            sending.cancel()
+    except ExceptionGroup as failures:
+        error = first_of(failures)
+        if isinstance(error, ConnectionError) or not isinstance(error, ClusterError | OSError):
+            raise error from error.__cause__
+        # The message may quote rows of the database, so only the manager's client gets it.
+        _log.warning("backup or restore failed", volume=volume, error=type(error).__name__)
+        await events.stream.json(JobEvent(error=printable(str(error))))

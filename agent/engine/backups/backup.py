@@ -1,0 +1,157 @@
+"""Backs up one volume of this node: as a dump if a database runs on it, otherwise its files."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AsyncExitStack, aclosing, suppress
+from functools import partial
+from pathlib import Path
+
+from agent.engine.backups import dump_choice
+from agent.engine.backups.dump_choice import Dump, VolumeUser
+from agent.engine.backups.guards import check_room, guarded
+from agent.engine.backups.scripts import USERS_COMMAND, Script, launch_of
+from agent.engine.container import Container
+from agent.engine.engine import Engine
+from agent.engine.volume_replacement import plain_volume, running_users, staging_directory
+from agent.volumes.backups import snapshots
+from agent.volumes.backups.databases.detection import DATABASES, DataDirectory, data_directories
+from agent.volumes.backups.snapshots import Summary
+from agent.volumes.backups.sqlite_copies import copy_databases
+from shoal.common.backup.restic import Restic
+from shoal.common.random_values import new_hex_id
+from shoal.model.api.volume_jobs import BackedUp, BackupJob
+from shoal.model.errors import Conflict, NotFound
+from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
+
+_SERVER_WAIT_SECONDS = 120
+
+
+class VolumeBackup:
+    """One backup. `report` is called with each step."""
+
+    def __init__(
+        self, engine: Engine, restic: Restic, job: BackupJob, report: Callable[[str], None]
+    ) -> None:
+        self._engine = engine
+        self._restic = restic
+        self._job = job
+        self._report = report
+        self._volume = plain_volume(engine, job.volume)
+        self._files = Path(self._volume.mountpoint)
+        self._warnings: list[str] = []
+
+    async def run(self) -> BackedUp:
+        reader = f"a backup ({new_hex_id()[:12]})"
+        self._engine.volumes.claim(self._volume.name, reader)
+        try:
+            labels, users = await self._engine.seeder.labels(self._volume), await self._users()
+            if dump := dump_choice.choose_dump(self._volume.name, users):
+                content = SnapshotContent(
+                    format=dump.format, dumped_by=dump.source.service, labels=labels
+                )
+                saved = await self._save_dump(dump, content)
+            else:
+                content = SnapshotContent(labels=labels)
+                saved = await self._save_files(users, content)
+        finally:
+            self._engine.volumes.release(reader)
+        return BackedUp(
+            snapshot=saved.snapshot_id,
+            content=content,
+            size=saved.total_bytes_processed,
+            added=saved.data_added,
+            warnings=tuple(self._warnings),
+        )
+
+    def _tags(self, content: SnapshotContent) -> dict[str, str]:
+        """Return all tags. `instance` gives a new volume of the same name its own history."""
+        instance = self._volume.created_at.isoformat()
+        return {**self._job.tags, **content.tags(), "instance": instance}
+
+    async def _save_dump(self, dump: Dump, content: SnapshotContent) -> Summary:
+        self._report(f"dumping {dump.source.service}")
+        container, settings = self._engine.find(dump.container), dump.source.settings
+        text, env = USERS_COMMAND, {"SHOAL_COMMAND": settings.dump}
+        if (database := DATABASES.get(dump.format)) is not None:
+            text = database.script(database.dump)
+            env = {"SHOAL_DATA": dump.directory, "SHOAL_WAIT": str(_SERVER_WAIT_SECONDS)}
+            env |= database.script_env(launch_of(container))
+        title = f"the dump of service {dump.source.service}"
+        script = Script(self._engine.execs, container, title, text, env)
+        async with aclosing(script.read(settings.silent_seconds)) as output:
+            name, tags = dump.format.file_name, self._tags(content)
+            saved = await snapshots.save_dump(self._restic, name, output, tags)
+        self._warnings += script.warnings
+        return saved
+
+    async def _save_files(self, users: Sequence[VolumeUser], content: SnapshotContent) -> Summary:
+        directories = await asyncio.to_thread(data_directories, self._files)
+        self._warnings += dump_choice.file_copy_warnings(directories, users)
+        async with AsyncExitStack() as stack:
+            if stopped := dump_choice.stopped_databases(directories, users):
+                await stack.enter_async_context(guarded(partial(self._check_stopped, stopped)))
+            copies = None
+            if users:
+                self._report("copying SQLite databases")
+                directory = await stack.enter_async_context(staging_directory(self._engine))
+                async with guarded(partial(check_room, directory, "a copy of a database")):
+                    copies = await copy_databases(self._files, directory)
+                self._warnings += copies.warnings
+            self._report("saving files")
+            tags = self._tags(content)
+            return await snapshots.save_files(self._restic, self._files, tags, copies)
+
+    async def _check_stopped(self, databases: Iterable[DumpFormat]) -> None:
+        for container in self._writers():
+            programs = await self._programs(container)
+            for database in (DATABASES[kind] for kind in databases):
+                if not programs.isdisjoint(database.servers):
+                    raise Conflict(
+                        f"{database.name} started while its files were saved: back it up again"
+                    )
+
+    def _writers(self) -> list[Container]:
+        return [
+            container
+            for container in running_users(self._engine, self._volume.name)
+            if any(m.name == self._volume.name and m.rw for m in container.record.mounts)
+        ]
+
+    async def _users(self) -> list[VolumeUser]:
+        sources = {source.task_id: source for source in self._job.sources}
+        return [
+            VolumeUser(
+                id=container.id,
+                image=container.record.config.image,
+                env=launch_of(container).env,
+                source=sources.get(container.record.owner),
+                programs=await self._programs(container),
+                volumes=[
+                    (mount, await self._databases_in(mount.name))
+                    for mount in container.record.mounts
+                    if mount.type == "volume" and mount.rw
+                ],
+            )
+            for container in self._writers()
+        ]
+
+    async def _databases_in(self, name: str) -> list[DataDirectory]:
+        volumes = self._engine.volumes
+        if name not in volumes or volumes.get(name).options:  # a file server may hang
+            return []
+        return await asyncio.to_thread(data_directories, Path(volumes.get(name).mountpoint))
+
+    async def _programs(self, container: Container) -> frozenset[str]:
+        try:
+            pids = await self._engine.runtime.pids(container.id)
+        except (Conflict, NotFound):  # it has just exited
+            return frozenset()
+        return await asyncio.to_thread(_names_of, pids)
+
+
+def _names_of(pids: Iterable[int]) -> frozenset[str]:
+    names = set()
+    for pid in pids:
+        with suppress(OSError):  # it has just exited
+            names.add(Path(f"/proc/{pid}/comm").read_text(errors="replace").strip())
+    return frozenset(names)

@@ -1,0 +1,40 @@
+"""Stops a long step of a backup or restore when something happens that would spoil it."""
+
+import asyncio
+import shutil
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from shoal.common.linux.disk_space import is_full
+from shoal.model.errors import ResourceExhausted, first_of
+
+_CHECK_SECONDS = 0.25
+
+
+@asynccontextmanager
+async def guarded(check: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
+    """Call `check` repeatedly during the block. If it raises, the block ends with that error."""
+
+    async def watch() -> None:
+        while True:
+            await check()
+            await asyncio.sleep(_CHECK_SECONDS)
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            watching = group.create_task(watch(), name="guard of a volume job")
+            yield
+            watching.cancel()
+    except ExceptionGroup as failures:
+        error = first_of(failures)
+        raise error from error.__cause__
+
+
+async def check_room(directory: Path, subject: str) -> None:
+    """Raise before a copy takes the last space from the containers that run on its disk."""
+    usage = await asyncio.to_thread(shutil.disk_usage, directory)
+    if is_full(usage.free, usage.total):
+        raise ResourceExhausted(
+            f"the node's disk has no room for {subject}: free some space, and try again"
+        )

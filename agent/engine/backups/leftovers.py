@@ -1,0 +1,42 @@
+"""Removes what a restore leaves behind, also if the agent has ended in the middle of it."""
+
+import asyncio
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from agent.engine.engine import Engine
+from shoal.common.linux import libc
+from shoal.model.errors import NotFound
+
+RESTORE_LABEL = "shoal.backup.loading"
+"""Marks the temporary container of a restore. Only admins may use a container with it."""
+
+
+def secrets_directory(engine: Engine, restore: str) -> Path:
+    return engine.run_directory / f"restore-{restore}-secrets"
+
+
+async def remove_loader(engine: Engine, restore: str) -> None:
+    """Remove a restore's container, its temporary volumes and its secrets."""
+    for container in list(engine.registry):
+        if container.record.config.labels.get(RESTORE_LABEL) == restore:
+            with suppress(NotFound):
+                await engine.remove(container.id, force=True, volumes=True)
+    await asyncio.to_thread(_unmount, secrets_directory(engine, restore))
+
+
+async def remove_leftovers(engine: Engine) -> None:
+    """Remove the containers and secrets of an earlier agent's restores."""
+    labelled = (c.record.config.labels.get(RESTORE_LABEL, "") for c in engine.registry)
+    mounted = await asyncio.to_thread(lambda: list(engine.run_directory.glob("restore-*-secrets")))
+    for restore in {*labelled, *(path.name.split("-")[1] for path in mounted)}:
+        if restore.isalnum():
+            await remove_loader(engine, restore)
+
+
+def _unmount(directory: Path) -> None:
+    if os.path.ismount(directory):
+        libc.detach_mount(directory)
+    with suppress(FileNotFoundError):
+        directory.rmdir()

@@ -1,0 +1,1 @@
+"""The built-in commands that dump and load a database, for the official images."""

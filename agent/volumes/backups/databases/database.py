@@ -1,0 +1,108 @@
+"""What Shoal knows about one kind of database. Pure.
+
+The scripts are POSIX shell, and run in the database's container. They get passwords from
+variables and files, and pass none as an argument. `$SHOAL_WAIT` is how many seconds they wait
+for the server. They report to the user with `warn` and `fail`.
+"""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+
+import msgspec
+
+WARNING = "shoal-warning: "
+
+_HELPERS = rf"""
+set -eu
+warn() {{ printf '{WARNING}%s\n' "$*" >&2; }}
+fail() {{ printf '%s\n' "$*" >&2; exit 1; }}
+
+# Prints the first of these variables that is set, or the file that its _FILE variant names.
+setting() {{
+    for name; do
+        eval "value=\${{$name:-}} file=\${{${{name}}_FILE:-}}"
+        if [ -n "$value" ]; then printf %s "$value"; return; fi
+        if [ -n "$file" ]; then cat "$file"; return; fi
+    done
+}}
+
+program() {{
+    for name; do command -v "$name" && return; done
+    fail "the image has no $1"
+}}
+
+# Repeats `connect` until it succeeds. It leaves its error in $reason.
+wait_for_server() {{
+    waited=0
+    until connect; do
+        [ $((waited += 1)) -le "$SHOAL_WAIT" ] || fail "the server is not ready: $reason"
+        sleep 1
+    done
+}}
+
+# In a pipeline, the reader would take a failure of cat for the end of the dump.
+pass_on() {{ cat || kill $$; }}
+"""
+
+
+class Launch(msgspec.Struct, frozen=True):
+    """The variables and the command line of a database's container."""
+
+    env: Mapping[str, str]
+    command: Sequence[str]
+
+
+class Database(msgspec.Struct, frozen=True, kw_only=True):
+    """A kind of database.
+
+    Attributes:
+        name: for messages.
+        images: matches the last part of the names of its images.
+        variables: one of these is set by its images, and so by images built from them.
+        servers: the names of its server process.
+        markers: one of these files is in its data directory.
+        connect: defines the shell function `connect`, which fails while the server starts. It
+            must not accept the temporary server with which an image creates the database.
+        dump: writes a dump to standard output.
+        load: loads a dump from standard input into a new database.
+        script_env: returns further variables for the scripts.
+        dump_env: returns further variables for `load`, given the first MiB or more of the dump.
+        for_loading: returns how to start the container into which a dump is loaded. `secret`
+            is a new random text.
+    """
+
+    name: str
+    images: re.Pattern[str]
+    variables: tuple[str, ...]
+    servers: tuple[str, ...]
+    markers: tuple[str, ...]
+    connect: str
+    dump: str
+    load: str
+    script_env: Callable[[Launch], Mapping[str, str]] = lambda _: {}
+    dump_env: Callable[[bytes], Mapping[str, str]] = lambda _: {}
+    for_loading: Callable[[Launch, str], Launch] = lambda launch, _: launch
+
+    def script(self, work: str) -> str:
+        """Return a script that waits for the server, and then runs `work`."""
+        return f"{_HELPERS}\n{self.connect}\nwait_for_server\n{work}"
+
+    def script_after_start(self, work: str) -> str:
+        """Like `script`, for a user's command: it gets the container's variables unchanged."""
+        return f"({self.script('')}) </dev/null || exit\n{work}"
+
+    def is_its_image(self, image: str, env: Mapping[str, str]) -> bool:
+        name = image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+        is_named = self.images.fullmatch(name) is not None and "bitnami" not in image
+        return is_named or any(variable in env for variable in self.variables)
+
+
+def option(words: Sequence[str], name: str) -> str:
+    """Return the last value of `NAME VALUE` or `NAME=VALUE` in a command line."""
+    found = ""
+    for word, following in zip(words, [*words[1:], ""], strict=False):
+        if word == name:
+            found = following
+        elif word.startswith(f"{name}="):
+            found = word.removeprefix(f"{name}=")
+    return found

@@ -1,0 +1,99 @@
+"""MongoDB: `mongodump` and `mongorestore`, as `MONGO_INITDB_ROOT_USERNAME`. Pure."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+
+from agent.volumes.backups.databases.database import Database, Launch, option
+
+_REPLICA_SET_OPTIONS = ("--replSet", "--keyFile")
+
+# The tools read the password from a configuration file, here a pipe. The temporary server is
+# the one with the entrypoint's pid file.
+_CONNECT = r"""
+user=$(setting MONGO_INITDB_ROOT_USERNAME)
+password=$(setting MONGO_INITDB_ROOT_PASSWORD)
+for name in mongodump mongorestore mongoexport; do program $name >/dev/null; done
+tool() {
+    set -- "$@" --host=127.0.0.1 --port="$SHOAL_PORT"
+    [ -n "$user" ] || { "$@"; return; }
+    {
+        printf "password: '%s'\n" "$(printf %s "$password" | sed "s/'/''/g")" |
+            "$@" --username="$user" --authenticationDatabase=admin --config=/dev/fd/3 3<&0 <&4
+    } 4<&0
+}
+
+connect() {
+    reason="it has not started"
+    is_started=false
+    for process in /proc/[0-9]*; do
+        [ "$(cat "$process/comm" 2>/dev/null)" = mongod ] || continue
+        case $(tr '\0' ' ' 2>/dev/null <"$process/cmdline") in
+        '' | *docker-entrypoint-temp*) ;;
+        *) is_started=true ;;
+        esac
+    done
+    $is_started || return 1
+    reason=$(tool mongoexport --db=local --collection=system.replset 2>&1 </dev/null) && return
+    case $reason in *"auth error"* | *Unauthorized*) fail "$reason" ;; esac
+    return 1
+}
+"""
+
+# Only a replica set has an oplog, which makes the dump that of one moment. Collections that
+# are read at the same time would be mixed differently in each dump, and not deduplicate.
+_DUMP = r"""
+set -- mongodump --archive --numParallelCollections=1
+case $reason in *'"members"'*) set -- "$@" --oplog ;; esac
+tool "$@"
+"""
+
+# mongorestore keeps a user that exists, so the root user has the service's password. It can be
+# told to replay an oplog only if the archive has one, which its first bytes say.
+_LOAD = r"""
+set -- mongorestore --archive --stopOnError --bypassDocumentValidation
+[ -z "${SHOAL_HAS_OPLOG:-}" ] || set -- "$@" --oplogReplay
+tool "$@"
+[ -z "${SHOAL_HAS_OPLOG:-}" ] ||
+    warn "the backup has no configuration of the replica set: run rs.initiate() again"
+"""
+
+_OPLOG_ENTRY = b"\x02db\x00\x01\x00\x00\x00\x00\x02collection\x00\x06\x00\x00\x00oplog\x00"
+"""The BSON with which an archive's table of contents lists the oplog."""
+
+
+def _script_env(launch: Launch) -> Mapping[str, str]:
+    return {"SHOAL_PORT": option(launch.command, "--port") or "27017"}
+
+
+def _dump_env(beginning: bytes) -> Mapping[str, str]:
+    return {"SHOAL_HAS_OPLOG": "1"} if _OPLOG_ENTRY in beginning else {}
+
+
+def _for_loading(launch: Launch, _: str) -> Launch:
+    """Start a single server: a new member of a replica set accepts no writes."""
+    return Launch(launch.env, tuple(_without_replica_set(launch.command)))
+
+
+def _without_replica_set(command: Sequence[str]) -> Iterator[str]:
+    names = "|".join(_REPLICA_SET_OPTIONS)
+    words = iter(command)
+    for word in words:
+        if word in _REPLICA_SET_OPTIONS:
+            next(words, None)
+        elif word.partition("=")[0] not in _REPLICA_SET_OPTIONS:
+            yield re.sub(rf"\s({names})[= ]\s*[^\s;&|]+", "", word)  # in a shell command
+
+
+MONGODB = Database(
+    name="MongoDB",
+    images=re.compile(r"mongo"),
+    variables=("MONGO_MAJOR",),
+    servers=("mongod",),
+    markers=("WiredTiger",),
+    connect=_CONNECT,
+    dump=_DUMP,
+    load=_LOAD,
+    script_env=_script_env,
+    dump_env=_dump_env,
+    for_loading=_for_loading,
+)

@@ -1,0 +1,114 @@
+"""Redis and Valkey: an RDB file, which the server sends as it would to a replica. Pure."""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+
+from agent.volumes.backups.databases.database import Database, Launch, option
+
+OWN_FILES = re.compile(r".*\.(rdb|aof)|appendonlydir")
+"""Matches the names in a data directory that a dump replaces."""
+_FROM_FILE = re.compile(r"""--requirepass[= ]+["']?(?:\$\(|`)\s*(?:cat |<)\s*["']?([^\s"')`]+)""")
+_VARIABLE = re.compile(r"\$\{(\w+)[^}]*\}|\$(\w+)")
+
+# The official images have no variable for the password, so the usual places are tried.
+_CONNECT = r"""
+client=$(program redis-cli valkey-cli)
+given=${REDISCLI_AUTH:-${VALKEYCLI_AUTH:-}}
+configured() {
+    [ ! -r "$SHOAL_CONFIG" ] || tr -d '\r' <"$SHOAL_CONFIG" |
+        sed -n "s/^ *$1  *[\"']\{0,1\}\(.*[^\"' ]\)[\"']\{0,1\} *\$/\1/p" | tail -n 1
+}
+port=${SHOAL_PORT:-$(configured port)}
+ask() { "$client" -p "${port:-6379}" --raw "$@" </dev/null; }
+config() { ask CONFIG GET "$1" | sed -n 2p; }
+
+connect() {
+    for password in "" "$(setting SHOAL_PASSWORD)" "$(configured requirepass)" "$given" \
+        "$(setting REDIS_PASSWORD VALKEY_PASSWORD)"; do
+        unset REDISCLI_AUTH VALKEYCLI_AUTH
+        [ -z "$password" ] || export REDISCLI_AUTH="$password"
+        reason=$(ask PING 2>&1) || true
+        case $reason in
+        PONG) directory=$(config dir); break ;;
+        *NOAUTH* | *WRONGPASS*) ;;
+        *) return 1 ;;
+        esac
+    done
+    [ "$reason" = PONG ] || fail "the password is unknown: put it into REDIS_PASSWORD"
+    [ -d "$directory" ] || fail "the server does not allow CONFIG GET, which a restore needs"
+}
+"""
+
+# Written to a pipe, the file would end with the mark that the server sends after it.
+_DUMP = r"""
+file=$directory/.shoal-backup.rdb
+exec 3>"$file" 4<"$file"
+rm "$file"
+ask --rdb /proc/self/fd/3 >&2
+exec cat <&4
+"""
+
+# The file replaces those of the empty server, which must not save them again. A server with an
+# append-only file ignores its RDB file, but accepts the same content as that file.
+_LOAD = r"""
+set_config() { [ "$(ask CONFIG SET "$1" "$2")" = OK ] || fail "cannot change the setting $1"; }
+checker=$(program redis-check-rdb valkey-check-rdb)
+file=$directory/$(config dbfilename)
+appendonly=$(config appendonly)
+log=$(config appendfilename)
+logs=$(config appenddirname)
+set_config save ""
+set_config appendonly no
+cat >"$file"
+"$checker" "$file" >&2
+owner=$(stat -c %u:%g "$directory")
+if [ "$appendonly" = yes ]; then
+    log=$directory/${log:-appendonly.aof}
+    [ -z "$logs" ] || rm -rf "${directory:?}/$logs"
+    cp "$file" "$log"
+    [ "$(id -u)" != 0 ] || chown "$owner" "$log"
+fi
+[ "$(id -u)" != 0 ] || chown "$owner" "$file"
+"""
+
+
+def _script_env(launch: Launch) -> Mapping[str, str]:
+    """Find the port, the password and the configuration file in the command line."""
+    words = list(_words(launch.command, launch.env))
+    file = _FROM_FILE.search(" ".join(launch.command))
+    return {
+        "SHOAL_PORT": option(words, "--port"),
+        "SHOAL_PASSWORD": "" if file else option(words, "--requirepass"),
+        "SHOAL_PASSWORD_FILE": _expand(file[1], launch.env) if file else "",
+        "SHOAL_CONFIG": next((word for word in words if word.endswith(".conf")), ""),
+    }
+
+
+def _words(command: Sequence[str], env: Mapping[str, str]) -> Iterator[str]:
+    """Yield the words of a command line, and those of a shell command in it."""
+    for before, word in zip(["", *command], command, strict=False):
+        if re.fullmatch(r"-[a-z]*c", before) or word.startswith("--") and " " in word:
+            try:
+                yield from (_expand(part, env) for part in shlex.split(word, comments=True))
+            except ValueError:  # quotes that only the shell understands
+                continue
+        else:
+            yield word
+
+
+def _expand(word: str, env: Mapping[str, str]) -> str:
+    return _VARIABLE.sub(lambda match: env.get(match[1] or match[2], match[0]), word)
+
+
+REDIS = Database(
+    name="Redis",
+    images=re.compile(r"redis|valkey"),
+    variables=("REDIS_VERSION", "REDIS_DOWNLOAD_URL", "VALKEY_VERSION"),
+    servers=("redis-server", "valkey-server"),
+    markers=(),
+    connect=_CONNECT,
+    dump=_DUMP,
+    load=_LOAD,
+    script_env=_script_env,
+)

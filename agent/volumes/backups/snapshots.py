@@ -1,0 +1,115 @@
+"""Saves a volume's files or a dump as a restic snapshot, and restores the files."""
+
+import asyncio
+import errno
+from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from agent.volumes.backups.holes import punch_holes
+from agent.volumes.backups.sqlite_copies import SqliteCopies
+from shoal.common.aio.child_processes import isolated_python
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.backup.restic import Restic, ResticError, tag_arguments
+from shoal.common.error_text import printable
+from shoal.model.errors import FailedPrecondition
+from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
+
+_VIEW = Path(__file__).with_name("view_program.py")
+_SOME_UNREAD = 3
+_GONE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL)
+_GONE_MESSAGES = (
+    *("no such file or directory", "not a directory", "too many levels of symbolic links"),
+    *("changed type", "type changed"),
+)
+
+
+class Summary(msgspec.Struct, frozen=True):
+    """The last message of `restic backup --json`."""
+
+    snapshot_id: str
+    total_bytes_processed: int
+    data_added: int
+
+
+async def save_files(
+    restic: Restic, volume: Path, tags: Mapping[str, str], copies: SqliteCopies | None = None
+) -> Summary:
+    """Save a volume's directory, whose files may change or vanish meanwhile."""
+    arguments = ["backup", "--json", *tag_arguments(tags), volume.name]
+    if copies is not None:
+        arguments.append(f"--exclude-file={copies.excludes}")
+    view = _view("ro", volume, copies.directory if copies is not None else None)
+    found: list[Summary] = []
+    try:
+        async with restic.output(*arguments, cwd=volume.parent, wrapper=view) as output:
+            await _read_summary(output, found)
+    except ResticError as error:
+        if error.status != _SOME_UNREAD or not found:
+            raise
+        if unread := list(_unreadable(error.output)):
+            raise FailedPrecondition(
+                f"snapshot {found[0].snapshot_id[:8]} lacks files that cannot be read, such as"
+                f" {printable(unread[0])}: check the node's disk"
+            ) from error
+    return _only(found)
+
+
+async def save_dump(
+    restic: Restic, name: str, dump: AsyncIterable[bytes], tags: Mapping[str, str]
+) -> Summary:
+    """Save a stream as the file `name`. If the stream raises, there is no snapshot."""
+    arguments = ("backup", "--json", "--stdin", f"--stdin-filename=/{name}")
+    found: list[Summary] = []
+    async with restic.output(*arguments, *tag_arguments(tags), stdin=dump) as output:
+        await _read_summary(output, found)
+    return _only(found)
+
+
+async def restore_files(restic: Restic, snapshot: str, directory: Path) -> Path:
+    """Restore a snapshot into an empty directory; return the volume's directory in it."""
+    can_skip_zeros = b"--sparse" in await restic.run("restore", "--help")  # since 0.15
+    arguments = ("restore", f"--target={directory}", *["--sparse"] * can_skip_zeros)
+    async with restic.output(*arguments, "--", snapshot, wrapper=_view("rw", directory)) as lines:
+        async for _ in lines:
+            continue
+    restored = directory / FILES_DIRECTORY
+    if restored.is_symlink() or not restored.is_dir():
+        raise FailedPrecondition(f"snapshot {snapshot[:8]} does not have a volume's files")
+    if not can_skip_zeros:
+        await uninterrupted(asyncio.to_thread(punch_holes, restored))
+    return restored
+
+
+def _view(mode: str, directory: Path, copies: Path | None = None) -> Sequence[str]:
+    return (*isolated_python(_VIEW), mode, str(directory), str(copies or "-"))
+
+
+async def _read_summary(output: AsyncIterator[bytes], found: list[Summary]) -> None:
+    """Add the summary to `found`, where it stays if restic then reports an error."""
+    rest = b""
+    async for chunk in output:
+        *lines, rest = (rest + chunk).split(b"\n")
+        for line in lines:
+            with suppress(msgspec.MsgspecError):  # a line about the progress
+                found.append(msgspec.json.decode(line[line.find(b"{") :], type=Summary))
+
+
+def _only(found: Sequence[Summary]) -> Summary:
+    if len(found) != 1:
+        raise FailedPrecondition("restic did not report the snapshot that it saved")
+    return found[0]
+
+
+def _unreadable(errors: str) -> Iterator[str]:
+    """Yield the files that restic could not read although they were still there."""
+    for line in errors.splitlines():
+        with suppress(msgspec.MsgspecError):
+            match msgspec.json.decode(line):
+                case {"during": "archival", "item": str(path), "error": dict(cause)}:
+                    text = str(cause.get("message", ""))
+                    is_gone = cause.get("Err") in _GONE or any(m in text for m in _GONE_MESSAGES)
+                    if not is_gone:
+                        yield f"{path} ({text})" if text else path

@@ -1,0 +1,58 @@
+"""Makes consistent copies of the SQLite databases in a volume that is in use."""
+
+import asyncio
+import json
+import os
+import re
+from pathlib import Path
+from subprocess import DEVNULL, PIPE
+
+import msgspec
+
+from shoal.common.aio.child_processes import child_process, isolated_python
+from shoal.common.error_text import printable
+from shoal.model.errors import FailedPrecondition
+
+_PROGRAM = Path(__file__).with_name("sqlite_program.py")
+_JOURNALS = ("-wal", "-shm", "-journal")
+
+
+class SqliteCopies(msgspec.Struct, frozen=True):
+    """The copies in `directory`; `excludes` is a restic exclude file for their journals."""
+
+    directory: Path
+    excludes: Path
+    warnings: tuple[str, ...]
+
+
+async def copy_databases(volume: Path, directory: Path) -> SqliteCopies:
+    """Copy a volume's databases into an empty directory."""
+    command = (*isolated_python(_PROGRAM), str(volume), str(directory))
+    async with child_process(*command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE) as process:
+        skipped, errors = await process.communicate()
+    if process.returncode:
+        reason = printable(errors.decode(errors="replace"))
+        raise FailedPrecondition(reason or "the copy of a SQLite database was killed")
+    warnings = tuple(
+        printable(
+            f"the SQLite database {path} was saved as a plain file, which may be inconsistent:"
+            f" {reason}"
+        )
+        for path, reason in map(json.loads, skipped.splitlines())
+    )
+    excludes = await asyncio.to_thread(_write_excludes, volume, directory)
+    return SqliteCopies(directory, excludes, warnings)
+
+
+def _write_excludes(volume: Path, directory: Path) -> Path:
+    """Leave out the journals: applied to a copy, they would corrupt it."""
+    paths = json.loads((directory / "copies.json").read_bytes()).values()
+    lines = (_pattern(f"{volume}/{path}{suffix}") for path in paths for suffix in _JOURNALS)
+    file = directory / "excludes"
+    file.write_bytes(os.fsencode("".join(f"{line}\n" for line in lines)))
+    return file
+
+
+def _pattern(path: str) -> str:
+    """Return a line of an exclude file that matches this path; it cannot hold a line break."""
+    return re.sub(r"[\r\n]", "?", re.sub(r"[][*?\\]", r"\\\g<0>", path)).replace("$", "$$")

@@ -1,0 +1,44 @@
+"""Runs restic with its own view of a directory: `MODE DIRECTORY COPIES COMMAND...`.
+
+restic runs as root, and a container could replace a directory with a symbolic link while restic
+reads it. In the view, the kernel follows no link. With the mode `ro`, the view is read-only,
+and each copy that `sqlite_program` has left in COPIES (or `-`) covers its database.
+
+Runs in isolated Python, so it imports only the standard library and `libc`.
+"""
+
+import json
+import os
+import sys
+from contextlib import suppress
+
+from shoal.common.linux import libc
+
+_FLAGS = libc.MS_REMOUNT | libc.MS_BIND | libc.MS_NODEV | libc.MS_NOSUID | libc.MS_NOSYMFOLLOW
+
+
+def main(mode: str, directory: str, copies: str, *command: str) -> None:
+    libc.unshare(libc.CLONE_NEWNS)
+    libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
+    libc.mount(directory, directory, libc.MS_BIND)
+    libc.mount(None, directory, _FLAGS | (libc.MS_RDONLY if mode == "ro" else 0))
+    if copies != "-":
+        _cover_databases(directory, copies)
+    os.execv(command[0], command)  # noqa: S606 - the agent's own command
+
+
+def _cover_databases(directory: str, copies: str) -> None:
+    with open(os.path.join(copies, "copies.json"), encoding="ascii") as file:
+        paths: dict[str, str] = json.load(file)
+    for name, path in paths.items():
+        clone = libc.clone_mount(os.path.join(copies, name))
+        with suppress(FileNotFoundError):  # the database was deleted after it was copied
+            libc.attach_mount(clone, os.path.join(directory, path), follow_symlinks=False)
+        os.close(clone)
+
+
+if __name__ == "__main__":
+    try:
+        main(*sys.argv[1:])
+    except OSError as error:
+        sys.exit(f"cannot mount {error.filename}: {error.strerror}")
