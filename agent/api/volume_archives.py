@@ -10,17 +10,20 @@ import structlog
 from aiohttp import web
 
 from agent.api.cluster import WORKER, Cluster
-from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine.engine import Engine
-from agent.engine.volume_replacement import check_unused, plain_volume, replace_files, running_users, staging_directory
+from agent.engine.volume_replacement import (
+    check_unused,
+    plain_volume,
+    replace_files,
+    running_users,
+    staging_directory,
+)
 from agent.volumes import archives
 from agent.volumes.image_content import is_empty
-from agent.volumes.local_driver import Volume, check_volume
-from shoal.common.aio.uninterrupted import uninterrupted
+from agent.volumes.local_driver import check_volume
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router, handlers_of, handles
-from shoal.common.linux.libc import sync_file_system
 from shoal.model.api import shoal_routes
 from shoal.model.api.volume_transfer import VolumeUse, VolumeUser
 from shoal.model.apps.project_binds import SeedState
@@ -100,7 +103,9 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_USE)
     async def unmark(self, call: Call) -> web.StreamResponse:
-        await asyncio.to_thread(self._volumes.unmark, plain_volume(self._engine, call.text("name")).name)
+        await asyncio.to_thread(
+            self._volumes.unmark, plain_volume(self._engine, call.text("name")).name
+        )
         return call.empty()
 
     @handles(shoal_routes.VOLUME_REMOVE)

@@ -44,20 +44,20 @@ def import_debian_image(cluster: Cluster, host: str) -> None:
     cluster.docker(host, "import", "-c", f"ENV PATH={_PATH}", str(debian_archive()), NAME)
 
 
-def debian_archive() -> Path:
-    """Return the image's root file system archive, cached until this file changes."""
-    recipe = hashlib.sha256(Path(__file__).read_bytes()).hexdigest()[:16]
+def debian_archive(packages: str = _PACKAGES) -> Path:
+    """Return a root file system with these packages, cached until this file changes."""
+    recipe = hashlib.sha256(Path(__file__).read_bytes() + packages.encode()).hexdigest()[:16]
     archive = ROOT / "build" / "debian-image" / f"{recipe}.tar"
     if not archive.exists():
         archive.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=archive.parent) as directory:
-            _make(Path(directory) / "root", Path(directory) / "tar")
+            _make(Path(directory) / "root", Path(directory) / "tar", packages)
             (Path(directory) / "tar").rename(archive)
     return archive
 
 
-def _make(root: Path, archive: Path) -> None:
-    extract = ["mmdebstrap", "--quiet", "--variant=extract", f"--include={_PACKAGES}"]
+def _make(root: Path, archive: Path, packages: str) -> None:
+    extract = ["mmdebstrap", "--quiet", "--variant=extract", f"--include={packages}"]
     subprocess.run([*extract, "bookworm", root], check=True)
     subprocess.run(["chroot", root, "/bin/busybox", "--install", "-s", "/bin"], check=True)
     write_files(root, _FILES)

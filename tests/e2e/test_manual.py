@@ -15,7 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import ROOT, Cluster, eventually
-from tests.e2e.manual.images import POSTGRES, build_postgres, load_small_images
+from tests.e2e.database_images import POSTGRES, import_postgres
+from tests.e2e.manual.images import load_small_images
 from tests.e2e.manual.pages import (
     Command,
     ConsoleBlock,
@@ -98,12 +99,11 @@ def test_page(
     pages: list[Path],
     manual_cluster: Cluster,
     terminal: Terminal,
-    tmp_path_factory: pytest.TempPathFactory,
     pytestconfig: pytest.Config,
 ) -> None:
     files = (step for page in pages for step in read_steps(page) if isinstance(step, FileBlock))
     if any(POSTGRES in file.text for file in files):
-        build_postgres(manual_cluster, tmp_path_factory.mktemp("postgres"))
+        import_postgres(manual_cluster, "m1")
     follow(pages, terminal, pytestconfig)
 
 

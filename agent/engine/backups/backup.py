@@ -84,7 +84,9 @@ class VolumeBackup:
         self._warnings += script.warnings
         return saved
 
-    async def _save_files(self, users: Sequence[VolumeUser], content: SnapshotContent) -> Summary:
+    async def _save_files(
+        self, users: Sequence[VolumeUser], content: SnapshotContent
+    ) -> Summary:
         directories = await asyncio.to_thread(data_directories, self._files)
         self._warnings += dump_choice.file_copy_warnings(directories, users)
         async with AsyncExitStack() as stack:

@@ -52,7 +52,9 @@ def choose_dump(volume: str, users: Sequence[VolumeUser]) -> Dump | None:
         if user.source is not None and not user.source.settings.is_off
         for dump in _dumps(volume, user, user.source)
     ]
-    return min(dumps, key=lambda d: (d.source.settings.format is None, d.container), default=None)
+    return min(
+        dumps, key=lambda d: (d.source.settings.format is None, d.container), default=None
+    )
 
 
 def _dumps(volume: str, user: VolumeUser, source: DumpSource) -> Iterator[Dump]:
@@ -92,8 +94,8 @@ def _labelled_mount(user: VolumeUser, source: DumpSource) -> MountPoint:
         chosen = [mount for mount, found in user.volumes if any(map(_has_own_files, found))]
     if len(chosen) != 1:
         raise FailedPrecondition(
-            f"it is unclear which volume the dump of service {source.service} stands for: set its"
-            f" label {DUMP_PATH} to one of {', '.join(mount.destination for mount in mounts)}"
+            f"it is unclear which volume the dump of service {source.service} stands for: set"
+            f" its label {DUMP_PATH} to one of {', '.join(m.destination for m in mounts)}"
         )
     if chosen[0].subpath:
         raise FailedPrecondition(

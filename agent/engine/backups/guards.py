@@ -14,7 +14,7 @@ _CHECK_SECONDS = 0.25
 
 @asynccontextmanager
 async def guarded(check: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
-    """Call `check` repeatedly during the block. If it raises, the block ends with that error."""
+    """Call `check` repeatedly during the block; if it raises, so does the block."""
 
     async def watch() -> None:
         while True:

@@ -56,7 +56,9 @@ class VolumeJobs:
         self._check(job)
         async with staging_directory(self._engine) as directory:
             async with (
-                guarded(partial(check_room, directory, f"a second copy of volume {job.volume}")),
+                guarded(
+                    partial(check_room, directory, f"a second copy of volume {job.volume}")
+                ),
                 self._tunnels.restic(job.access) as restic,
             ):
                 warnings = await self._restore(job, restic, directory, report)

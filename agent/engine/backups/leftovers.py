@@ -29,7 +29,9 @@ async def remove_loader(engine: Engine, restore: str) -> None:
 async def remove_leftovers(engine: Engine) -> None:
     """Remove the containers and secrets of an earlier agent's restores."""
     labelled = (c.record.config.labels.get(RESTORE_LABEL, "") for c in engine.registry)
-    mounted = await asyncio.to_thread(lambda: list(engine.run_directory.glob("restore-*-secrets")))
+    mounted = await asyncio.to_thread(
+        lambda: list(engine.run_directory.glob("restore-*-secrets"))
+    )
     for restore in {*labelled, *(path.name.split("-")[1] for path in mounted)}:
         if restore.isalnum():
             await remove_loader(engine, restore)

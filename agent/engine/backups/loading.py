@@ -72,14 +72,17 @@ class DumpLoading:
         self._id = new_hex_id()[:12]
         self._database: Database | None = DATABASES.get(kind)
 
-    async def run(self, volume: str, dump: AsyncIterator[bytes], target: Path) -> tuple[str, ...]:
+    async def run(
+        self, volume: str, dump: AsyncIterator[bytes], target: Path
+    ) -> tuple[str, ...]:
         """Put the database's files into the empty directory `target`; return warnings."""
         staged = self._engine.volumes.ensure(claimed_by=self._id)
         try:
             container = await self._start(volume, staged)
             warnings = await self._load(container, dump)
             self._report(f"stopping the temporary {self._loader.service}")
-            await self._engine.lifecycle.stop(container, self._database and _STOP_SECONDS)
+            seconds = None if self._database is None else _STOP_SECONDS
+            await self._engine.lifecycle.stop(container, seconds)
             await asyncio.to_thread(self._check_written, Path(staged.mountpoint))
             archives.exchange(Path(staged.mountpoint), target)
         finally:
@@ -96,7 +99,9 @@ class DumpLoading:
         self._report(f"starting a temporary {self._loader.service}")
         mounts = self._loader.task.container.mounts
         host_files = await asyncio.to_thread(
-            lambda: {m.source for m in mounts if m.type == "bind" and not os.path.isdir(m.source)}
+            lambda: {
+                m.source for m in mounts if m.type == "bind" and not os.path.isdir(m.source)
+            }
         )
         request = loading_request(self._loader, volume, staged.name, host_files)
         await self._images.fetch(request)
@@ -126,7 +131,7 @@ class DumpLoading:
         return TaskSeeds(self._engine, self._images, replace(task, container=container))
 
     def _adapted(self, request: ContainerCreate) -> ContainerCreate:
-        """Apply what the image's database needs. Without one, its health check is waited for."""
+        """Apply what the image's database needs. Only another image keeps its health check."""
         image = config_of_image(self._store.find(request.image))
         config = image_defaults.merge(config_of(request), image)
         launch = Launch(variables(config.env or ()), image_defaults.command_line(config))
@@ -177,7 +182,9 @@ class DumpLoading:
                 **database.dump_env(beginning),
                 "SHOAL_WAIT": str(_SERVER_WAIT_SECONDS),
             }
-            text = database.script_after_start(text) if command else database.script(database.load)
+            text = (
+                database.script_after_start(text) if command else database.script(database.load)
+            )
         title = f"loading the dump into a temporary {self._loader.service}"
         return Script(self._engine.execs, container, title, text, env)
 

@@ -81,8 +81,8 @@ class Script:
                     yield chunk
             except TimeoutError as error:
                 raise FailedPrecondition(
-                    f"{self._title} wrote nothing for {silent_seconds:g} s and was stopped: look"
-                    f" for a lock in the database, or raise the label {DUMP_TIMEOUT}"
+                    f"{self._title} wrote nothing for {silent_seconds:g} s and was stopped:"
+                    f" look for a lock in the database, or raise the label {DUMP_TIMEOUT}"
                 ) from error
         if is_empty:
             raise FailedPrecondition(f"{self._title} wrote nothing to its standard output")

@@ -72,7 +72,9 @@ async def restore_files(restic: Restic, snapshot: str, directory: Path) -> Path:
     """Restore a snapshot into an empty directory; return the volume's directory in it."""
     can_skip_zeros = b"--sparse" in await restic.run("restore", "--help")  # since 0.15
     arguments = ("restore", f"--target={directory}", *["--sparse"] * can_skip_zeros)
-    async with restic.output(*arguments, "--", snapshot, wrapper=_view("rw", directory)) as lines:
+    async with restic.output(
+        *arguments, "--", snapshot, wrapper=_view("rw", directory)
+    ) as lines:
         async for _ in lines:
             continue
     restored = directory / FILES_DIRECTORY
@@ -110,6 +112,10 @@ def _unreadable(errors: str) -> Iterator[str]:
             match msgspec.json.decode(line):
                 case {"during": "archival", "item": str(path), "error": dict(cause)}:
                     text = str(cause.get("message", ""))
-                    is_gone = cause.get("Err") in _GONE or any(m in text for m in _GONE_MESSAGES)
+                    is_gone = cause.get("Err") in _GONE or any(
+                        m in text for m in _GONE_MESSAGES
+                    )
                     if not is_gone:
                         yield f"{path} ({text})" if text else path
+                case _:
+                    continue

@@ -45,7 +45,9 @@ def data_directories(volume: Path) -> list[DataDirectory]:
         os.close(descriptor)
 
 
-def _search(directory: int, path: tuple[str, ...], *, is_alone: bool) -> Iterator[DataDirectory]:
+def _search(
+    directory: int, path: tuple[str, ...], *, is_alone: bool
+) -> Iterator[DataDirectory]:
     for kind, database in DATABASES.items():
         if any(_exists(directory, marker) for marker in database.markers):
             yield DataDirectory(kind, "/".join(path), is_alone)
@@ -60,7 +62,10 @@ def _search(directory: int, path: tuple[str, ...], *, is_alone: bool) -> Iterato
     if len(path) < _MAX_DEPTH:
         filled = [entry.name for entry in entries if not _is_empty(directory, entry.name)]
         for name in filled:
-            with suppress(FileNotFoundError, NotADirectoryError), _opened(directory, name) as child:
+            with (
+                suppress(FileNotFoundError, NotADirectoryError),
+                _opened(directory, name) as child,
+            ):
                 yield from _search(child, (*path, name), is_alone=is_alone and len(filled) == 1)
 
 

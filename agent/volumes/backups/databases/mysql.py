@@ -83,8 +83,8 @@ if [ "$user" = root ]; then
         printf 'CREATE USER IF NOT EXISTS %s;\n' "$account"
         sql -e "/*!80017 SET print_identified_with_as_hex = ON */;
             SHOW CREATE USER $account; SHOW GRANTS FOR $account" </dev/null || kill $$
-    done | sed -e '/^GRANT PROXY/d' -e '/^CREATE USER IF NOT EXISTS/!s/^CREATE USER/ALTER USER/' \
-        -e 's/;*$/;/')
+    done | sed -e '/^GRANT PROXY/d' -e 's/;*$/;/' \
+        -e '/^CREATE USER IF NOT EXISTS/!s/^CREATE USER/ALTER USER/')
     sql -e 'SET GLOBAL max_allowed_packet = 1073741824' </dev/null
 fi
 {

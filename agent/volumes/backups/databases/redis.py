@@ -8,7 +8,9 @@ from agent.volumes.backups.databases.database import Database, Launch, option
 
 OWN_FILES = re.compile(r".*\.(rdb|aof)|appendonlydir")
 """Matches the names in a data directory that a dump replaces."""
-_FROM_FILE = re.compile(r"""--requirepass[= ]+["']?(?:\$\(|`)\s*(?:cat |<)\s*["']?([^\s"')`]+)""")
+_FROM_FILE = re.compile(
+    r"""--requirepass[= ]+["']?(?:\$\(|`)\s*(?:cat |<)\s*["']?([^\s"')`]+)"""
+)
 _VARIABLE = re.compile(r"\$\{(\w+)[^}]*\}|\$(\w+)")
 
 # The official images have no variable for the password, so the usual places are tried.
@@ -88,7 +90,7 @@ def _script_env(launch: Launch) -> Mapping[str, str]:
 def _words(command: Sequence[str], env: Mapping[str, str]) -> Iterator[str]:
     """Yield the words of a command line, and those of a shell command in it."""
     for before, word in zip(["", *command], command, strict=False):
-        if re.fullmatch(r"-[a-z]*c", before) or word.startswith("--") and " " in word:
+        if re.fullmatch(r"-[a-z]*c", before) or (word.startswith("--") and " " in word):
             try:
                 yield from (_expand(part, env) for part in shlex.split(word, comments=True))
             except ValueError:  # quotes that only the shell understands

@@ -1,0 +1,128 @@
+"""Real databases in images that behave like the official ones, for tests without a registry.
+
+As there, an entrypoint creates the database from variables and their `_FILE` variants, runs the
+scripts in `/docker-entrypoint-initdb.d` on a temporary server, and then starts the real one.
+"""
+
+import io
+import shutil
+import tarfile
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from textwrap import dedent
+
+from tests.e2e.cluster import Cluster
+from tests.e2e.debian_image import debian_archive
+
+POSTGRES = "postgres:15"
+MARIADB = "mariadb:10.11"
+REDIS = "redis:7"
+_OTHER_PACKAGES = "mariadb-server,redis-server,busybox-static"
+
+_BEGINNING = r"""#!/bin/sh -e
+setting() { eval "if [ -n \"\$$1_FILE\" ]; then cat \"\$$1_FILE\"; else echo \"\$$1\"; fi"; }
+own_and_drop_root() {
+    [ "$(id -u)" = 0 ] || return 0
+    mkdir -p $OWN
+    chown -R 999:999 $OWN
+    exec start-stop-daemon -S -c 999:999 -d . -n none -a "$0" -- "$@"
+}
+"""
+_POSTGRES = r"""
+    [ "$1" = postgres ] || exec "$@"
+    OWN="/var/run/postgresql $PGDATA" own_and_drop_root "$@"
+    chmod 700 "$PGDATA"
+    if [ ! -s "$PGDATA/PG_VERSION" ]; then
+        user=$(setting POSTGRES_USER) database=$(setting POSTGRES_DB)
+        export PGUSER="${user:-postgres}"
+        database=${database:-$PGUSER} method=${POSTGRES_HOST_AUTH_METHOD:-scram-sha-256}
+        password=$(setting POSTGRES_PASSWORD)
+        [ "$password" ] || [ "$method" = trust ] || { echo "no password is set"; exit 1; }
+        echo "${password:-none}" | initdb -U "$PGUSER" -E UTF8 --auth=trust --no-sync \
+            --pwfile=/dev/stdin $POSTGRES_INITDB_ARGS
+        echo "host all all all $method" >>"$PGDATA/pg_hba.conf"
+        printf "listen_addresses = '*'\njit = off\n" >>"$PGDATA/postgresql.conf"
+        export PGPASSWORD="$password"
+        pg_ctl -w -o "-c listen_addresses=''" start
+        [ "$database" = postgres ] || createdb -- "$database"
+        for file in /docker-entrypoint-initdb.d/*.sql; do
+            [ ! -f "$file" ] || psql -v ON_ERROR_STOP=1 -d "$database" -f "$file"
+        done
+        pg_ctl -w -m fast stop
+    fi
+    exec "$@"
+"""
+_MARIADB = r"""
+    data=/var/lib/mysql
+    OWN="/run/mysqld $data" own_and_drop_root "$@"
+    set -- "$@" --datadir=$data --skip-name-resolve --innodb-log-file-size=8M
+    if [ ! -d $data/mysql ]; then
+        mariadb-install-db --datadir=$data --auth-root-authentication-method=normal \
+            --skip-test-db --skip-name-resolve --innodb-log-file-size=8M >/dev/null
+        "$@" --skip-networking &
+        until mariadb -uroot -e 'SELECT 1' >/dev/null 2>&1; do sleep 0.2; done
+        root=$(setting MARIADB_ROOT_PASSWORD) health=$(head -c 12 /dev/urandom | md5sum)
+        [ -z "$MARIADB_RANDOM_ROOT_PASSWORD" ] || root=$(head -c 12 /dev/urandom | md5sum)
+        printf '[client]\nuser=healthcheck\npassword=%.20s\n' "$health" >$data/.health.cnf
+        mariadb -uroot -e "CREATE DATABASE $MARIADB_DATABASE;
+            CREATE USER healthcheck@localhost IDENTIFIED BY '$(printf %.20s "$health")';
+            CREATE USER $MARIADB_USER IDENTIFIED BY '$(setting MARIADB_PASSWORD)';
+            GRANT ALL ON $MARIADB_DATABASE.* TO $MARIADB_USER;
+            DELETE FROM mysql.global_priv WHERE user = 'root' AND host <> 'localhost';
+            ALTER USER root@localhost IDENTIFIED BY '$root'"
+        kill $!
+        wait
+    fi
+    exec "$@"
+"""
+_REDIS = """
+    OWN=/data own_and_drop_root "$@"
+    exec "$@"
+"""
+
+
+def import_postgres(cluster: Cluster, host: str) -> None:
+    """Give a host `POSTGRES`, which also has nginx, Python and psycopg2."""
+    changes = (
+        "ENV PATH=/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/bin:/sbin",
+        "ENV PG_MAJOR=15 PGDATA=/var/lib/postgresql/data",
+        *("VOLUME /var/lib/postgresql/data", "EXPOSE 5432", "STOPSIGNAL SIGINT"),
+        'CMD ["postgres"]',
+    )
+    import_image(cluster, host, POSTGRES, debian_archive(), _POSTGRES, changes)
+
+
+def import_mariadb(cluster: Cluster, host: str) -> None:
+    changes = ("ENV MARIADB_VERSION=10.11", "VOLUME /var/lib/mysql", 'CMD ["mariadbd"]')
+    import_image(cluster, host, MARIADB, debian_archive(_OTHER_PACKAGES), _MARIADB, changes)
+
+
+def import_redis(cluster: Cluster, host: str) -> None:
+    changes = ("ENV REDIS_VERSION=7", "VOLUME /data", "WORKDIR /data", 'CMD ["redis-server"]')
+    import_image(cluster, host, REDIS, debian_archive(_OTHER_PACKAGES), _REDIS, changes)
+
+
+def import_image(
+    cluster: Cluster,
+    host: str,
+    name: str,
+    root: Path,
+    entrypoint: str,
+    changes: tuple[str, ...],
+    directories: Mapping[str, Path] | None = None,
+) -> None:
+    """Import an archive with an entrypoint and further directories, unless the host has it."""
+    if cluster.docker(host, "images", "-q", name):
+        return
+    with tempfile.NamedTemporaryFile(dir=root.parent) as file:
+        shutil.copyfile(root, file.name)
+        with tarfile.open(file.name, "a") as archive:
+            script = (_BEGINNING + dedent(entrypoint)).encode()
+            member = tarfile.TarInfo("usr/bin/entrypoint")
+            member.size, member.mode = len(script), 0o755
+            archive.addfile(member, io.BytesIO(script))
+            for target, source in (directories or {}).items():
+                archive.add(source, target)
+        flags = [f"--change={change}" for change in ('ENTRYPOINT ["entrypoint"]', *changes)]
+        cluster.docker(host, "import", *flags, file.name, name)
