@@ -238,7 +238,7 @@ class Runtime(Protocol):
     ) -> AbstractAsyncContextManager[asyncio.subprocess.Process]:
         """Run a command inside, with pipes as its stdio, for the duration of a block.
 
-        Unlike with `exec`, a slow reader slows the command down and loses no output.
+        Unlike an `exec`, it has no conmon, and is killed with its children after the block.
         """
         ...
 
