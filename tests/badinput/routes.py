@@ -233,7 +233,10 @@ _OF_MANAGER = _VOLUME_ROUTES | {
 _VICTIM = Example(target="victim")
 _CONNECTION = Example(target="bridge", body={"Container": "nosuch"})
 _NO_REMOTE = Example(skip=("remote",))
+_JOB = {"Volume": "nosuch", "Access": {"Tunnel": "a", "Token": "a", "Key": "a"}}
 _OF_AGENT = _VOLUME_ROUTES | {
+    shoal_routes.JOB_BACK_UP: Example(body=_JOB),
+    shoal_routes.JOB_STAGE: Example(body={**_JOB, "Snapshot": "none"}),
     docker_routes.EVENTS: _EVENTS,
     docker_routes.CONTAINER_CREATE: Example(body=CONTAINER),
     docker_routes.CONTAINER_TOP: _VICTIM,

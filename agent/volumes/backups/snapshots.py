@@ -1,7 +1,7 @@
 """Saves a volume's files or a dump as a restic snapshot, and restores the files."""
 
 import asyncio
-import errno
+import os
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -19,10 +19,9 @@ from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _VIEW = Path(__file__).with_name("view_program.py")
 _SOME_UNREAD = 3
-_GONE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL)
-_GONE_MESSAGES = (
+_GONE = (
     *("no such file or directory", "not a directory", "too many levels of symbolic links"),
-    *("changed type", "type changed"),
+    *("invalid argument", "changed type", "type changed"),
 )
 
 
@@ -41,7 +40,7 @@ async def save_files(
     arguments = ["backup", "--json", *tag_arguments(tags), volume.name]
     if copies is not None:
         arguments.append(f"--exclude-file={copies.excludes}")
-    view = _view("ro", volume, copies.directory if copies is not None else None)
+    view = view_of(volume, "ro", copies.directory if copies is not None else None)
     found: list[Summary] = []
     try:
         async with restic.output(*arguments, cwd=volume.parent, wrapper=view) as output:
@@ -49,7 +48,7 @@ async def save_files(
     except ResticError as error:
         if error.status != _SOME_UNREAD or not found:
             raise
-        if unread := list(_unreadable(error.output)):
+        if unread := list(unreadable_files(error.output)):
             raise FailedPrecondition(
                 f"snapshot {found[0].snapshot_id[:8]} lacks files that cannot be read, such as"
                 f" {printable(unread[0])}: check the node's disk"
@@ -73,7 +72,7 @@ async def restore_files(restic: Restic, snapshot: str, directory: Path) -> Path:
     can_skip_zeros = b"--sparse" in await restic.run("restore", "--help")  # since 0.15
     arguments = ("restore", f"--target={directory}", *["--sparse"] * can_skip_zeros)
     async with restic.output(
-        *arguments, "--", snapshot, wrapper=_view("rw", directory)
+        *arguments, "--", snapshot, wrapper=view_of(directory, "rw")
     ) as lines:
         async for _ in lines:
             continue
@@ -85,7 +84,8 @@ async def restore_files(restic: Restic, snapshot: str, directory: Path) -> Path:
     return restored
 
 
-def _view(mode: str, directory: Path, copies: Path | None = None) -> Sequence[str]:
+def view_of(directory: Path, mode: str, copies: Path | None = None) -> Sequence[str]:
+    """Return the words before a command that is to run in a view; see `view_program`."""
     return (*isolated_python(_VIEW), mode, str(directory), str(copies or "-"))
 
 
@@ -105,17 +105,27 @@ def _only(found: Sequence[Summary]) -> Summary:
     return found[0]
 
 
-def _unreadable(errors: str) -> Iterator[str]:
-    """Yield the files that restic could not read although they were still there."""
+class _Cause(msgspec.Struct, frozen=True):
+    """restic 0.14 gives the number of a failed read, later versions a message."""
+
+    number: int = msgspec.field(default=0, name="Err")
+    message: str = ""
+
+
+class _FileError(msgspec.Struct, frozen=True):
+    during: str
+    item: str
+    error: _Cause
+
+
+def unreadable_files(errors: str) -> Iterator[str]:
+    """Yield the files that restic could not read, other than because they were replaced."""
     for line in errors.splitlines():
-        with suppress(msgspec.MsgspecError):
-            match msgspec.json.decode(line):
-                case {"during": "archival", "item": str(path), "error": dict(cause)}:
-                    text = str(cause.get("message", ""))
-                    is_gone = cause.get("Err") in _GONE or any(
-                        m in text for m in _GONE_MESSAGES
-                    )
-                    if not is_gone:
-                        yield f"{path} ({text})" if text else path
-                case _:
-                    continue
+        try:
+            found = msgspec.json.decode(line, type=_FileError)
+        except msgspec.MsgspecError:
+            continue
+        cause = found.error
+        text = os.strerror(cause.number).lower() if cause.number else cause.message
+        if found.during == "archival" and text and not any(gone in text for gone in _GONE):
+            yield f"{found.item} ({text})"
