@@ -115,10 +115,9 @@ async def test_files_that_vanish_during_a_backup_do_not_fail_it(restic, volume):
         for file in (volume / "a").glob("temporary-*"):
             file.unlink()
 
-    deleting = asyncio.create_task(delete_when_read())
-    await asyncio.sleep(0)
-    saved = await snapshots.save_files(restic, volume, {})
-    await deleting
+    async with asyncio.TaskGroup() as group:
+        group.create_task(delete_when_read())
+        saved = await snapshots.save_files(restic, volume, {})
 
     listed = (await restic.run("ls", saved.snapshot_id)).decode()
     assert "/_data/kept" in listed
