@@ -38,6 +38,7 @@ from manager.store.encryption import Sealer
 from manager.view import View, has_mesh
 from manager.wiring import Host, ManagerParts
 from shoal.common.aio.backoff import Backoff
+from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
 from shoal.model.backup import BackupSchedule
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
@@ -169,7 +170,14 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         "certificates",
         Scope.LEADER,
         _issuer,
-        woken_by=(IngressSettings, Service, Certificate, CertificateOrder, CertificateRenewal),
+        woken_by=(
+            IngressSettings,
+            DashboardDomain,
+            Service,
+            Certificate,
+            CertificateOrder,
+            CertificateRenewal,
+        ),
         only_if=affects_plan,
         retry=Backoff(first=2.0, cap=30.0),
         needed_if=_has_ingress_settings,

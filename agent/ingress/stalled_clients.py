@@ -12,7 +12,7 @@ import structlog
 from yarl import URL
 
 from agent.network.tcp_activity import Connection, connections_of, reset
-from shoal.model.ingress.delivery import Routing
+from shoal.model.ingress.delivery import TO_MANAGERS, Routing
 
 _log = structlog.get_logger(__name__)
 
@@ -52,6 +52,7 @@ def multiplexed_servers(routing: Routing) -> set[tuple[str, int]]:
     urls = (
         URL(server["url"])
         for service in routing.http.get("services", {}).values()
+        if service.get("loadBalancer", {}).get("serversTransport") != TO_MANAGERS
         for server in service.get("loadBalancer", {}).get("servers", ())
     )
     return {(url.host or "", url.port or 0) for url in urls if url.scheme != "http"}

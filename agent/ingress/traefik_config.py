@@ -8,7 +8,12 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from shoal.model.ingress.certificates import CHALLENGE_PATH, KeyPair
-from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT, Routing
+from shoal.model.ingress.delivery import (
+    ABOVE_ALL_LABELS,
+    LOCAL_ENTRY_POINT,
+    LOCAL_PORT,
+    Routing,
+)
 from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE, OWN_TLS
 from shoal.model.ingress.traefik_options import Options
 
@@ -47,7 +52,6 @@ _METRICS_FLAGS = (
     f"{_METRICS}.addserviceslabels=false",
     f"{_METRICS}.addentrypointslabels=false",
 )
-_ABOVE_ALL_LABELS = 10**15
 _TOKEN = re.compile(r"[A-Za-z0-9_.=-]+")
 _NOT_PLAIN = re.compile(r"[^ -~]|\{(?=\{)")
 
@@ -96,7 +100,7 @@ def configuration_of(
     file: Options = {
         "http": {"routers": routers, "services": services, "middlewares": middlewares}
     }
-    if transports := _own_tls_transports(services):
+    if transports := _own_tls_transports(services) | routing.http.get("serversTransports", {}):
         file["http"]["serversTransports"] = transports
     if routing.default_certificate is not None:
         default = certificates[routing.default_certificate]
@@ -125,7 +129,8 @@ def _own_tls_transports(services: Options) -> Options:
             "serverName": name.removeprefix(OWN_TLS).removeprefix("*."),
             "forwardingTimeouts": {"dialTimeout": _DIAL, "idleConnTimeout": _IDLE},
         }
-        for name in filter(None, names)
+        for name in names
+        if name and name.startswith(OWN_TLS)
     }
 
 
@@ -174,7 +179,7 @@ def _router(entry_point: str, path: str, service: str) -> Options:
     return {
         "entryPoints": [entry_point],
         "rule": f"Path(`{path}`)",
-        "priority": _ABOVE_ALL_LABELS,
+        "priority": ABOVE_ALL_LABELS,
         "service": service,
     }
 

@@ -7,10 +7,13 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import asdict, replace
 
+from manager.access.dashboard_domain import OwnDomain
 from manager.access.sessions import Principal, Sessions
 from manager.access.settings import Settings, fingerprint
 from manager.access.users import Users
 from manager.control.operations import Operations
+from manager.ingress.domain_ownership import dashboard_domain
+from manager.ingress.traefik_service import proxy_service
 from shoal.common.clock import Clock
 from shoal.common.host.ports import is_free, port_owner
 from shoal.model.access.api import (
@@ -77,6 +80,7 @@ class AccessControl:
         self.settings = Settings(operations, clock)
         self.users = Users(operations, self.settings, clock)
         self.sessions = Sessions(operations, self.settings, clock)
+        self.domain = OwnDomain(operations, self.sessions, clock)
         self.listener = ListenerState()
         self.admit_names: Callable[[NameChanges], Awaitable[None]] | None = None
         """Authorizes a deployer's changes of image names; set once the port has been opened."""
@@ -127,9 +131,13 @@ class AccessControl:
             request.address,
         )
         await self.listener.wait_for(self.settings.get().port)
-        settings = self.settings.get()
+        settings, view = self.settings.get(), self.operations.memory
+        domain = dashboard_domain(view) if request.for_domain and proxy_service(view) else ""
         return Invitation(
-            code=self.sessions.new_code(invited),
+            code=await self.domain.new_code(invited)
+            if domain
+            else self.sessions.new_code(invited),
+            domain=domain,
             fingerprint=fingerprint(settings.certificate),
             addresses=self.settings.addresses(),
             port=settings.port,

@@ -59,6 +59,13 @@ class Session(msgspec.Struct, frozen=True):
     expires: datetime
 
 
+def used_link() -> Unauthenticated:
+    return Unauthenticated(
+        "this sign-in link was used already, has expired or is for another manager:"
+        " `shoal dashboard` prints a new one"
+    )
+
+
 class Sessions:
     """Starts, checks and ends sessions. A code is valid only on the manager that issued it."""
 
@@ -74,16 +81,19 @@ class Sessions:
         self._codes = {
             key: session for key, session in self._codes.items() if now < session.expires
         }
-        self._codes[code] = self._new(principal, timedelta(minutes=CODE_MINUTES))
+        self._codes[code] = self.invited(principal)
         return code
 
+    def invited(self, principal: Principal) -> Session:
+        """Return what a sign-in code stands for."""
+        return self._new(principal, timedelta(minutes=CODE_MINUTES))
+
     def redeem(self, code: str) -> Principal:
-        invited = self._codes.pop(code, None)
+        return self.accept(self._codes.pop(code, None))
+
+    def accept(self, invited: Session | None) -> Principal:
         if invited is None or invited.expires <= self._clock.now():
-            raise Unauthenticated(
-                "this sign-in link was used already, has expired or is for another manager:"
-                " `shoal dashboard` prints a new one"
-            )
+            raise used_link()
         return self._current(invited).principal
 
     def start(self, principal: Principal) -> str:

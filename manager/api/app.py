@@ -72,13 +72,20 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
     await import_in_thread(
         "manager.api.editor.service_changes",
         "manager.api.editor.compose_files",
+        "manager.api.editor.domains",
         "manager.api.editor.verdicts",
     )
     from manager.api.editor.compose_files import SourceHandlers
+    from manager.api.editor.domains import DomainHandlers
     from manager.api.editor.service_changes import ChangeHandlers
     from manager.api.editor.verdicts import VerdictHandlers
 
-    return ChangeHandlers(backend), SourceHandlers(backend), VerdictHandlers(backend)
+    return (
+        ChangeHandlers(backend),
+        SourceHandlers(backend),
+        VerdictHandlers(backend),
+        DomainHandlers(backend),
+    )
 
 
 async def load_lifecycle(backend: Backend) -> tuple[object, ...]:

@@ -10,6 +10,7 @@ from manager.access.control import AccessControl
 from manager.agents.connector import AgentConnector
 from manager.backup.backups import Backups
 from manager.control.operations import Operations
+from manager.ingress.dns_lookup import Resolve, resolve_addresses
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
@@ -57,6 +58,7 @@ class Backend:
         self.membership = membership
         self.clock = clock
         self.loop_statistics = loop_statistics or LoopStatistics()
+        self.resolve: Resolve = resolve_addresses
         self.backups: Backups | None = None
 
     async def catch_up(self, call: Call) -> bool:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.apps.target import Target
-from manager.ingress.domain_ownership import routed_services
+from manager.ingress.domain_ownership import dashboard_domain, routed_services
 from manager.ingress.port_conflicts import (
     EXAMPLE_DOMAIN,
     how_to_free,
@@ -21,6 +21,7 @@ from manager.ingress.port_conflicts import (
 )
 from manager.ingress.traefik_service import proxy_service
 from manager.view import View
+from shoal.model.apps.domains import own_routes
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import endpoint_of, is_host_port
 from shoal.model.errors import InvalidArgument
@@ -70,9 +71,10 @@ def with_present_domains(view: View, target: Target) -> Target:
     for name, service in target.app.services.items():
         present, endpoint = view.service_named(name), endpoint_of(service.spec)
         taken = list(filter(is_web_port, endpoint.ports))
-        if not taken or present is None or DOMAIN_LABEL not in present.spec.labels:
+        if not taken or present is None or not (own := own_routes(present.spec.labels)):
             continue
-        kept = _domain_labels(present.spec.labels, taken)
+        domains = {DOMAIN_LABEL: ",".join(route.text for route in own)}
+        kept = _domain_labels({**present.spec.labels, **domains}, taken)
         ports = tuple(port for port in endpoint.ports if port not in taken)
         spec = replace(
             service.spec,
@@ -110,7 +112,9 @@ def _clash_with_ingress(view: View, spec: ServiceSpec) -> str:
         f"service {short_name(spec)}: the ingress uses {ports_text(ports)} for the cluster's"
         f" domains. {_what_to_write(spec)}"
     )
-    if any(service.spec.name != spec.name for service, _ in routed_services(view)):
+    if dashboard_domain(view) or any(
+        service.spec.name != spec.name for service, _ in routed_services(view)
+    ):
         return text
     return f"{text}. Or run `shoal ingress off`: no other service has a domain"
 

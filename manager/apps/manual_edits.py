@@ -12,11 +12,12 @@ from msgspec.structs import replace
 
 from manager.apps.service_specs import without_platforms
 from manager.view import View
+from shoal.model.apps.domains import own_routes
 from shoal.model.apps.records import AppEdits, ManualEdit
 from shoal.model.audit import Caller
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
-from shoal.model.shoal_labels import DOMAIN_FROM_FLAG
+from shoal.model.shoal_labels import ADDED_DOMAINS, DOMAIN_FROM_FLAG
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.spec_differences import named_fields
@@ -123,7 +124,10 @@ def _settings(spec: ServiceSpec) -> Iterator[tuple[str, object]]:
     if mode_of(spec) is Mode.REPLICATED:
         yield REPLICAS, replicas_of(spec)
     for name, text in spec.labels.items():
-        if name not in (IMAGE_LABEL, DOMAIN_FROM_FLAG):
+        if name == DOMAIN_LABEL and ADDED_DOMAINS in spec.labels:
+            if own := own_routes(spec.labels):
+                yield _DOMAIN, ",".join(route.text for route in own)
+        elif name not in (IMAGE_LABEL, DOMAIN_FROM_FLAG, ADDED_DOMAINS):
             yield _DOMAIN if name == DOMAIN_LABEL else f"label {name}", text
     yield from _container_items(spec.task_template.container_spec or ContainerSpec())
     for word, value in named_fields(replace(without_platforms(spec), networks=())):

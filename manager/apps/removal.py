@@ -20,6 +20,7 @@ from shoal.model.api.apps import AppRemoval
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner
+from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
@@ -126,6 +127,7 @@ class AppRemover:
             view.keyed(ComposeFiles, app_owner(app)),
             view.keyed(AppOrigin, app),
             view.keyed(AppEdits, app),
+            view.keyed(AppDomains, app),
             None if known_volumes(view, app) else view.keyed(AppBinds, app),
             view.keyed(AddressPlan, app),
         )

@@ -23,12 +23,14 @@ from manager.apps.stop_notices import stopped_in
 from manager.apps.target import Target
 from manager.apps.versions import kept_versions
 from manager.control.operations import Operations
+from manager.ingress.traefik_service import proxy_service
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock, monotonic
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
 from shoal.model.apps.versions import VersionState
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.formats.wording import first_names
+from shoal.model.ingress.routes import certificate_names
 from shoal.model.objects import Service, Task
 
 _log = structlog.get_logger(__name__)
@@ -71,6 +73,9 @@ class Rollout:
         }
         self._shown: dict[str, Progress] = {}
         self._sent_at = monotonic()
+        served = self._memory.services_of_app(self._app) if proxy_service(self._memory) else ()
+        names = {name for service in served for name in certificate_names(service.spec)}
+        self._known_domains = tuple(sorted(names))
 
     async def run(self, send: Send) -> None:
         """Run the deploy, sending progress events and then the result."""
@@ -216,6 +221,7 @@ class Rollout:
             summary=summary,
             status=status,
             failures=failures,
+            known_domains=self._known_domains,
         )
 
     def _current_state(self, current: int) -> str:

@@ -10,7 +10,14 @@ from typing import NamedTuple
 
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
-from shoal.model.access.records import DeployerImages, DeployerSidecar, EndedSession, User
+from shoal.model.access.records import (
+    DashboardDomain,
+    DeployerImages,
+    DeployerSidecar,
+    EndedSession,
+    SignInLink,
+    User,
+)
 from shoal.model.alerts import AlertSilence
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
@@ -74,6 +81,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | AppOrigin()
                 | ExternalVolumes()
                 | VersionNote()
+                | SignInLink()
                 | NetworkDemand()
                 | DeployerSidecar()
             ):
@@ -107,6 +115,8 @@ def _subject(
             return "service", stored.spec.name
         case Certificate():
             return stored.table, ", ".join(stored.names)
+        case DashboardDomain():
+            return stored.table, stored.domain
         case MeshMember():
             return stored.table, stored.name
         case KeyedObject():

@@ -26,12 +26,14 @@ from shoal.model.access.records import AccessSettings, EndedSession, OidcProvide
 from shoal.model.api.route import Route
 from shoal.model.api.route_table import find_route
 from shoal.model.errors import PermissionDenied, Unauthenticated, Unavailable
+from shoal.model.ingress.delivery import INGRESS_KEY_HEADER
 
 _EXPIRY_CHECK_SECONDS = 60.0
 _LAST_ANSWER_SECONDS = 0.5  # lets users who removed themselves get the response
 _NEVER_PASSED = frozenset(
     {"host", "connection", "upgrade", "content-length", "transfer-encoding", "expect"}
     | {"authorization", "cookie", "accept-encoding", CALLER.lower(), HOP.lower()}
+    | {INGRESS_KEY_HEADER.lower()}
 )
 _PASSED_FOR_ALL = (
     *("accept", "content-type", "user-agent", "sec-websocket-"),

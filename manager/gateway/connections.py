@@ -20,6 +20,8 @@ from shoal.common.engine_http.call import Call
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.pki.tls import server_context_of
 from shoal.common.pki.tls_stream import TlsStream
+from shoal.model.formats.addresses import is_ip_address
+from shoal.model.ingress.delivery import INGRESS_KEY_HEADER
 
 _log = structlog.get_logger(__name__)
 
@@ -44,14 +46,25 @@ class _Credentials(NamedTuple):
 class Connections:
     """Relays TLS connections to the HTTP server, and tracks their peers."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, is_ingress_key: Callable[[str], bool]) -> None:
         self._settings = settings
+        self._is_ingress_key = is_ingress_key
         self._peers: dict[asyncio.BaseTransport | None, Peer] = {}
         self._open: Counter[str] = Counter()
         self._contexts: dict[tuple[str, bool], ssl.SSLContext] = {}
 
     def peer(self, call: Call) -> Peer:
-        return self._peers.get(call.request.transport, Peer("", None))
+        """Return the client of a request; for the ingress's, the one that it reports."""
+        peer, headers = (
+            self._peers.get(call.request.transport, Peer("", None)),
+            call.request.headers,
+        )
+        if not self._is_ingress_key(headers.get(INGRESS_KEY_HEADER, "")):
+            return peer
+        # Traefik appends its client's address. It keeps earlier entries only if that client
+        # is a trusted load balancer, which wrote the last of them.
+        chain = [entry.strip() for entry in headers.get("X-Forwarded-For", "").split(",")]
+        return Peer(next(filter(is_ip_address, chain[-2:]), peer.address), None)
 
     async def serve(
         self,

@@ -122,7 +122,7 @@ class LoginHandlers:
             self._take(self._addresses, self._network(call))
             return await Oidc(self._access).finish(login.ticket, login.state, login.code)
         if login.code:
-            return self._sessions.redeem(login.code)
+            return await self._access.domain.redeem(login.code)
         if login.certificate:
             shown = self._connections.peer(call).certificate
             return Principal.of(self._access.users.with_certificate(shown))

@@ -9,12 +9,14 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from manager.ingress.certificates.delivery import certificate_delivery
+from manager.ingress.dashboard_route import with_dashboard
 from manager.ingress.domain_ownership import names_for_certificates
 from manager.ingress.routing_table import RoutingTable, routing_table
 from manager.ingress.traefik_service import is_proxy_spec, proxy_service
 from manager.serving import holds_requests, is_down, is_wanted_and_running
 from manager.store.encryption import Sealer
 from manager.view import View
+from shoal.model.access.records import AccessSettings, DashboardDomain
 from shoal.model.assignment import Assignments, Payload
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
@@ -59,7 +61,9 @@ class IngressDelivery:
                 has_sidecars = bool(self._view.sidecars_of(obj.spec.name))
                 return obj.spec, (is_used or has_sidecars) and holds_requests(obj)
             case Node():
-                return is_down(obj), obj.addr
+                return is_down(obj), obj.addr, obj.spec.role, obj.manager and obj.manager.addr
+            case AccessSettings() | DashboardDomain():
+                return obj
             case Certificate() | CertificateOrder() | ExposedPorts() | IngressSettings():
                 return obj
             case _:
@@ -83,7 +87,7 @@ class IngressDelivery:
         routing = Routing(on=False)
         if proxy_service(self._view) is not None:
             self._table = routing_table(self._view)
-            routing = self._table.routing
+            routing = with_dashboard(self._table.routing, self._view, self._sealer)
         names = names_for_certificates(self._view)
         if names != self._names:
             delivery = certificate_delivery(self._view, self._sealer)

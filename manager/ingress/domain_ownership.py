@@ -1,12 +1,14 @@
 """Tracks which app owns each domain, and rejects services that would conflict. Pure.
 
-The services of one app may share a domain. So may all services that belong to no app.
+The services of one app may share a domain. So may all services that belong to no app. No
+service may use the dashboard's domain.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from manager.ingress.traefik_service import proxy_service
 from manager.view import View
+from shoal.model.access.records import SETTINGS_NAME, DashboardDomain
 from shoal.model.apps.versions import app_of
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import NO_ROUTES, Routes, certificate_names, routes_of
@@ -48,10 +50,24 @@ def taken_hosts(
             )
 
 
+def dashboard_domain(view: View) -> str:
+    """Return the dashboard's own domain; empty if it has none."""
+    record = view.keyed(DashboardDomain, SETTINGS_NAME)
+    return record.domain if record is not None else ""
+
+
+def reserved_hosts(view: View, hosts: Collection[str]) -> Iterator[str]:
+    """Yield an error message if one of these domains is the dashboard's."""
+    if (domain := dashboard_domain(view)) in hosts:
+        yield f"domain {domain} belongs to the dashboard: choose another"
+
+
 def names_for_certificates(view: View) -> list[str]:
     """Return the domains that need certificates; none while the ingress is off."""
-    services = view.services() if proxy_service(view) is not None else ()
-    return sorted({name for service in services for name in certificate_names(service.spec)})
+    if proxy_service(view) is None:
+        return []
+    names = {name for service in view.services() for name in certificate_names(service.spec)}
+    return sorted(filter(None, {*names, dashboard_domain(view)}))
 
 
 def check_routes(view: View, spec: ServiceSpec) -> None:
@@ -72,6 +88,7 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
     refusals = [
         *(problem for problem in routes.problems if problem not in before.problems),
         *taken_hosts(owners, spec, sorted({*routes.hosts} - {*before.hosts})),
+        *reserved_hosts(view, {*routes.hosts} - {*before.hosts}),
     ]
     if refusals:
         raise invalid("", f"service {spec.name}: {'; '.join(refusals)}")

@@ -8,7 +8,14 @@ from collections.abc import Sequence
 
 import msgspec
 
-from manager.ingress.domain_ownership import Routed, host_owners, routed_services, taken_hosts
+from manager.ingress.domain_ownership import (
+    Routed,
+    dashboard_domain,
+    host_owners,
+    reserved_hosts,
+    routed_services,
+    taken_hosts,
+)
 from manager.ingress.middlewares_and_services import (
     CLOSED,
     RETRY,
@@ -41,12 +48,13 @@ class RoutingTable(msgspec.Struct, frozen=True, kw_only=True):
 
 def routing_table(view: View) -> RoutingTable:
     routed = routed_services(view)
-    return _TableWriter(Definitions(view, routed), routed).table()
+    return _TableWriter(view, routed).table()
 
 
 class _TableWriter:
-    def __init__(self, definitions: Definitions, routed: Sequence[Routed]) -> None:
-        self._http = definitions
+    def __init__(self, view: View, routed: Sequence[Routed]) -> None:
+        self._view = view
+        self._http = Definitions(view, routed)
         self._routed = routed
         self._owners = host_owners(routed)
         self._first: dict[tuple[str, str, int], tuple[Service, Router, str]] = {}
@@ -77,7 +85,11 @@ class _TableWriter:
         )
 
     def _add(self, service: Service, router: Router) -> None:
-        for problem in taken_hosts(self._owners, service.spec, router.rule.hosts):
+        hosts = router.rule.hosts
+        for problem in (
+            *taken_hosts(self._owners, service.spec, hosts),
+            *reserved_hosts(self._view, hosts),
+        ):
             self._http.report(service, problem)
         rule, target = self._rule(service, router), self._target(service, router)
         for scheme in router.schemes:
@@ -107,7 +119,7 @@ class _TableWriter:
             self._routes[key] = max(tasks, self._routes.get(key, 0))
 
     def _rule(self, service: Service, router: Router) -> str:
-        """Return the router's rule, restricted to exclude other apps' domains."""
+        """Return the router's rule, restricted to exclude the domains of others."""
         rule, app = router.rule, app_of(service.spec.labels)
         own = [host for host in rule.hosts if app_of(self._owners[host].labels) == app]
         any_host = any(not host for host, _ in rule.targets)
@@ -117,6 +129,9 @@ class _TableWriter:
             if app_of(self._owners[host].labels) != app
             and (any_host or host in rule.hosts or wildcard_of(host) in own)
         ]
+        reserved = dashboard_domain(self._view)
+        if reserved and (rule.matches_other_hosts or reserved in rule.hosts):
+            foreign.append(host_rule(reserved).text)
         return f"({rule.text}) && !({' || '.join(foreign)})" if foreign else rule.text
 
     def _target(self, service: Service, router: Router) -> Options:

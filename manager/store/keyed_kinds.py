@@ -2,11 +2,13 @@
 
 from shoal.model.access.records import (
     AccessSettings,
+    DashboardDomain,
     DeployerImages,
     DeployerSidecar,
     EndedSession,
     OidcEmailTrust,
     OidcProvider,
+    SignInLink,
     User,
 )
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
@@ -14,6 +16,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles
+from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
@@ -52,6 +55,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AlertSettings,  # alert-settings/settings
     AlertSilence,  # alert-silence/<what it matches>
     AppBinds,  # app-binds/<app>
+    AppDomains,  # app-domains/<app>
     AppEdits,  # app-edits/<app>
     AppOrigin,  # app-origin/<app>
     AppPlacement,  # app-placement/<app>
@@ -63,6 +67,8 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     ComposeFiles,  # compose-files/app/<app>, compose-files/service/<id>
     AccessSettings,  # access/settings
     User,  # user/<name>
+    DashboardDomain,  # dashboard-domain/settings
+    SignInLink,  # sign-in-link/<digest of its code>
     OidcProvider,  # oidc/settings
     OidcEmailTrust,  # oidc-email-trust/settings
     EndedSession,  # ended-session/<id>

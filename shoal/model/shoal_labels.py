@@ -27,6 +27,8 @@ OVERLAP = "shoal.update.overlap"
 LOCAL_ONLY = "shoal.ingress.local-only"
 DOMAIN_FROM_FLAG = "shoal.deploy.keep-host"
 DOMAIN_PORT_FROM_FILE = "shoal.deploy.host-port"
+ADDED_DOMAINS = "io.shoal.added-domains"
+"""The domains of `shoal domain add`. Older managers refuse new labels under `shoal.`."""
 JOB_SCHEDULE = "shoal.job.schedule"
 AT_UPDATES = "@update"
 """The schedule of a job that runs at each update, but not when it is created."""
@@ -75,8 +77,10 @@ def flag_domains(labels: Mapping[str, str]) -> str:
     if not is_on(labels, DOMAIN_FROM_FLAG):
         return ""
     suffix = f":{labels.get(DOMAIN_PORT_FROM_FILE, '')}"
+    added = labels.get(ADDED_DOMAINS, "").split(",")
+    hosts = labels.get(DOMAIN_LABEL, "").split(",")
     return ",".join(
-        host.removesuffix(suffix) for host in labels.get(DOMAIN_LABEL, "").split(",")
+        host.removesuffix(suffix) for host in hosts if host.partition(":")[0] not in added
     )
 
 

@@ -227,6 +227,7 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     ),
     shoal_routes.USER_ADD: Example(body={"role": "viewer"}),
     shoal_routes.OIDC_CONFIGURE: Example(body={"issuer": "none"}),
+    shoal_routes.DASHBOARD_DOMAIN_SET: Example(body={"Domain": "a/b", "Email": "a"}),
     shoal_routes.DASHBOARD_ENABLE: Example(body={"user": "nosuch"}),
 }
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.api.backend import Backend
 from manager.api.live import inventory
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
-from manager.api.live.node_inventory import LISTS, ask_node, read_inventory
+from manager.api.live.node_inventory import LISTS, ask_node, read_containers, read_inventory
 from manager.control.lookup import find_node
 from manager.orchestration.orchestrator.slots import name_of
 from manager.store.tables import tables_of
@@ -109,6 +109,10 @@ class HostHandlers:
             of_silent_nodes=call.flag("all"),
         )
         return call.json(found)
+
+    @handles(shoal_routes.STANDALONE_CONTAINERS)
+    async def containers(self, call: Call) -> web.StreamResponse:
+        return call.json(await read_containers(self._view, self._backend.agents))
 
     async def _ask(self, node: Node, method: str, target: str) -> tuple[int, bytes]:
         return await ask_node(self._backend.agents, node, method, target)

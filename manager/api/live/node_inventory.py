@@ -1,7 +1,7 @@
-"""Asks all nodes for their images, volumes or networks, and deletes a volume on one."""
+"""Asks all nodes for their images, volumes, networks or containers; deletes a volume."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from http import HTTPStatus
 
 from msgspec.structs import replace
@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.api.live import inventory
+from manager.api.live.standalone_containers import standalone_containers
 from manager.monitoring.problems.quorum import is_lost
 from manager.orchestration.orchestrator.slots import name_of
 from manager.store.memory import Memory
@@ -16,7 +17,7 @@ from manager.store.tables import tables_of
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.error_statuses import error_from_status
 from shoal.common.engine_http.response_parser import parse_error
-from shoal.model.api.hosts import Inventory
+from shoal.model.api.hosts import ContainerList, Inventory, StandaloneContainer
 from shoal.model.api.shoal_routes import VOLUME_REMOVE
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import Node
@@ -26,6 +27,7 @@ LISTS: Mapping[str, str] = {
     "volumes": "/volumes",
     "networks": "/networks",
 }
+_CONTAINERS = "/containers/json?all=1"
 _SIZES = "/system/df?type=volume"
 _LIST_SECONDS, _SIZE_SECONDS, _REMOVAL_SECONDS = 5.0, 30.0, 300.0
 _ANSWER_BYTES = 16 << 20
@@ -51,7 +53,7 @@ async def read_inventory(
         missing = f"The {kind} of {name_of(node)} are missing"
         try:
             items = await _get(agents, node, LISTS[kind], _LIST_SECONDS)
-            containers = await _get(agents, node, "/containers/json?all=1", _LIST_SECONDS)
+            containers = await _get(agents, node, _CONTAINERS, _LIST_SECONDS)
         except ClusterError as error:
             notices.append(f"{missing}: {error}")
             return
@@ -63,15 +65,39 @@ async def read_inventory(
             notices.append(f"The sizes on {name_of(node)} are missing: {error}")
         answers.append(answer)
 
-    async with asyncio.TaskGroup() as group:
-        for node in list(memory.nodes()) if kind in LISTS else ():
-            group.create_task(ask(node), name="inventory")
-            await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
+    await _on_each(list(memory.nodes()) if kind in LISTS else (), ask)
     copy = await asyncio.to_thread(tables_of, memory.objects())
     items = await asyncio.to_thread(
         inventory.items_of, kind, copy, answers, of_silent_nodes=of_silent_nodes
     )
     return Inventory(items=items, notices=tuple(sorted(notices)))
+
+
+async def read_containers(memory: Memory, agents: AgentConnector) -> ContainerList:
+    """Return the standalone containers of all nodes."""
+    found: list[StandaloneContainer] = []
+    notices: list[str] = []
+
+    async def ask(node: Node) -> None:
+        try:
+            listed = await _get(agents, node, _CONTAINERS, _LIST_SECONDS)
+        except ClusterError as error:
+            notices.append(f"The containers of {name_of(node)} are missing: {error}")
+        else:
+            found.extend(standalone_containers(node, listed))
+
+    await _on_each(list(memory.nodes()), ask)
+    found.sort(key=lambda container: (container.name, container.node_name))
+    return ContainerList(containers=tuple(found), notices=tuple(sorted(notices)))
+
+
+async def _on_each(
+    nodes: Iterable[Node], ask: Callable[[Node], Coroutine[None, None, None]]
+) -> None:
+    async with asyncio.TaskGroup() as group:
+        for node in nodes:
+            group.create_task(ask(node), name="inventory")
+            await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
 
 
 async def remove_volume(agents: AgentConnector, node: Node, name: str) -> None:

@@ -56,6 +56,8 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
         pull_policy: `always` resolves the tag at the registry, `missing` only if the cluster
             lacks the image, `never` not at all. Empty if unset.
         required_paths: the host paths that must not be created (`create_host_path: false`).
+        domain_ports: the ports that the Compose file offers for a domain that names none. None
+            if the service does not come from a file.
     """
 
     spec: ServiceSpec
@@ -63,6 +65,7 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
     pull_policy: str = ""
     required_paths: frozenset[str] = frozenset()
     binds: tuple[ProjectBind, ...] = ()
+    domain_ports: frozenset[int] | None = None
 
 
 class AppSpec(msgspec.Struct, frozen=True, kw_only=True):

@@ -123,6 +123,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
             pull_policy=pull_policy(service),
             required_paths=required_paths(service),
             binds=converted.binds,
+            domain_ports=converted.domain_ports,
         )
         configs.update({config.name: config for config in converted.configs})
         if converted.network is not None:

@@ -124,7 +124,7 @@ def ingress_labels(service: Element, ports: Ports) -> dict[str, str]:
     if routes and ports.of_ingress:
         service["ports"].notice(_takeover_notice(ports, routes[0], tls))
     return {
-        DOMAIN_LABEL: ",".join(map(_route_text, routes)),
+        DOMAIN_LABEL: ",".join(route.text for route in routes),
         TLS_PORT_LABEL: str(tls) if uses_tls else "",
         DOMAIN_PORT_FROM_FILE: str(taken) if taken and any(not r.port for r in given) else "",
     }
@@ -140,12 +140,8 @@ def _takeover_notice(ports: Ports, route: DomainRoute, tls: int | None) -> str:
         return f"{text}, over TLS"
     if tls is None:
         return text
-    secure = _route_text(replace(route, port=tls))
+    secure = replace(route, port=tls).text
     return f"{text}. If that only redirects to HTTPS, give the domain as {secure}"
-
-
-def _route_text(route: DomainRoute) -> str:
-    return f"{route.host}{route.path}" + (f":{route.port}" if route.port else "")
 
 
 def _domains(service: Element) -> Element:
@@ -173,23 +169,28 @@ def _with_ports(
 ) -> list[DomainRoute]:
     """Return the routes, filling in missing ports from the service's ports."""
     given = _domains(service)
-    candidates = _exposed(service)
-    if candidates and _has_router_without_port(service):
+    if (exposed := _exposed(service)) and _has_router_without_port(service):
         service["expose"].notice(
             "routes of traefik labels take the published port or the image's: for this one, add"
-            f" traefik.http.services.NAME.loadbalancer.server.port={min(candidates)}"
+            f" traefik.http.services.NAME.loadbalancer.server.port={min(exposed)}"
         )
-    if not candidates and not ports.public:
-        candidates = {port.target for port in ports.of_addresses if port.protocol == "tcp"}
-    if target := ports.of_ingress.get(("tcp", _HTTP)) or ports.of_ingress.get(("tcp", _HTTPS)):
-        candidates = {target}
+    candidates = domain_ports(service, ports)
     entries = []
     for route in routes:
         entries.append(replace(route, port=route.port or min(candidates, default=0)))
         if not route.port and len(candidates) > 1:
-            example = _route_text(entries[-1])
+            example = entries[-1].text
             given.refuse(f"the service has several ports: name one, as in {example}")
     return entries
+
+
+def domain_ports(service: Element, ports: Ports) -> frozenset[int]:
+    """Return the candidates for the port of a domain that names none."""
+    if target := ports.of_ingress.get(("tcp", _HTTP)) or ports.of_ingress.get(("tcp", _HTTPS)):
+        return frozenset((target,))
+    if (exposed := _exposed(service)) or ports.public:
+        return frozenset(exposed)
+    return frozenset(port.target for port in ports.of_addresses if port.protocol == "tcp")
 
 
 def _has_router_without_port(service: Element) -> bool:

@@ -13,7 +13,7 @@ from manager.apps.compose.document import Document
 from manager.apps.compose.element import Element
 from manager.apps.compose.mounts import mounts_of
 from manager.apps.compose.networks import attachments_of, binding_address, isolated_network
-from manager.apps.compose.ports import ingress_labels, ports_of
+from manager.apps.compose.ports import domain_ports, ingress_labels, ports_of
 from manager.apps.compose.run_labels import run_labels
 from manager.apps.compose.security_options import security_options
 from manager.apps.compose.sidecars import sidecar_labels
@@ -62,6 +62,7 @@ class ConvertedService(msgspec.Struct, frozen=True):
     network: NetworkSpec | None
     ports: int
     binds: tuple[ProjectBind, ...]
+    domain_ports: frozenset[int]
 
 
 def convert_service(
@@ -121,7 +122,14 @@ def convert_service(
         )
     for warning in task_warnings(spec.task_template):
         deploy["placement"].notice(warning.partition(": ")[2])
-    return ConvertedService(spec, mounts.configs, isolated, len(ports), tuple(mounts.binds))
+    return ConvertedService(
+        spec,
+        mounts.configs,
+        isolated,
+        len(ports),
+        tuple(mounts.binds),
+        domain_ports(service, ports),
+    )
 
 
 def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:

@@ -12,11 +12,17 @@ from manager.view import View
 from shoal.model.compose.compose_text import compose_document
 from shoal.model.compose.text_changes import ABSENT
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
-from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, is_on
+from shoal.model.shoal_labels import (
+    ADDED_DOMAINS,
+    DOMAIN_FROM_FLAG,
+    DOMAIN_PORT_FROM_FILE,
+    is_on,
+)
 
 Place = tuple[str, ...]
 Drift = dict[Place, dict[Place, object]]
 """For each differing key path, the values that would make the files match the services."""
+_OF_DOMAINS = (DOMAIN_LABEL, DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE, ADDED_DOMAINS)
 
 
 def drift_of(view: View, files: Converted) -> Drift:
@@ -26,11 +32,9 @@ def drift_of(view: View, files: Converted) -> Drift:
         written = compose_document([as_deployed(view, stored, shown, shown)])
         running = compose_document([stored])
         (old,), (new,) = written["services"].values(), running["services"].values()
-        of_flag = (
-            (DOMAIN_LABEL, DOMAIN_FROM_FLAG) if is_on(stored.labels, DOMAIN_FROM_FLAG) else ()
-        )
+        is_by_command = is_on(stored.labels, DOMAIN_FROM_FLAG) or ADDED_DOMAINS in stored.labels
         for place, value in _differences(old, new, ("services", key)):
-            if place[-1] in of_flag:
+            if is_by_command and place[-1] in _OF_DOMAINS:
                 continue
             section = place[2]
             declarations: dict[Place, object] = {

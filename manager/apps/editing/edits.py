@@ -35,7 +35,7 @@ from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.defaults import image_of, mounts_in
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
-from shoal.model.shoal_labels import SHARE_VOLUMES, flag_domains
+from shoal.model.shoal_labels import ADDED_DOMAINS, SHARE_VOLUMES, flag_domains
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.volumes.local_volumes import volume_warnings
@@ -72,14 +72,15 @@ def converted(
 def _with_flags(
     document: Mapping[str, Any], stored: Mapping[str, ServiceSpec]
 ) -> Mapping[str, Any]:
-    """Add `--domain` values to the document, so the ingress can take over ports."""
+    """Add the domains of commands to the document, so the ingress can take over ports."""
     services = document.get("services")
     if not isinstance(services, Mapping):
         return document
     changed = dict(services)
     for key, service in services.items():
         spec = stored.get(str(key).replace(".", "-"))
-        domains = flag_domains(spec.labels) if spec is not None else ""
+        given = spec.labels if spec is not None else {}
+        domains = flag_domains(given) or given.get(ADDED_DOMAINS)
         if domains and isinstance(service, Mapping) and service.get("ports"):
             deploy = service.get("deploy")
             labels = deploy.get("labels") if isinstance(deploy, Mapping) else None

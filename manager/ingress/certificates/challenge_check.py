@@ -7,14 +7,13 @@ mesh addresses, and recognized in the DNS by their public ones.
 """
 
 import asyncio
-import socket
-from collections.abc import Awaitable, Callable, Sequence
-from ipaddress import ip_address
+from collections.abc import Sequence
 
 import aiohttp
 from msgspec import Struct
 from yarl import URL
 
+from manager.ingress.dns_lookup import Resolve, resolve_addresses
 from manager.ingress.traefik_service import ingress_nodes, is_chosen
 from manager.serving import is_down
 from manager.view import View, has_mesh, public_addresses_of
@@ -27,11 +26,8 @@ from shoal.model.public_addresses import NodeAddresses
 
 _TIMEOUT = aiohttp.ClientTimeout(total=5)
 _POLL_SECONDS = 0.2
-_DNS_SECONDS = 3.0
 _MAX_BODY = 4096
 _NAMED_HOSTS = 5
-
-Resolve = Callable[[str], Awaitable[set[str]]]
 
 
 class NotAnswered(Exception):
@@ -41,17 +37,6 @@ class NotAnswered(Exception):
 class _Failure(Struct, frozen=True):
     reason: str
     is_closed: bool = False
-
-
-async def resolve_addresses(name: str) -> set[str]:
-    """Return the IP addresses of a domain; none if the lookup fails."""
-    try:
-        async with asyncio.timeout(_DNS_SECONDS):
-            loop = asyncio.get_running_loop()
-            found = await loop.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):  # a timeout is an OSError
-        return set()
-    return {str(ip_address(address[0])) for *_, address in found}
 
 
 class ChallengeCheck:

@@ -16,7 +16,9 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.relay import RemoteConnection, tcp_relay
 from shoal.model.access import api
 from shoal.model.api.shoal_routes import DASHBOARD_DISABLE, DASHBOARD_ENABLE, DASHBOARD_TUNNEL
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, InvalidArgument
+
+_NONE = "none"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -35,6 +37,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=int,
         help=f"serve the dashboard on this manager port (default: {api.DEFAULT_PORT})",
     )
+    add(
+        "--domain",
+        default="",
+        help="serve the dashboard at https://DOMAIN from now on; none removes the domain",
+    )
+    add("--email", default="", help="get certificates from Let's Encrypt and accept its terms")
+    add("--direct", action="store_true", help="sign in at this manager, not at the domain")
     add("--no-open", action="store_true", help="do not open a browser")
     add(
         "--no-tunnel",
@@ -46,6 +55,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the command. With a tunnel, it runs until Ctrl-C."""
+    if arguments.switch == "off" and (arguments.domain or arguments.email):
+        raise InvalidArgument("off takes no --domain: the domain stays until --domain none")
+    if arguments.email and arguments.domain.lower() in ("", _NONE):
+        raise InvalidArgument("--email needs --domain: see also `shoal ingress on --email`")
     return run_with_client(arguments, _off if arguments.switch == "off" else _on)
 
 
@@ -56,12 +69,20 @@ async def _off(client: Client, _: argparse.Namespace) -> int:
 
 
 async def _on(client: Client, arguments: argparse.Namespace) -> int:
+    if arguments.domain:
+        await _change_domain(client, arguments.domain, arguments.email)
     request = api.DashboardRequest(
-        user=arguments.user, port=arguments.port, address=arguments.address
+        user=arguments.user,
+        port=arguments.port,
+        address=arguments.address,
+        for_domain=not (arguments.direct or arguments.address or arguments.no_tunnel),
     )
     invitation = await client.call(
         "POST", DASHBOARD_ENABLE.path(), api.Invitation, body=request
     )
+    if invitation.domain:
+        _show(invitation, invitation.domain, 443, arguments)
+        return 0
     if not client.url.startswith("ssh://") or arguments.no_tunnel or arguments.address:
         dialled = URL(client.url).host if client.url.startswith("tcp://") else ""
         host = arguments.address or dialled or invitation.addresses[0]
@@ -72,6 +93,15 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
         print(f"Tunnelling through {client.url}; press Ctrl-C to stop.", file=sys.stderr)
         await asyncio.Event().wait()
     return 0
+
+
+async def _change_domain(client: Client, domain: str, email: str) -> None:
+    from shoal.cli.domains import dashboard  # its progress display is slow to import
+
+    if domain.lower() == _NONE:
+        await dashboard.remove_domain(client)
+    else:
+        await dashboard.set_domain(client, domain, email)
 
 
 @contextlib.asynccontextmanager
@@ -93,9 +123,13 @@ def _show(invitation: api.Invitation, host: str, port: int, flags: argparse.Name
     print(
         f"This sign-in link works once and expires in {api.CODE_MINUTES} minutes:\n\n  {url}\n"
     )
-    print(
-        "The browser will warn about the certificate. Continue if its SHA-256 fingerprint is\n"
-    )
-    print(f"  {invitation.fingerprint}", flush=True)
+    if invitation.domain:
+        print("If the domain does not respond, use --direct.", flush=True)
+    else:
+        print(
+            "The browser will warn about the certificate. Continue if its SHA-256 fingerprint"
+            f" is\n\n  {invitation.fingerprint}",
+            flush=True,
+        )
     if not flags.no_open:
         open_in_browser(url)

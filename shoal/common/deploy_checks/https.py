@@ -2,7 +2,7 @@
 
 import asyncio
 import shlex
-from collections.abc import Collection
+from collections.abc import Collection, Container
 
 from msgspec.structs import replace
 
@@ -15,7 +15,7 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
-from shoal.model.ingress.routes import certificate_names, urls_of
+from shoal.model.ingress.routes import urls_of
 from shoal.model.spec.service import ServiceSpec
 
 _CERTIFICATE_SECONDS = 60
@@ -67,18 +67,17 @@ async def _advise_on_dns(cluster: Cluster, status: IngressStatus, display: Displ
 
 
 async def await_certificates(
-    cluster: Cluster, specs: Collection[ServiceSpec], display: Display
+    cluster: Cluster, names: Collection[str], display: Display, known: Container[str] = ()
 ) -> None:
     """Wait up to a minute for certificates; warn about any that browsers will reject.
 
     This never fails a deploy: a certificate from the cluster's CA is served until the ACME CA
-    issues one.
+    issues one. If none is ordered, the warning is not repeated for `known` domains.
     """
-    names = {name for spec in specs for name in certificate_names(spec)}
     deadline = monotonic() + _CERTIFICATE_SECONDS
     while True:
-        known = await cluster.certificates()
-        certificates = [certificate for certificate in known if certificate.name in names]
+        stored = await cluster.certificates()
+        certificates = [certificate for certificate in stored if certificate.name in names]
         for each in certificates:
             display.update(_certificate_row(each))
         if monotonic() > deadline or all(
@@ -86,10 +85,15 @@ async def await_certificates(
         ):
             break
         await asyncio.sleep(0.5)
-    for each in certificates:
-        if each.state != CertificateState.READY or each.source == Source.CLUSTER:
-            display.note(f"Certificate for {each.name}: {each.message or each.state}")
-    if any(certificate.source == Source.CLUSTER for certificate in certificates):
+    doubtful = [
+        certificate
+        for certificate in certificates
+        if certificate.state != CertificateState.READY
+        or (certificate.source == Source.CLUSTER and certificate.name not in known)
+    ]
+    for each in doubtful:
+        display.note(f"Certificate for {each.name}: {each.message or each.state}")
+    if any(certificate.source == Source.CLUSTER for certificate in doubtful):
         display.note("Browsers warn unless they trust the cluster's CA: shoal ingress ca")
 
 

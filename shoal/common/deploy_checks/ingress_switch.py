@@ -14,7 +14,11 @@ _POLL_SECONDS, _WAIT_SECONDS = 0.2, 600.0
 
 async def switch_on(cluster: Cluster, spec: IngressSpec) -> IngressStatus:
     """Turn the ingress on and wait for Traefik. On FailedPrecondition it stays on."""
-    status = await cluster.turn_on_ingress(spec)
+    return await await_traefik(cluster, await cluster.turn_on_ingress(spec))
+
+
+async def await_traefik(cluster: Cluster, status: IngressStatus) -> IngressStatus:
+    """Wait until no Traefik is starting; raise FailedPrecondition if one has failed."""
     deadline = monotonic() + _WAIT_SECONDS
     while any(host.state == "starting" for host in status.hosts) and monotonic() < deadline:
         await asyncio.sleep(_POLL_SECONDS)
@@ -26,8 +30,8 @@ async def switch_on(cluster: Cluster, spec: IngressSpec) -> IngressStatus:
     advice = f"See `docker service logs {PROXY_SERVICE}`, and --traefik for another source"
     if not failed:
         change = (
-            f"--label-add {shlex.quote(spec.node_label)}"
-            if spec.node_label
+            f"--label-add {shlex.quote(status.spec.node_label)}"
+            if status.spec.node_label
             else "--availability active"
         )
         advice = f"Run `docker node update {change} NODE`"

@@ -1,7 +1,7 @@
 """The last step of a deploy or rollback: checks that the running app responds."""
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Container
 
 from msgspec.structs import replace
 
@@ -9,6 +9,7 @@ from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, await_answer
 from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
 from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import ServiceFailure, ServiceStatus, Verdict
+from shoal.model.ingress.routes import certificate_names
 
 _ADVICE = "Check that it listens on 0.0.0.0, on the port set in the project or the image."
 
@@ -27,7 +28,9 @@ async def verify(
     services = [
         service for service in verdict.status.services if not wanted or service.name in wanted
     ]
-    failures = await unanswered_services(cluster, services, display, timeout, email)
+    failures = await unanswered_services(
+        cluster, services, display, timeout, email, known=() if email else verdict.known_domains
+    )
     verdict = replace(verdict, status=await cluster.app_status(app))
     if not failures:
         return verdict
@@ -45,6 +48,8 @@ async def unanswered_services(
     display: Display,
     timeout: int,
     email: str = "",
+    *,
+    known: Container[str] = (),
 ) -> tuple[ServiceFailure, ...]:
     """Prepare the ingress, and return failures of services that do not respond."""
     specs = {service.name: await cluster.service_spec(service) for service in services}
@@ -56,7 +61,8 @@ async def unanswered_services(
             ]:
                 problems[name] = "; ".join(found)
                 display.note(f"{name}: {problems[name]}")
-        await await_certificates(cluster, specs.values(), display)
+        domains = {name for spec in specs.values() for name in certificate_names(spec)}
+        await await_certificates(cluster, domains, display, known)
     async with asyncio.TaskGroup() as group:
         waits = {
             service.name: group.create_task(

@@ -120,17 +120,28 @@ class AccessStatus(Struct, frozen=True, kw_only=True):
 
 
 class DashboardRequest(Struct, frozen=True, kw_only=True):
-    """A request to enable the dashboard and get a sign-in code for `user` or the caller."""
+    """A request to enable the dashboard and get a sign-in code for `user` or the caller.
+
+    Attributes:
+        for_domain: if the ingress serves the dashboard's domain, get a code that works there.
+            That needs a quorum.
+    """
 
     user: str = ""
     port: int | None = None
     address: str = ""
+    for_domain: bool = False
 
 
 class Invitation(Struct, frozen=True, kw_only=True):
-    """A one-time dashboard sign-in code, with the addresses and certificate fingerprint."""
+    """A one-time dashboard sign-in code, with the addresses and certificate fingerprint.
+
+    Attributes:
+        domain: the dashboard's domain, if the code works there.
+    """
 
     code: str
     fingerprint: str
     addresses: tuple[str, ...]
     port: int
+    domain: str = ""

@@ -31,6 +31,29 @@ class AccessSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
     renew_at: datetime = EPOCH
 
 
+class DashboardDomain(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The domain on which the ingress serves the dashboard, and no app.
+
+    Attributes:
+        sealed_key: the ingress sends it with each request, so that managers can trust the
+            client address that it reports.
+    """
+
+    table: ClassVar[str] = "dashboard-domain"
+
+    domain: str
+    sealed_key: bytes
+
+
+class SignInLink(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """An unused sign-in link for the dashboard's domain, named by its code's digest."""
+
+    table: ClassVar[str] = "sign-in-link"
+
+    expires: datetime
+    sealed_session: str
+
+
 class User(KeyedObject, frozen=True, kw_only=True, gc=False):
     """A human or machine user. Only the certificate with `fingerprint` is accepted."""
 

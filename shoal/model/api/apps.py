@@ -220,13 +220,18 @@ class ServiceFailure(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Verdict(SwarmJSON, frozen=True, kw_only=True):
-    """The result of a deploy or rollback, with a one-sentence `summary`."""
+    """The result of a deploy or rollback, with a one-sentence `summary`.
+
+    Attributes:
+        known_domains: the app's domains that had a certificate before.
+    """
 
     succeeded: bool
     changed: bool
     summary: str
     status: AppStatus
     failures: tuple[ServiceFailure, ...] = ()
+    known_domains: tuple[str, ...] = ()
 
 
 class DeployEvent(SwarmJSON, frozen=True, kw_only=True):

@@ -1,6 +1,6 @@
 """The domains of apps, and the dashboard's own.
 
-GET    /shoal/v1/apps/APP/domains           DomainList; resolves each domain, up to 3 s
+GET    /shoal/v1/apps/APP/domains           DomainList; resolves each domain, up to 9 s
 POST   /shoal/v1/apps/APP/domains           DomainChange -> lines of DeployEvent
 GET    /shoal/v1/dashboard/domain           DomainList, with one entry or none
 PUT    /shoal/v1/dashboard/domain           DashboardDomainRequest -> DomainList
@@ -31,6 +31,7 @@ class DnsState(StrEnum):
     PARTLY = "partly"
     ELSEWHERE = "elsewhere"
     MISSING = "missing"
+    UNKNOWN = "unknown"
 
 
 class DnsCheck(FullJSON, frozen=True, kw_only=True):

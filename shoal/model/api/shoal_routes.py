@@ -63,11 +63,15 @@ APP_NEW_PREVIEW = Route("POST", "/shoal/v1/apps/{app}/new/preview", DEPLOYER)
 APP_NEW = Route("POST", "/shoal/v1/apps/{app}/new", DEPLOYER, stream=True)
 
 # Domains
-DOMAIN_LIST = Route("GET", "/shoal/v1/apps/{app}/domains", VIEWER, stream=True)
+DOMAIN_LIST = Route(
+    "GET", "/shoal/v1/apps/{app}/domains", VIEWER, stream=True, feature="editor"
+)
 DOMAIN_CHANGE = Route("POST", "/shoal/v1/apps/{app}/domains", DEPLOYER, stream=True)
-DASHBOARD_DOMAIN = Route("GET", "/shoal/v1/dashboard/domain", ADMIN, stream=True)
-DASHBOARD_DOMAIN_SET = Route("PUT", "/shoal/v1/dashboard/domain", ADMIN)
-DASHBOARD_DOMAIN_REMOVE = Route("DELETE", "/shoal/v1/dashboard/domain", ADMIN)
+DASHBOARD_DOMAIN = Route(
+    "GET", "/shoal/v1/dashboard/domain", ADMIN, stream=True, feature="editor"
+)
+DASHBOARD_DOMAIN_SET = Route("PUT", "/shoal/v1/dashboard/domain", ADMIN, feature="editor")
+DASHBOARD_DOMAIN_REMOVE = Route("DELETE", "/shoal/v1/dashboard/domain", ADMIN, feature="editor")
 
 # Editing services
 SERVICE_SOURCE = Route(

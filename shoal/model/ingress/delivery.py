@@ -12,6 +12,12 @@ from shoal.model.ingress.traefik_options import Options
 ROUTING_ID = "ingress/routing"
 LOCAL_ENTRY_POINT, LOCAL_PORT = "local", 8082
 """Traefik's loopback entry point, used by the agent and by Traefik's own subrequests."""
+ABOVE_ALL_LABELS = 10**15 + 1
+"""A router priority; even the next lower one is higher than a label can set."""
+TO_MANAGERS = "managers"
+"""The name of Traefik's transport to the dashboard."""
+INGRESS_KEY_HEADER = "X-Shoal-Ingress-Key"
+"""Proves to a manager that a request comes from the ingress."""
 
 
 class Routing(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,6 +13,9 @@ _MAX_NAME, _MAX_PORT = 253, 65535
 _WORD = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
 _NAME = re.compile(rf"(\*\.)?{_WORD}(\.{_WORD})*")
 _PATH = re.compile(r"[A-Za-z0-9._~@+=/-]{0,500}")
+_URL = re.compile(
+    r"(?i:https?)://(?P<host>[^/?#]*?)(:(?P<port>[0-9]+))?(?P<path>/[^?#]*)?([?#].*)?"
+)
 _FORM = "use DOMAIN[/PATH][:CONTAINER_PORT], such as app.example.com or example.com/api:8080"
 
 
@@ -22,6 +25,33 @@ class DomainRoute(msgspec.Struct, frozen=True):
     host: str
     path: str = ""
     port: int = 0
+
+    @property
+    def name(self) -> str:
+        return self.host + self.path
+
+    @property
+    def text(self) -> str:
+        """The route as an entry of the label."""
+        return f"{self.name}:{self.port}" if self.port else self.name
+
+
+def parse_pasted_route(text: str) -> DomainRoute:
+    """Parse one entry of the label, or a URL from a browser; raises ValueError.
+
+    >>> parse_pasted_route(" HTTPS://Bücher.Example.com.:443/shop/?page=2#top ").text
+    'xn--bcher-kva.example.com/shop'
+    """
+    entry = text.removeprefix("\ufeff").strip()
+    if url := _URL.fullmatch(entry):
+        if url["port"] not in (None, "80", "443"):
+            raise ValueError(
+                f"the ingress serves only ports 80 and 443. For the container's port, {_FORM}"
+            )
+        entry = url["host"] + (url["path"] or "")
+    if "@" in entry.partition("/")[0]:  # do not quote it: it may have a password
+        raise ValueError(f"a domain cannot have a user name: {_FORM}")
+    return _parse_entry(entry)
 
 
 def parse_routes(text: str) -> tuple[DomainRoute, ...]:

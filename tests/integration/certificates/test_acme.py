@@ -20,11 +20,11 @@ from manager.ingress.certificates.acme_client import ari_id
 from manager.ingress.certificates.challenge_check import (
     ChallengeCheck,
     NotAnswered,
-    resolve_addresses,
 )
 from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.certificates.ordering import OrderAttempt
 from manager.ingress.certificates.records import NotStored, Records
+from manager.ingress.dns_lookup import resolve_addresses
 from manager.store.commit import Commit, Outcome
 from manager.store.keys import LEADER_KEY
 from manager.store.kv import Prefix

@@ -19,7 +19,7 @@ from agent.ingress.default_certificate import self_signed
 from agent.ingress.loopback import TraefikClient
 from agent.ingress.proxy import MOUNTED, Proxy, Wanted
 from agent.ingress.traefik_config import HOLD_PORT, configuration_of, flags_with
-from shoal.model.ingress.delivery import LOCAL_PORT
+from shoal.model.ingress.delivery import LOCAL_PORT, Routing
 from shoal.model.ingress.traefik_options import ANY_NAME, LABELS, REQUIRED, Schema, set_option
 from tests.loopback import free_port
 from tests.tools import tool
@@ -48,8 +48,11 @@ class Traefik:
         self.hold_port = HOLD_PORT
 
     async def load(self, apps: Apps, *, stopping: bool = False) -> None:
+        await self.load_routing(apps.table().routing, stopping=stopping)
+
+    async def load_routing(self, routing: Routing, *, stopping: bool = False) -> None:
         deadline = asyncio.get_running_loop().time() + 90
-        file = configuration_of(apps.table().routing, (), self_signed(), stopping=stopping)
+        file = configuration_of(routing, (), self_signed(), stopping=stopping)
         content = file.content.replace(b":%d/" % LOCAL_PORT, b":%d/" % self.ports["local"])
         content = content.replace(b':%d"' % HOLD_PORT, b':%d"' % self.hold_port)
         (self.directory / "next").write_bytes(content)

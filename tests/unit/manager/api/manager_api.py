@@ -104,6 +104,11 @@ class Manager:
         self.backend = Backend(
             self.operations, lambda: ME, self.agents, self.membership, self.clock
         )
+        self.dns: dict[str, set[str]] = {}
+        self.backend.resolve = self._resolve
+
+    async def _resolve(self, name: str) -> set[str]:
+        return self.dns.get(name, set())
 
     def router(self) -> Router:
         return cluster_api(self.backend)

@@ -22,6 +22,7 @@ export interface Verdict {
   Summary: string;
   Status: AppStatus;
   Failures?: ServiceFailure[];
+  KnownDomains?: string[];
 }
 
 export interface AppStatus {

@@ -1,0 +1,44 @@
+"""Compares the IP addresses of a domain with those of the nodes. Pure."""
+
+from collections.abc import Collection, Sequence
+
+from shoal.model.api.domains import DnsCheck, DnsState
+from shoal.model.formats.addresses import family_of
+from shoal.model.formats.wording import first_names
+
+_NAMED = 10
+
+
+def dns_check(domain: str, found: Collection[str], serving: Sequence[str]) -> DnsCheck:
+    """Judge what a domain resolves to. `serving` are the addresses that visitors can use."""
+    addresses = tuple(sorted(found))
+    others = [address for address in addresses if address not in serving]
+    if addresses and not others:
+        return DnsCheck(state=DnsState.OK, addresses=addresses)
+    if not addresses:
+        message = f"{domain} does not resolve yet. {_advice(serving, 'Create')}"
+        return DnsCheck(state=DnsState.MISSING, message=message)
+    listed = first_names(others, _NAMED)
+    if len(others) < len(addresses):
+        kinds = " and ".join(sorted({_kind(address) for address in others}))
+        message = (
+            f"{domain} also points to {listed}, where no node is up. Some visitors, and the"
+            f" check for a certificate, may go there: remove those {kinds} records."
+        )
+        return DnsCheck(state=DnsState.PARTLY, addresses=addresses, message=message)
+    message = (
+        f"{domain} points to {listed}, where no node is up. That is right for a load balancer,"
+        f" a CDN or a router that forwards to the nodes. {_advice(serving, 'Otherwise set')}"
+    )
+    return DnsCheck(state=DnsState.ELSEWHERE, addresses=addresses, message=message)
+
+
+def _kind(address: str) -> str:
+    return "A" if family_of(address) == 4 else "AAAA"
+
+
+def _advice(serving: Sequence[str], verb: str) -> str:
+    if not serving:
+        return "No node has an IP address for visitors yet: see `shoal ingress status`."
+    kinds = " or ".join(sorted(set(map(_kind, serving))))
+    return f"{verb} DNS {kinds} records for one or more of {first_names(serving, _NAMED)}."

@@ -1,0 +1,1 @@
+"""`shoal domain`, and the domain of `shoal dashboard`."""

@@ -1,0 +1,26 @@
+"""`shoal dashboard --domain`: serves the dashboard on a domain of its own."""
+
+from shoal.cli.apps.display import open_display, say
+from shoal.cli.apps.remote_cluster import RemoteCluster
+from shoal.cli.client.api import Client
+from shoal.common.deploy_checks.https import await_certificates
+from shoal.common.deploy_checks.ingress_switch import await_traefik
+from shoal.model.api.domains import DashboardDomainRequest, DnsState, DomainList
+from shoal.model.api.shoal_routes import DASHBOARD_DOMAIN_REMOVE, DASHBOARD_DOMAIN_SET
+
+
+async def set_domain(client: Client, domain: str, email: str) -> None:
+    """Set the domain, and wait for the ingress and the certificate."""
+    request = DashboardDomainRequest(domain=domain, email=email)
+    found = await client.call("PUT", DASHBOARD_DOMAIN_SET.path(), DomainList, body=request)
+    (row,), cluster = found.domains, RemoteCluster(client)
+    with open_display(f"Serving the dashboard at {row.url}", "auto") as display:
+        if row.dns.state is not DnsState.OK:
+            display.note(row.dns.message)
+        await await_traefik(cluster, await cluster.ingress())
+        await await_certificates(cluster, {row.name}, display)
+
+
+async def remove_domain(client: Client) -> None:
+    await client.send("DELETE", DASHBOARD_DOMAIN_REMOVE.path())
+    say("The dashboard has no domain of its own now.")
