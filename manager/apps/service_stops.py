@@ -9,6 +9,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import View
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.versions import short_name
@@ -31,16 +32,27 @@ def stopping(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
 
 def starting(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
     """Return the changes that store the service and start it."""
-    for run in view.all_keyed(OneOff):
-        tasks = view.tasks_of_service(ServiceID(run.id.partition("/")[2]))
-        live = [task for task in tasks if not task.ended]
-        if run.origin == service.id and run.is_server and live:
-            raise FailedPrecondition(
-                f"the one-off task {live[0].service_spec.name} runs the program of"
-                f" {short_name(service.spec)} on the same data: end that `shoal run` first"
-            )
+    if run := server_run(view, service):
+        raise FailedPrecondition(
+            f"the one-off task {run} runs the program of {short_name(service.spec)} on the same"
+            " data: end that `shoal run` first"
+        )
     record = view.keyed(ServiceStop, service.id)
     return _written(service, now), *((Delete(record),) if record else ())
+
+
+def server_run(view: View, service: Service) -> str:
+    """Return the name of a run that has the service's own program on its data, or ""."""
+    for record in view.all_keyed(OneOff):
+        if record.origin != service.id or not record.is_server:
+            continue
+        identity = ServiceID(record.id.partition("/")[2])
+        if not record.has_task and (run := view.service(identity)) is not None:
+            return run.spec.name
+        for task in view.tasks_of_service(identity):
+            if not task.ended and (task.wanted or not unreachable(view, task)):
+                return task.service_spec.name
+    return ""
 
 
 def _written(service: Service, now: datetime) -> Change:

@@ -22,6 +22,7 @@ from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from manager.view import View
 from shoal.common.clock import Clock
+from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.defaults import (
     endpoint_of,
@@ -127,7 +128,9 @@ class Services:
                 given_for = request.spec if auth else service.spec
                 sealed = seal_registry_auth(self._sealer, service.id, text, given_for)
                 changed = msgspec.structs.replace(changed, registry_auth=sealed)
-            group = Group((Update(changed),), f"service {service.spec.name} updated")
+            stop = self._memory.keyed(ServiceStop, service.id)  # even an equal spec starts it
+            changes = (Update(changed), *((Delete(stop),) if stop else ()))
+            group = Group(changes, f"service {service.spec.name} updated")
             return group, (service, changed.spec)
 
         return await self._writer.write(decide, len(encode(request.spec)))

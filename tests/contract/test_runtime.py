@@ -257,6 +257,35 @@ async def test_slow_attached_client_is_dropped_without_blocking_others(
     assert said[STDOUT].endswith(b"\n1000000400000\n")
 
 
+async def test_process_waits_for_its_own_slow_client(runtime: OciRuntime, make: Make) -> None:
+    config, size = ContainerConfig(open_stdin=True, stdin_once=True), 12 << 20
+    _, bundle = make("head", "-c", str(size), "/dev/zero", config=config)
+    await runtime.create(replace(bundle, log_kept=False))
+    slow = await runtime.attach(bundle.id)
+    await runtime.start(bundle.id)
+    await asyncio.sleep(1)
+    assert len((await collect(slow))[STDOUT]) == size
+    assert (await runtime.wait(bundle.id)).code == 0
+
+
+async def test_stalled_clients_do_not_keep_a_killed_container_alive(
+    runtime: OciRuntime, make: Make
+) -> None:
+    config = ContainerConfig(open_stdin=True, stdin_once=True)
+    request, bundle = make("cat", "/dev/zero", config=config)
+    await runtime.create(replace(bundle, log_kept=False))
+    stalled = await runtime.attach(bundle.id)
+    await runtime.start(bundle.id)
+    running = await runtime.exec(bundle.id, exec_spec(request, "cat", "/dev/zero"))
+    await asyncio.sleep(1)
+    await runtime.kill(bundle.id, signal.SIGKILL)
+    async with asyncio.timeout(60):
+        assert (await runtime.wait(bundle.id)).code == 137
+        await running.wait()
+    assert not stalled.dropped
+    assert not running.attachment.dropped
+
+
 async def test_exec_returns_output_exit_code_and_start_errors(
     runtime: OciRuntime, make: Make
 ) -> None:

@@ -89,7 +89,8 @@ def shoal(cluster, tmp_path_factory):
 
 
 def test_run_has_data_secrets_and_network_and_returns_the_exit_status(shoal):
-    script = "cat > /data/index.html; wget -qO- db; cat /run/secrets/key; echo $COLOR $SIZE >&2; exit 7"
+    script = "cat > /data/index.html; wget -qO- db; cat /run/secrets/key"
+    script += "; echo $COLOR $SIZE >&2; exit 7"
     done = shoal.run("run", "-e", "SIZE=2", "db", "sh", "-c", script, stdin=b"rows,", status=7)
     assert done.stdout == b"rows,open sesame"
     assert done.stderr.endswith(b"blue 2\n")

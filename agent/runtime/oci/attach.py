@@ -20,7 +20,6 @@ BUFFER = 4 << 20  # bytes of output buffered for a slow client before it is drop
 _PACKET = 8193  # one byte for the stream, and at most 8192 that conmon reads at once
 _CHUNK = 8192
 _BURST = 64  # packets to read before yielding to the event loop
-_LAST_PACKETS = 4096  # more than fit into the socket's buffer
 
 
 class StdioAttachment:
@@ -70,7 +69,8 @@ class StdioAttachment:
 
     def push(self, stream: int, data: bytes) -> None:
         """Buffer output for this client, or drop the client if its buffer is full."""
-        if self._size + len(data) > BUFFER and not self._connection.pause(self):
+        size = self._size + len(data)
+        if size > BUFFER and not (size < 2 * BUFFER and self._connection.pause(self)):
             self._dropped = True
             self._items.clear()
             self.end()
@@ -101,6 +101,7 @@ class StdioConnection:
         self._socket: socket.socket | None = None
         self._attachments: set[StdioAttachment] = set()
         self._slow: set[StdioAttachment] = set()
+        self._has_exited = False
         # The event loop wakes only one sender per descriptor.
         self._send_lock = asyncio.Lock()
 
@@ -139,7 +140,7 @@ class StdioConnection:
 
     def pause(self, attachment: StdioAttachment) -> bool:
         """Stop reading until this client has caught up; False if the process must not wait."""
-        if self._half_close and self._socket is not None:
+        if self._half_close and not self._has_exited and self._socket is not None:
             self._slow.add(attachment)
             asyncio.get_running_loop().remove_reader(self._socket)
         return self._half_close
@@ -150,6 +151,12 @@ class StdioConnection:
             if not self._slow and self._socket is not None:
                 asyncio.get_running_loop().add_reader(self._socket, self._drain)
 
+    def process_exited(self) -> None:
+        """Buffer the rest of the output: conmon reports an exit only after it has sent that."""
+        self._has_exited = True
+        for attachment in tuple(self._slow):
+            self.resume(attachment)
+
     def remove(self, attachment: StdioAttachment) -> None:
         """Remove a client; disconnect from conmon after the last one."""
         self._attachments.discard(attachment)
@@ -159,11 +166,6 @@ class StdioConnection:
 
     def close(self) -> None:
         """Disconnect and end all attachments."""
-        if self._half_close and self._attachments:
-            self._drain(_LAST_PACKETS)  # the last output of a process whose client is slow
-        self._disconnect()
-
-    def _disconnect(self) -> None:
         if self._socket is not None:
             asyncio.get_running_loop().remove_reader(self._socket)
             self._socket.close()
@@ -188,8 +190,8 @@ class StdioConnection:
         self._socket = sock
         asyncio.get_running_loop().add_reader(sock, self._drain)
 
-    def _drain(self, packets: int = _BURST) -> None:
-        for _ in range(packets):
+    def _drain(self) -> None:
+        for _ in range(_BURST):
             if self._socket is None:
                 return
             try:
@@ -201,7 +203,7 @@ class StdioConnection:
             except OSError:
                 packet = b""
             if not packet:
-                self._disconnect()
+                self.close()
                 return
             stream = STDERR if packet[0] == 3 else STDOUT
             for attachment in tuple(self._attachments):

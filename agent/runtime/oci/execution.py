@@ -86,13 +86,21 @@ class AdoptedExec(ConmonExec):
 class AttachedExec(ConmonExec):
     """An exec that this agent started, with a connection to its stdio."""
 
-    def __init__(self, pid: int, directory: Path, attachment: StdioAttachment) -> None:
+    def __init__(
+        self, pid: int, directory: Path, stdio: StdioConnection, attachment: StdioAttachment
+    ) -> None:
         super().__init__(pid, directory)
+        self._stdio = stdio
         self.attachment = attachment
 
     async def watch(self, conmon_process: conmon.Conmon, clock: Clock) -> None:
         """Wait for conmon's exit message and record the code. The runtime runs this."""
         try:
+            identity = identify(self.pid)
+            if (process := open_process(identity) if identity else None) is not None:
+                with contextlib.closing(process):
+                    await process.wait()
+            self._stdio.process_exited()
             message = await conmon_process.sync.message()
         finally:
             conmon_process.close()
@@ -133,7 +141,7 @@ async def start_exec(
         conmon_process.close()
         why = failure_reason(message.message if message else "", directory)
         raise program.exec_failure(why, spec.process)
-    return AttachedExec(message.data, directory, attachment)
+    return AttachedExec(message.data, directory, stdio, attachment)
 
 
 def failure_reason(message: str, directory: Path) -> str:

@@ -397,6 +397,7 @@ class OciRuntime(TaskOwner):
     async def _wait_for_end(self, tracked: _Container) -> None:
         if tracked.init is not None:
             await tracked.init.wait()
+        tracked.stdio.process_exited()
         if not tracked.has_pid_namespace:
             # Without a PID namespace other processes survive the init, and keep the log open.
             await asyncio.to_thread(cgroups.kill_all, self._hierarchies, tracked.cgroup)

@@ -5,6 +5,7 @@ import shlex
 
 from msgspec.structs import replace
 
+from manager.apps.service_stops import server_run
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.view import View, is_stopped
@@ -83,7 +84,7 @@ def is_server(service: Service, request: RunRequest) -> bool:
 def check_data_is_free(view: View, service: Service) -> None:
     """Raise unless the service is stopped, and none of its tasks may still run."""
     live = [task for task in view.tasks_of_service(service.id) if not task.ended]
-    if is_stopped(view, service) and not live:
+    if is_stopped(view, service) and not live and not server_run(view, service):
         return
     name = shlex.quote(f"{app_of(service.spec.labels)}/{short_name(service.spec)}")
     storage = next(iter(data_mounts(service.spec).values()))

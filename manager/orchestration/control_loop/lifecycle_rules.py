@@ -29,7 +29,7 @@ def stopped_service(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(OneOff, Service, Task, Node)
 def run(event: Event, view: View) -> Iterable[str]:
-    """Wake a run when it changes, and all runs when a node or a sidecar's owner may have."""
+    """Wake all runs: there are few, and each may depend on a node or on a sidecar's owner."""
     del event
     return runs(view)
 

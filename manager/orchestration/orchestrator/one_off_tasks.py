@@ -27,12 +27,14 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     record, service = view.keyed(OneOff, key), view.service(ServiceID(key))
     if record is None:
         return NOTHING
+    task = next(iter(view.tasks_of_service(ServiceID(key))), None)
     if service is None:
+        if task is not None and not task.ended:  # it may still write to the data
+            return NOTHING
         return Decision(groups=(Group((Delete(record),), "the run was removed"),))
-    task = next(iter(view.tasks_of_service(service.id)), None)
     end = record.until or _end_without_client(record, task)
     if end is not None and now >= end:
-        return Decision(groups=(Group((Delete(service), Delete(record)), "the run is over"),))
+        return Decision(groups=(Group((Delete(service),), "the run is over"),))
     changes = _next_step(TaskMaker(view, service, now, ids), record, task)
     return Decision(groups=(Group(changes, "one-off task"),) if changes else (), wake_at=end)
 

@@ -62,7 +62,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
-    arguments.target = await qualified_name(client, arguments, arguments.target)
+    arguments.target = await qualified_name(
+        client, arguments, arguments.target, may_be_gone=True
+    )
     try:
         target = await find_target(client, arguments.target)
         replicas = await list_replicas(client, target)

@@ -61,10 +61,9 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _app_to_remove(client: Client, arguments: argparse.Namespace) -> str:
-    app, slash, service = (await qualified_name(client, arguments, arguments.app)).partition(
-        "/"
-    )
-    if slash and service:
+    found = await qualified_name(client, arguments, arguments.app, may_be_gone=True)
+    app, _, service = found.partition("/")
+    if service:
         name = shlex.quote(f"{app}/{service}")
         raise InvalidArgument(
             f"{arguments.app} names a service of app {app}, and this command removes only"

@@ -63,7 +63,8 @@ async def _run(client: Client, arguments: argparse.Namespace) -> int:
     )
     async with (
         client.stream("POST", APP_RUN.path(app=app), body=request) as chunks,
-        aclosing(json_lines(chunks, RunEvent)) as events,
+        # No timeout: a pager that does not read blocks this process, for any time.
+        aclosing(json_lines(chunks, RunEvent, silence=None)) as events,
     ):
         event = await _until_created(events)
         path = f"/containers/{event.container_id}"

@@ -100,13 +100,18 @@ async def service_spec(client: Client, service: ServiceStatus) -> ServiceSpec:
 
 
 async def qualified_name(
-    client: Client, arguments: argparse.Namespace, text: str | None, *, is_service: bool = False
+    client: Client,
+    arguments: argparse.Namespace,
+    text: str | None,
+    *,
+    is_service: bool = False,
+    may_be_gone: bool = False,
 ) -> str:
     """Return a name as `APP` or `APP/SERVICE[.REPLICA]`. Without a name, the selected app.
 
-    A name that matches nothing is returned as an app's name, since logs outlive their app. With
-    `is_service`, the command takes only services, so `web` is first looked up in the selected
-    app.
+    With `is_service`, the command takes only services, so `web` is first looked up in the
+    selected app. With `may_be_gone`, an unknown name is returned, since logs and volumes
+    outlive their app.
     """
     if not text:
         return await selected_app(client, arguments)
@@ -124,7 +129,12 @@ async def qualified_name(
     current = apps.get(current_app(arguments))
     if current and _match(current.services, text):
         return f"{current.name}/{text}"
-    return f"{flag}/{text}" if flag not in ("", text) else text
+    if flag not in ("", text):
+        return f"{flag}/{text}"
+    if current and current.services and text not in apps and not may_be_gone:
+        names = ", ".join(service.name for service in current.services)
+        raise NotFound(f"app {text} not found, and app {current.name} has only {names}")
+    return text
 
 
 async def named_app(client: Client, arguments: argparse.Namespace, text: str | None) -> str:
@@ -172,12 +182,7 @@ async def find_service(
     """Return a deployed service and its app. An app of one service stands for it."""
     name = await qualified_name(client, arguments, text, is_service=True)
     app = name.partition("/")[0]
-    try:
-        target = await find_target(client, name)
-    except NotFound:
-        if name != text or "/" in name or not (current := current_app(arguments)):
-            raise
-        target, app = await find_target(client, f"{current}/{name}"), current
+    target = await find_target(client, name)
     if target.replica:
         service = target.services[0].name
         raise InvalidArgument(f"{text} is a task: name its service, {app}/{service}")

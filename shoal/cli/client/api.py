@@ -21,6 +21,7 @@ from shoal.model.errors import Internal, InvalidArgument
 
 T = TypeVar("T")
 Query = Mapping[str, str]
+_UNKNOWN_ROUTE = "page not found"
 
 
 class Client:
@@ -123,4 +124,7 @@ async def _check_status(response: Response) -> None:
     """Raise the error in a response, including all of its refusals."""
     if response.is_error:
         body = parse_error(response.status, await response.read())
-        raise error_from_status(response.status, "\n".join(body.refusals) or body.message)
+        message = "\n".join(body.refusals) or body.message
+        if message == _UNKNOWN_ROUTE:
+            message = f"this command needs a newer Shoal on the cluster: upgrade it ({message})"
+        raise error_from_status(response.status, message)

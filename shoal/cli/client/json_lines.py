@@ -12,18 +12,20 @@ T = TypeVar("T")
 _SILENCE_SECONDS = 6 * KEEP_ALIVE_SECONDS
 
 
-async def json_lines(chunks: AsyncIterator[bytes], kind: type[T]) -> AsyncGenerator[T, None]:
-    """Yield the objects until the response ends, or is silent for a minute."""
+async def json_lines(
+    chunks: AsyncIterator[bytes], kind: type[T], silence: float | None = _SILENCE_SECONDS
+) -> AsyncGenerator[T, None]:
+    """Yield the objects until the response ends, or is silent for `silence` seconds."""
     rest = b""
-    while chunk := await _next_chunk(chunks):
+    while chunk := await _next_chunk(chunks, silence):
         *lines, rest = (rest + chunk).split(b"\n")
         for line in lines:
             yield msgspec.json.decode(line, type=kind)
 
 
-async def _next_chunk(chunks: AsyncIterator[bytes]) -> bytes:
+async def _next_chunk(chunks: AsyncIterator[bytes], silence: float | None) -> bytes:
     try:
-        async with asyncio.timeout(_SILENCE_SECONDS):
+        async with asyncio.timeout(silence):
             return await anext(chunks, b"")
     except TimeoutError:
         return b""

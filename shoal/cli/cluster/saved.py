@@ -7,6 +7,8 @@ import shlex
 import sys
 from functools import partial
 
+import msgspec
+
 from shoal.cli.client.command import connect, run_command
 from shoal.cli.client.endpoint import ssh_endpoint
 from shoal.cli.client.host_info import host_info
@@ -26,6 +28,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 def add_commands(commands: Subcommands) -> None:
     listing = commands.add_parser("ls", help="list the saved clusters")
+    listing.add_argument("--json", action="store_true", help="print JSON")
     listing.set_defaults(action=_list)
     use = commands.add_parser("use", help="choose the default cluster of shoal")
     choice = use.add_mutually_exclusive_group(required=True)
@@ -97,8 +100,19 @@ def _cluster_name(text: str) -> str:
     return name
 
 
-def _list(_: argparse.Namespace) -> int:
+def _list(arguments: argparse.Namespace) -> int:
     saved = SavedClusters.load(os.environ)
+    if arguments.json:
+        listed = [
+            {
+                "Name": cluster.name,
+                "Default": cluster is saved.default_cluster,
+                "Managers": [node.url for node in cluster.nodes if node.is_manager],
+            }
+            for cluster in saved.clusters
+        ]
+        print(msgspec.json.encode(listed).decode())
+        return 0
     rows = (
         (
             cluster.name,

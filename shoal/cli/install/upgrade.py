@@ -5,6 +5,8 @@ import asyncio
 import sys
 from contextlib import aclosing
 
+import msgspec
+
 from shoal import __version__
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -32,7 +34,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             "raise the store format to the newest that all managers support; irreversible",
         ),
     ):
-        add_connection_arguments(actions.add_parser(name, help=text, description=text))
+        action = actions.add_parser(name, help=text, description=text)
+        if name == "status":
+            action.add_argument("--json", action="store_true", help="print JSON")
+        add_connection_arguments(action)
     text = "check whether this host can install a version"
     check = actions.add_parser("check", help=text, description=text)
     check.add_argument("version", metavar="VERSION", help="such as 0.3.0")
@@ -93,8 +98,11 @@ def _check(arguments: argparse.Namespace) -> int:
     return 0
 
 
-async def _status(client: Client, _: argparse.Namespace) -> int:
+async def _status(client: Client, arguments: argparse.Namespace) -> int:
     status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
+    if vars(arguments).get("json"):
+        print(msgspec.json.encode(status).decode())
+        return 0
     print_table(("HOSTNAME", "ROLE", "VERSION", "FORMAT", "NEWEST"), map(_row, status.nodes))
     print(f"\nThe cluster has format {status.format.text}.")
     for obstacle in status.obstacles:

@@ -4,7 +4,6 @@ import asyncio
 from datetime import timedelta
 
 import pytest
-from msgspec.structs import replace
 
 from manager.apps.deployer import UnconfirmedRisks
 from manager.apps.lifecycle.scale import scale_target
@@ -194,10 +193,9 @@ async def test_stop_aborts_a_deploy_in_progress(cluster):
 async def test_service_update_starts_a_stopped_service(cluster):
     await cluster.deploy(project(web="web", api="api"))
     await stop(cluster)
-    web, spec = cluster.service("web"), cluster.service("web").spec
-    labelled = replace(spec, labels={**spec.labels, "a": "b"})
+    web = cluster.service("web")
     services = cluster.manager.operations.services
-    await services.update(web.id, ServiceUpdate(spec=labelled, version=web.version))
+    await services.update(web.id, ServiceUpdate(spec=web.spec, version=web.version))
     await services.remove("shop_api")
     await asyncio.sleep(5)
     assert cluster.running("web")

@@ -1,0 +1,60 @@
+"""Who may stop, start, scale and run the services of an app."""
+
+import json
+
+import pytest
+
+from shoal.model.stack_labels import APP_LABEL
+from tests.integration.access.test_roles import BIND, service
+from tests.unit.manager.api.control_loop import control_loop
+
+APP = "/shoal/v1/apps/shop"
+
+
+async def create(port, name, **container):
+    spec = service(**container) | {"Name": f"shop_{name}", "Labels": {APP_LABEL: "shop"}}
+    await port.as_root("POST /services/create", spec)
+
+
+@pytest.mark.parametrize(
+    ("action", "body"),
+    [
+        ("stop", {}),
+        ("restart", {}),
+        ("scale", {"Replicas": {"admin": 2}}),
+        ("runs", {"Service": "admin", "Command": ["id"], "Detach": True}),
+        ("runs", {"Service": "admin", "Command": ["id"], "Detach": True, "NoVolumes": True}),
+    ],
+)
+async def test_deployer_cannot_touch_a_privileged_service(port, action, body):
+    await create(port, "web")
+    await create(port, "admin", Mounts=BIND)
+    before = list(port.manager.memory.services())
+    status, answer = await port.ask(
+        f"POST {APP}/{action}", await port.certificate("deployer"), body
+    )
+    assert status == 403
+    assert "the host mount /srv" in answer["message"]
+    assert list(port.manager.memory.services()) == before
+
+
+async def test_deployer_runs_a_service_with_a_secret_but_cannot_copy_it_by_hand(port):
+    secret = await port.as_root("POST /secrets/create", {"Name": "key", "Data": "aHVzaA=="})
+    file = {"Name": "key", "UID": "0", "GID": "0", "Mode": 292}
+    await create(
+        port, "web", Secrets=[{"SecretID": secret["ID"], "SecretName": "key", "File": file}]
+    )
+    deployer = await port.certificate("deployer")
+    body = {"Service": "web", "Command": ["id"], "Detach": True}
+    async with (
+        control_loop(port.manager),
+        port.http.post(f"{port.url}{APP}/runs", json=body, ssl=deployer) as response,
+    ):
+        assert response.status == 200
+        event = json.loads((await response.read()).splitlines()[-1])
+    assert event["TaskID"]
+    spec = (await port.root.get(f"/services/{event['ID']}"))["Spec"]
+    assert spec["TaskTemplate"]["ContainerSpec"]["Secrets"][0]["SecretName"] == "key"
+    assert (await port.ask("POST /services/create", deployer, spec | {"Name": "copy"}))[
+        0
+    ] == 403

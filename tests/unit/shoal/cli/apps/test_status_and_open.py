@@ -1,0 +1,73 @@
+"""What `shoal status` counts as down, and which URL `shoal open` picks."""
+
+import pytest
+
+from shoal.cli.apps.open_app import urls_of
+from shoal.cli.apps.status import app_state, is_down, problems_of
+from shoal.model.api.apps import AppStatus, ServiceStatus
+from shoal.model.api.problems import Problem, ProblemKind, Severity
+
+
+def service(name="web", state="running", **fields):
+    return ServiceStatus(name=name, id=name, image="", state=state, **fields)
+
+
+def shop(*services):
+    return AppStatus(name="shop", services=services)
+
+
+def problem(kind, severity, *services):
+    return Problem(
+        id=kind, kind=kind, severity=severity, title="", reason="", services=services
+    )
+
+
+@pytest.mark.parametrize(
+    ("kind", "severity", "for_cluster", "for_app"),
+    [
+        (ProblemKind.QUORUM_LOST, Severity.CRITICAL, True, True),
+        (ProblemKind.HOST_LOST, Severity.ERROR, True, False),
+        (ProblemKind.HOST_LOST, Severity.WARNING, False, False),
+        (ProblemKind.BELOW_REPLICAS, Severity.ERROR, False, False),
+        (ProblemKind.BACKUP_OVERDUE, Severity.WARNING, False, False),
+    ],
+)
+def test_only_outages_count_as_down(kind, severity, for_cluster, for_app):
+    problems = [problem(kind, severity)]
+    assert is_down(problems, [], of_cluster=True) is for_cluster
+    assert is_down(problems, [], of_cluster=False) is for_app
+
+
+def test_service_without_a_task_is_down_before_it_is_a_problem_but_a_stopped_one_is_not():
+    assert is_down([], [shop(service(state="starting", down=True))], of_cluster=True)
+    assert not is_down([], [shop(service(state="stopped"))], of_cluster=True)
+
+
+def test_status_of_one_app_leaves_out_the_problems_of_others():
+    own, other, general = (
+        problem(ProblemKind.CRASH_LOOP, Severity.CRITICAL, *names)
+        for names in (["shop_web"], ["shop_x_web"], [])
+    )
+    assert problems_of(shop(service()), [own, other, general]) == [own, general]
+
+
+def test_state_of_an_app_names_the_services_that_stand_out():
+    job = service("migrate", "completed")
+    assert app_state(shop(job, service())) == "running"
+    assert app_state(shop(service(state="stopped"), service("db", "stopped"))) == "stopped"
+    assert app_state(shop(job, service(state="stopped"))) == "stopped: web"
+    assert app_state(shop(job, service(state="failing", down=True))) == "down: web"
+
+
+def test_start_page_comes_before_paths_and_ports_and_databases_are_no_url():
+    services = [
+        service("api", urls=("https://a.test/api", "https://*.a.test")),
+        service("db", ports=("10.0.0.1:5432/tcp", "127.0.0.1:81/tcp on w1", "10.0.0.1:9/udp")),
+        service(urls=("https://www.a.test", "https://a.test"), ports=("[fd00::1]:8080/tcp",)),
+    ]
+    assert list(urls_of(services)) == [
+        "https://a.test",
+        "https://www.a.test",
+        "https://a.test/api",
+        "http://[fd00::1]:8080",
+    ]
