@@ -8,6 +8,7 @@ from functools import partial
 
 from manager.api.access import AccessHandlers
 from manager.api.alerts import AlertHandlers
+from manager.api.app_settings import SettingsHandlers
 from manager.api.apps import AppHandlers
 from manager.api.audit import AuditHandlers
 from manager.api.backend import Backend
@@ -51,6 +52,7 @@ def cluster_api(backend: Backend) -> Router:
         PayloadHandlers(backend),
         NetworkHandlers(backend),
         AppHandlers(backend),
+        SettingsHandlers(backend),
         AlertHandlers(backend),
         StateHandlers(backend),
         HostHandlers(backend),
@@ -73,15 +75,18 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
         "manager.api.editor.service_changes",
         "manager.api.editor.compose_files",
         "manager.api.editor.domains",
+        "manager.api.editor.settings_changes",
         "manager.api.editor.verdicts",
     )
     from manager.api.editor.compose_files import SourceHandlers
     from manager.api.editor.domains import DomainHandlers
     from manager.api.editor.service_changes import ChangeHandlers
+    from manager.api.editor.settings_changes import SettingsChangeHandlers
     from manager.api.editor.verdicts import VerdictHandlers
 
     return (
         ChangeHandlers(backend),
+        SettingsChangeHandlers(backend),
         SourceHandlers(backend),
         VerdictHandlers(backend),
         DomainHandlers(backend),

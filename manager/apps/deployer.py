@@ -23,6 +23,9 @@ from manager.apps.planner import DeployPlan, ObjectStep, Planner
 from manager.apps.project_binds import ProjectBinds
 from manager.apps.risks import deploy_risks
 from manager.apps.rollout import Rollout
+from manager.apps.settings.planning import SettingsPlan
+from manager.apps.settings.source import Applied, DeployedProject, ServiceSource
+from manager.apps.settings.stored import read_settings
 from manager.apps.start_checks import StartChecks
 from manager.apps.stop_notices import stop_notices
 from manager.apps.stored_compose_files import KeptFiles
@@ -43,6 +46,7 @@ from manager.store.tables import Tables, tables_of
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock, monotonic
+from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps import DeployRequest, Plan, RollbackRequest
 from shoal.model.apps.address_plan import AddressPlan
@@ -51,6 +55,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Create, Group, Update
 from shoal.model.defaults import heartbeat_interval
@@ -83,10 +88,12 @@ class Deployer:
 
     async def project(self, app: str, request: DeployRequest) -> Target:
         """Return the deploy target for a project, with its images pinned."""
-        spec, binds = await (await self._binds(app, request)).resolved()
+        request, source = await self._with_stored_secrets(app, request)
+        spec, binds = await self._binds(app, request).resolved()
         pinner = ImagePinner(self._memory, self._operations.me, self._ask_agent, request)
         target = await self.with_volumes_checked(project_target(self._memory, spec, request))
         target = replace(target, previous_origin=self._origin(app), binds=binds)
+        target = replace(target, sources=dict.fromkeys(target.app.services, source))
         target = with_reseeded_services(self._memory, await pinner.pinned(target))
         specs = [service.spec for service in target.app.services.values()]
         warnings = await StartChecks(self._memory, self._ask_agent).port_warnings(specs)
@@ -95,10 +102,21 @@ class Deployer:
 
     async def bind_roots(self, app: str, request: DeployRequest) -> list[BindRoot]:
         """Return the paths of the project whose files a deploy needs."""
-        return await (await self._binds(app, request)).roots()
+        request, _ = await self._with_stored_secrets(app, request)
+        return await self._binds(app, request).roots()
 
-    async def _binds(self, app: str, request: DeployRequest) -> ProjectBinds:
+    async def _with_stored_secrets(
+        self, app: str, request: DeployRequest
+    ) -> tuple[DeployRequest, ServiceSource]:
         await self._operations.barrier.wait()
+        names = read_settings(self._memory, self._operations.sealer, app).secret_names
+        project = DeployedProject(request.written, request.variables)
+        document = with_stored_secrets(request.document, app, names)
+        return replace(request, document=document), ServiceSource(
+            project, Applied(secrets=names)
+        )
+
+    def _binds(self, app: str, request: DeployRequest) -> ProjectBinds:
         return ProjectBinds(self._operations, self._ask_agent, app, request)
 
     def _origin(self, app: str) -> ProjectOrigin | None:
@@ -193,12 +211,16 @@ class Deployer:
         records = AppRecords(self._operations, self._clock, target.app.name)
         if target.origin is not None:
             await records.set_origin(target.origin)
-        if target.is_edit:
+        if target.is_edit and target.change is None:
             await records.record_edits([step.spec_change for step in plan.services])
 
     def _next_write(self, target: Target, copy: View, plan: DeployPlan) -> tuple[Group, bool]:
         """Return the next transaction (empty if the plan is stale) and whether it is last."""
-        if _state_of(self._memory, target) != _state_of(copy, target):
+        if _state_of(self._memory, target) != _state_of(copy, target) or any(
+            self._memory.find(change.object.id) != copy.find(change.object.id)
+            for change in plan.version_changes
+            if target.change is not None
+        ):
             return Group(()), False
         batch, is_all = _first_batch([step for step in plan.objects if step.changes])
         changes = [change for step in batch for change in step.changes]
@@ -210,20 +232,23 @@ class Deployer:
     async def _plan(self, target: Target) -> tuple[Tables, DeployPlan]:
         objects, now = self._memory.objects(), self._clock.now()
         sealer, ids = self._operations.sealer, self._operations.ids
+        before = await asyncio.to_thread(tables_of, objects)
+        settings = await SettingsPlan.of(before, self._operations, self._ask_agent, target)
+        copy, target = settings.view, settings.target
 
-        def plan() -> tuple[Tables, DeployPlan]:
-            copy = tables_of(objects)
+        def plan() -> DeployPlan:
             notices = check_ingress_ports(copy, target, is_admin=not caller_is_limited())
-            made = Planner(copy, target, sealer, now, ids).plan()
+            made = settings.added_to(Planner(copy, target, sealer, now, ids).plan(), now)
             made = replace(
                 made, notices=(*made.notices, *notices, *stop_notices(copy, target, made))
             )
-            return copy, replace(made, risks=deploy_risks(copy, target, made.services))
+            return replace(made, risks=deploy_risks(copy, target, made.services))
 
-        copy, planned = await asyncio.to_thread(plan)
+        planned = await asyncio.to_thread(plan)
         await self._operations.writer.admit(planned.all_changes)
+        await settings.check_privileges(planned)
         await check_node_versions(self._memory, planned, self._ask_agent)
-        return copy, await self._placed(copy, target, planned)
+        return before, await self._placed(copy, target, planned)
 
     async def _placed(self, copy: Tables, target: Target, plan: DeployPlan) -> DeployPlan:
         """Add host path placement to the plan.
@@ -267,6 +292,10 @@ def _state_of(view: View, target: Target) -> tuple[object, ...]:
         named,
         addresses,
         placement,
+        view.keyed(AppSettings, app.name),
+        sorted(
+            (kept.number, kept.version) for kept in view.all_keyed(VersionSources, app.name)
+        ),
     )
 
 

@@ -41,7 +41,14 @@ from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.risks import RiskyChange
-from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion, VersionState, app_of, short_name
+from shoal.model.apps.versions import (
+    EDIT,
+    SHOAL_DEPLOY,
+    AppVersion,
+    VersionState,
+    app_of,
+    short_name,
+)
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.defaults import is_job, job_schedule, mode_of
 from shoal.model.endpoint_options import has_fixed_address
@@ -389,7 +396,7 @@ class Planner:
 
     def _new_version(self) -> AppVersion:
         restores = self._target.restores
-        source = "edit" if self._target.is_edit else SHOAL_DEPLOY
+        source = self._target.source or (EDIT if self._target.is_edit else SHOAL_DEPLOY)
         source = f"rollback to {restores}" if restores else source
         version = versions.next_version(self._draft, self._target.app.name, source, self._now)
         before = versions.current_specs(self._view, version.app)

@@ -6,6 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.apps.bind_volumes import known_volumes
+from manager.apps.settings.stored import read_settings
 from manager.apps.versions import kept_versions, stored_versions
 from manager.apps.volume_removal import AppVolumes, VolumeNodes
 from manager.control.lookup import visible_networks, visible_payloads
@@ -22,10 +23,12 @@ from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
+from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import longest_stop_time, secret_and_config_ids
 from shoal.model.errors import NotFound
+from shoal.model.formats.wording import counted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
 
@@ -59,7 +62,8 @@ class AppRemover:
         if self._nodes is not None:
             removal = await volumes.plan(self._nodes, removal)
         has_objects = removal.services or removal.versions or _objects(self._memory, self._app)
-        if not (has_objects or removal.volumes or removal.is_incomplete):
+        has_settings = self._memory.keyed(AppSettings, self._app) is not None
+        if not (has_objects or has_settings or removal.volumes or removal.is_incomplete):
             raise _not_found(self._memory, self._app)
         return removal
 
@@ -70,9 +74,11 @@ class AppRemover:
         unused = [item for item in objects if not _is_used_outside(view, app, item)]
         changes: list[Change] = [Delete(item) for item in (*services, *unused)]
         await self._operations.writer.admit([*changes, *self._recreations()])
+        values = read_settings(view, self._operations.sealer, app).values
+        variables = [counted(len(values), "stored variable")] if values else []
         return AppRemoval(
             services=tuple(sorted(short_name(service.spec) for service in services)),
-            objects=tuple(sorted(map(_description, unused))),
+            objects=(*sorted(map(_description, unused)), *variables),
             versions=len(versions),
             kept_objects=tuple(
                 sorted(_description(item) for item in objects if item not in unused)
@@ -126,6 +132,8 @@ class AppRemover:
             *view.all_keyed(VersionNote, app),
             view.keyed(ComposeFiles, app_owner(app)),
             view.keyed(AppOrigin, app),
+            view.keyed(AppSettings, app),
+            *view.all_keyed(VersionSources, app),
             view.keyed(AppEdits, app),
             view.keyed(AppDomains, app),
             None if known_volumes(view, app) else view.keyed(AppBinds, app),

@@ -77,9 +77,22 @@ class Rollout:
         names = {name for service in served for name in certificate_names(service.spec)}
         self._known_domains = tuple(sorted(names))
 
+    @property
+    def names(self) -> list[str]:
+        """The keys of the services that it writes or watches."""
+        return [service.name for service in self._services.values()]
+
+    @property
+    def version(self) -> int:
+        return self._plan.version.number
+
+    @property
+    def notices(self) -> tuple[str, ...]:
+        return (*self._plan.notices, *(risk.warning for risk in self._plan.risks))
+
     async def run(self, send: Send) -> None:
         """Run the deploy, sending progress events and then the result."""
-        for notice in (*self._plan.notices, *(risk.warning for risk in self._plan.risks)):
+        for notice in self.notices:
             await send(DeployEvent(notice=notice))
         for step in self._plan.objects:
             if step.changes:
@@ -239,6 +252,6 @@ class Rollout:
         ]
         if current in good:
             return f"{text}; the app is at version {current}"
-        if good:
+        if good and self._target.change is None:  # a rollback would keep the new settings
             return f"{text}; `shoal rollback {self._app} {good[-1]}` undoes the whole deploy"
         return text

@@ -1,6 +1,6 @@
 """Completes a project's service spec with values from the cluster. Pure."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -95,6 +95,13 @@ def with_network_names(spec: ServiceSpec, names: Mapping[str, str]) -> ServiceSp
         for attachment in spec.task_template.networks
     )
     return replace(spec, task_template=replace(spec.task_template, networks=networks))
+
+
+def named(view: View, specs: Iterable[ServiceSpec]) -> list[ServiceSpec]:
+    """Return stored specs with network IDs replaced by names."""
+    names: dict[str, str] = {identity: name for name, identity in PREDEFINED_IDS.items()}
+    names |= {network.id: network.name for network in view.networks()}
+    return [with_network_names(spec, names) for spec in specs]
 
 
 def without_platforms(spec: ServiceSpec) -> ServiceSpec:

@@ -4,10 +4,18 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.control.operations import Operations
+from manager.store.encryption import Sealer
+from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.apps.compose_files import ComposeFiles, WrittenProject
 from shoal.model.changes import Change, Create, Delete, Group, Update
+
+
+def read_files(view: View, sealer: Sealer, owner: str) -> WrittenProject | None:
+    if (kept := view.keyed(ComposeFiles, owner)) is None:
+        return None
+    return msgspec.json.decode(sealer.open(kept.sealed_text, kept.id), type=WrittenProject)
 
 
 class KeptFiles:
@@ -18,10 +26,7 @@ class KeptFiles:
         self._clock = clock
 
     def read(self, owner: str) -> WrittenProject | None:
-        if (kept := self._operations.memory.keyed(ComposeFiles, owner)) is None:
-            return None
-        plain = self._operations.sealer.open(kept.sealed_text, kept.id)
-        return msgspec.json.decode(plain, type=WrittenProject)
+        return read_files(self._operations.memory, self._operations.sealer, owner)
 
     async def keep(self, owner: str, project: WrittenProject | None) -> None:
         """Replace the owner's files; None removes them."""

@@ -1,6 +1,6 @@
 """The desired state of an app for a deploy or a rollback. Pure."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 
 import msgspec
@@ -9,9 +9,10 @@ from msgspec.structs import replace
 from manager.apps.bind_mounts import seeds_of
 from manager.apps.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.apps.external_volumes import named_volumes
-from manager.apps.service_specs import with_network_names
+from manager.apps.service_specs import named, with_network_names
+from manager.apps.settings.source import ServiceSource
 from manager.apps.shared_seeds import reseeded_services, without_deleted_seeds
-from manager.apps.versions import current_specs
+from manager.apps.versions import current_specs, stored_versions
 from manager.control.lookup import visible_networks
 from manager.view import View
 from shoal.model.api.apps import DeployRequest
@@ -21,9 +22,13 @@ from shoal.model.apps.names import service_key
 from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import AppVersion, app_of, short_name
+from shoal.model.changes import Change
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.local_volumes import volume_warnings
+
+StoreChange = Callable[[View], Sequence[Change]]
+"""Returns the writes of a change of settings, or raises. It runs again after a conflict."""
 
 
 class BindOutcome(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,11 +61,14 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         credentials: by service, the header `X-Registry-Auth` for its image.
         restores: the version that a rollback returns to.
         is_edit: the specs are edited stored specs, so no defaults are applied.
-        keeps_order: the services have no `depends_on`; the version keeps the stored ones.
+        keeps_order: the services lack some `depends_on`; the version keeps the stored ones.
         is_unbuilt: some images are not built yet, so more may change than the plan shows.
         resolved_tags: services whose image tag was just resolved to a digest.
         previous_origin: the project that the app was last deployed from.
         confirmed: the warnings of risky changes that the user has accepted.
+        sources: by service, the files and values that its spec was just made from.
+        change: of the app's settings. It is written with the version, whose `source` is given.
+        settings_notices: what the app's settings do to this target.
         reseeded: unselected services that only get the new seed of a shared volume.
     """
 
@@ -80,6 +88,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     commit: Commit | None = None
     confirmed: tuple[str, ...] | None = None
     binds: BindOutcome = BindOutcome()
+    sources: Mapping[str, ServiceSource] = msgspec.field(default_factory=dict)
+    change: StoreChange | None = None
+    source: str = ""
+    settings_notices: tuple[str, ...] = ()
     reseeded: frozenset[str] = frozenset()
 
 
@@ -191,20 +203,56 @@ def references_of(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
         yield from (("config", config.config_name) for config in container.configs)
 
 
-def version_target(view: View, version: AppVersion) -> Target:
-    """Return the target of a rollback: a version's services and missing networks."""
+def settings_target(app: str, source: str, change: StoreChange) -> Target:
+    """Return the target of a change of settings. Each plan adds the services that run then."""
+    return Target(
+        app=AppSpec(name=app, services={}),
+        is_edit=True,
+        keeps_order=True,
+        change=change,
+        source=source,
+    )
+
+
+def with_running_services(view: View, target: Target) -> Target:
+    """Return the target with the app's services as they run, dependencies first."""
+    app = target.app.name
+    specs = {spec.name: spec for spec in named(view, current_specs(view, app).values())}
+    last = stored_versions(view, app)[-1:]
+    services = {
+        name: AppService(
+            spec=specs[name],
+            depends_on=tuple(
+                Dependency(service=other, condition=Condition(condition))
+                for other, condition in waits.items()
+            ),
+        )
+        for name, waits in _in_order(specs, last[0].depends_on if last else {}).items()
+    }
+    return replace(target, app=replace(target.app, services=services))
+
+
+def _in_order(
+    names: Collection[str], depends_on: Mapping[str, Mapping[str, str]]
+) -> dict[str, dict[str, str]]:
+    """Return each service's dependencies among `names`, with dependencies first."""
     waits = {
         name: {
             other: condition
-            for other, condition in version.depends_on.get(name, {}).items()
-            if other in version.services
+            for other, condition in depends_on.get(name, {}).items()
+            if other in names
         }
-        for name in sorted(version.services)
+        for name in sorted(names)
     }
     try:
-        order = list(TopologicalSorter(waits).static_order())
+        return {name: waits[name] for name in TopologicalSorter(waits).static_order()}
     except CycleError:  # deploying single services from different files can create a cycle
-        order, waits = list(waits), {name: {} for name in waits}
+        return {name: {} for name in waits}
+
+
+def version_target(view: View, version: AppVersion) -> Target:
+    """Return the target of a rollback: a version's services and missing networks."""
+    waits = _in_order(version.services, version.depends_on)
     current = current_specs(view, version.app)
     specs = without_deleted_seeds(version.services, current)
     # By name, because a recreated network has a new ID.
@@ -223,7 +271,7 @@ def version_target(view: View, version: AppVersion) -> Target:
                 for other, condition in waits[name].items()
             ),
         )
-        for name in order
+        for name in waits
     }
     present = {network.name for network in visible_networks(view)}
     networks = tuple(

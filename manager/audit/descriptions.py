@@ -26,6 +26,7 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
+from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group, Update
@@ -80,6 +81,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | AppEdits()
                 | AppOrigin()
                 | ExternalVolumes()
+                | AppSettings()  # its handlers log the names that change
+                | VersionSources()
                 | VersionNote()
                 | SignInLink()
                 | NetworkDemand()

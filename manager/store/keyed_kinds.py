@@ -21,6 +21,7 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
+from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.ingress.certificates import (
@@ -59,6 +60,8 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppEdits,  # app-edits/<app>
     AppOrigin,  # app-origin/<app>
     AppPlacement,  # app-placement/<app>
+    AppSettings,  # app-settings/<app>
+    VersionSources,  # app-version-sources/<app>/<number>
     AppVersion,  # app-version/<app>/<number>
     VersionNote,  # app-version-note/<app>/<number>
     ExternalVolumes,  # external-volumes/<app>

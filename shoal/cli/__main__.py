@@ -46,6 +46,10 @@ GROUPS = {
         Verb("app", "shoal.cli.apps.app", "stop, start, restart or remove an app"),
         Verb("rm", "shoal.cli.apps.remove", "remove an app; short for `shoal app rm`"),
     ),
+    "Configure apps": (
+        Verb("env", "shoal.cli.settings.env", "set, list and import an app's variables"),
+        Verb("secret", "shoal.cli.settings.secret", "set, list and remove an app's secrets"),
+    ),
     "Data": (
         Verb(
             "volume",

@@ -18,9 +18,10 @@ from manager.api.editor.verdicts import VerdictHandlers, timeout_of
 from manager.apps.deployer import Deployer
 from manager.apps.editing.editor import Edit, Editor, base_of
 from manager.apps.editing.masked_specs import has_driver_options, masked_spec
-from manager.apps.editing.preview import difference, ingress_notices, named, preview
+from manager.apps.editing.preview import difference, ingress_notices, preview
 from manager.apps.editing.service_versions import kept_spec, spec_versions
 from manager.apps.image_pinning import ImagePinner
+from manager.apps.service_specs import named
 from manager.apps.stored_compose_files import KeptFiles
 from manager.apps.target import Target
 from manager.apps.versions import missing_app, stored_versions

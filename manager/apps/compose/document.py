@@ -47,6 +47,9 @@ class Document(msgspec.Struct, frozen=True):
         known = declared if isinstance(declared, Mapping) else {}
         if key not in known:
             hint = did_you_mean(key, known) or "declare it there"
+            hint += ", or store it with `shoal secret set`" * (
+                section == "secrets" and not known
+            )
             user.refuse(f"{key!r} is not among the top-level {section}: {hint}")
         return key in known
 

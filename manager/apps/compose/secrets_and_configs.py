@@ -36,7 +36,7 @@ def payload_specs(document: Document, section: str) -> tuple[PayloadSpec, ...]:
             note_settings_of_external(declared, *keys)
             continue
         data, templating = (
-            _data(document, declared),
+            _data(document, declared, section),
             declared["template_driver"].choice("golang"),
         )
         spec = PayloadSpec(
@@ -52,7 +52,7 @@ def payload_specs(document: Document, section: str) -> tuple[PayloadSpec, ...]:
     return tuple(found.values())
 
 
-def _data(document: Document, declared: Element) -> bytes | None:
+def _data(document: Document, declared: Element, section: str) -> bytes | None:
     file, content = declared["file"], declared["content"]
     if declared["environment"].is_given:
         declared["environment"].refuse(
@@ -60,7 +60,10 @@ def _data(document: Document, declared: Element) -> bytes | None:
         )
         return None
     if file.is_given == content.is_given:
-        declared.refuse("set one of file, content, environment and external")
+        hint = ", or store it with `shoal secret set`" * (
+            section == "secrets" and not file.is_given
+        )
+        declared.refuse(f"set one of file, content, environment and external{hint}")
         return None
     return document.read(file.text(), file) if file.is_given else content.text().encode()
 

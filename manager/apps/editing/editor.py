@@ -14,8 +14,9 @@ from msgspec.structs import replace
 
 from manager.apps.editing.drift import Drift, Place, drift_of
 from manager.apps.editing.edits import Converted, converted, edit_target
-from manager.apps.editing.preview import difference, named, text_difference
+from manager.apps.editing.preview import difference, text_difference
 from manager.apps.folder_sources import deployed_sources, with_relative_sources
+from manager.apps.service_specs import named
 from manager.apps.target import Target
 from manager.view import View
 from shoal.common.compose.without_folder import KeptReader, spelled_out_secrets

@@ -24,6 +24,7 @@ from manager.apps.service_specs import (
     with_update_defaults,
     without_platforms,
 )
+from manager.apps.settings.spec_entries import with_current_payloads
 from manager.apps.target import Target, references_of, with_services
 from manager.control.spec_defaults import canonical_service
 from manager.view import View
@@ -143,7 +144,7 @@ def edit_target(view: View, before: Converted, after: Converted) -> Target:
     services = {
         service.spec.name: replace(
             service,
-            spec=_with_newest_configs(_spec(view, key, before, after), renewed),
+            spec=with_current_payloads(edited_spec(view, key, before, after), (), renewed),
             depends_on=tuple(
                 replace(dependency, service=new.services[dependency.service].spec.name)
                 for dependency in service.depends_on
@@ -197,7 +198,8 @@ def _uses(service: AppService, configs: Container[str]) -> bool:
     )
 
 
-def _spec(view: View, key: str, before: Converted, after: Converted) -> ServiceSpec:
+def edited_spec(view: View, key: str, before: Converted, after: Converted) -> ServiceSpec:
+    """Return a service's stored spec with the differences between two documents."""
     wanted = after.app.services[key].spec
     if key not in before.stored:
         return with_update_defaults(view, with_shared_volumes(wanted), None)
@@ -209,18 +211,6 @@ def _spec(view: View, key: str, before: Converted, after: Converted) -> ServiceS
         new = replace(new, labels={**new.labels, IMAGE_LABEL: old.labels[IMAGE_LABEL]})
     spec: ServiceSpec = merged(stored, old, new)
     return spec
-
-
-def _with_newest_configs(spec: ServiceSpec, renewed: Container[str]) -> ServiceSpec:
-    """Clear the IDs of renewed configs, so the planner resolves them by name."""
-    if (container := spec.task_template.container_spec) is None:
-        return spec
-    configs = tuple(
-        replace(config, config_id="") if config.config_name in renewed else config
-        for config in container.configs
-    )
-    template = replace(spec.task_template, container_spec=replace(container, configs=configs))
-    return replace(spec, task_template=template)
 
 
 def _new_builds(before: Converted, after: Converted) -> Iterator[str]:

@@ -9,7 +9,7 @@ import msgspec
 from manager.apps.dry_run import service_forecast
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.service_risks import service_risks
-from manager.apps.service_specs import resolved, with_network_names
+from manager.apps.service_specs import named, resolved
 from manager.control.services import ServiceUpdate, changed_service
 from manager.ingress.traefik_service import proxy_service
 from manager.store.tables import Tables
@@ -26,16 +26,8 @@ from shoal.model.ids import IdSource
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service
-from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.spec_errors import plain_sentence
-
-
-def named(view: View, specs: Iterable[ServiceSpec]) -> list[ServiceSpec]:
-    """Return stored specs with network IDs replaced by names."""
-    names: dict[str, str] = {identity: name for name, identity in PREDEFINED_IDS.items()}
-    names |= {network.id: network.name for network in view.networks()}
-    return [with_network_names(spec, names) for spec in specs]
 
 
 def difference(old: Iterable[ServiceSpec], new: Iterable[ServiceSpec]) -> tuple[str, ...]:

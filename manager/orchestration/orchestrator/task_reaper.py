@@ -17,6 +17,7 @@ from manager.view import View
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.compose_files import ComposeFiles
 from shoal.model.apps.records import AppEdits, AppOrigin
+from shoal.model.apps.settings import VersionSources
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids
@@ -151,6 +152,7 @@ def removed_app(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             view.keyed(AppOrigin, key),
             view.keyed(AppEdits, key),
             view.keyed(AddressPlan, key),
+            *view.all_keyed(VersionSources, key),
         )
         changes = tuple(Delete(record) for record in records if record is not None)
         return Decision(groups=(Group(changes, "the app was removed"),)) if changes else NOTHING

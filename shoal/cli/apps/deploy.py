@@ -19,6 +19,7 @@ from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, se
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
 from shoal.cli.apps.listings import print_changes
+from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import find_target, list_replicas
@@ -26,7 +27,6 @@ from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.compose import implied_project
-from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.watch.rules import watch_rules
 from shoal.cli.watch.watcher import Deployment, Running, watch
@@ -99,7 +99,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    project = load_project(
+    folder = ProjectFolder(
         ProjectOptions(
             directory=Path.cwd(),
             environment=os.environ,
@@ -112,13 +112,14 @@ def run(arguments: argparse.Namespace) -> int:
             services=arguments.services,
         )
     )
+    options = convert(arguments, DeployOptions, from_attributes=True)
+    return run_with_client(arguments, lambda client, _: _main(folder, client, options))
+
+
+async def _main(folder: ProjectFolder, client: Client, options: DeployOptions) -> int:
+    project = await folder.load(client)
     for warning in project.warnings:
         say(f"warning: {warning}")
-    options = convert(arguments, DeployOptions, from_attributes=True)
-    return run_with_client(arguments, lambda client, _: _main(project, client, options))
-
-
-async def _main(project: Project, client: Client, options: DeployOptions) -> int:
     domains = parse_domain_flags(project, options.domain, options.services)
     for service, domain in (await remembered_domains(client, project)).items():
         if service not in domains:

@@ -40,6 +40,7 @@ async def deploy_request(
         document=project.document,
         files=project.files,
         written=project.written,
+        variables=project.variables,
         unbuilt=tuple(name for name, service in services.items() if "build" in service),
         credentials=await credentials_for(images, warn),
         services=tuple(options.services),

@@ -8,9 +8,11 @@ from pathlib import Path
 import msgspec
 
 from shoal.cli.compose.project import ProjectOptions
+from shoal.common.compose.dotenv import dotenv_templates
 from shoal.common.compose.file_paths import is_remote
-from shoal.common.compose.file_reader import STDIN, FileReader
+from shoal.common.compose.file_reader import STDIN, FileReader, Files
 from shoal.model.compose import values
+from shoal.model.compose.interpolation import Interpolator
 from shoal.model.compose.key_paths import errors_at
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_bool
@@ -25,12 +27,24 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 
 
 class Discovered(msgspec.Struct, frozen=True, kw_only=True):
-    """A project's location. `files` is empty if it has no compose file."""
+    """A project's location. `files` is empty if it has no compose file.
+
+    Attributes:
+        templates: the `variables` that come from `.env`, before their interpolation.
+    """
 
     name: str
     directory: Path
     files: Sequence[Path]
     variables: Mapping[str, str]
+    templates: Mapping[str, str] = {}
+
+
+def locate(options: ProjectOptions, files: Files, *, needs_name: bool = True) -> Discovered:
+    """Find a project before its stored variables are known, which `.env` may require."""
+    reader = FileReader(options.directory, files)
+    reader.interpolator = Interpolator(strict=False)
+    return discover(options, reader, needs_name=needs_name)
 
 
 def discover(
@@ -42,15 +56,21 @@ def discover(
     """
     files = _paths(options, options.files)
     start = _directory(options, files)
-    shell = {"PWD": str(options.directory), **options.environment}
-    variables = reader.add_variables(shell, _env_files(options, start, reader))
+    shell = {"PWD": str(options.directory), **options.environment, **options.stored}
+    env_files = _env_files(options, start, reader)
+    variables, templates = (
+        reader.add_variables(shell, env_files),
+        _templates(env_files, shell, reader),
+    )
     if not files:
         separator = variables.get("COMPOSE_PATH_SEPARATOR") or os.pathsep
         named = split_list(variables.get("COMPOSE_FILE", ""), separator)
         files = _paths(options, named) or _search(start, reader.warnings)
     directory = _directory(options, files)
     if directory != start:
-        variables = reader.add_variables(variables, _env_files(options, directory, reader))
+        env_files = _env_files(options, directory, reader)
+        templates |= _templates(env_files, variables, reader)
+        variables = reader.add_variables(variables, env_files)
     name = (
         options.name
         or variables.get("COMPOSE_PROJECT_NAME")
@@ -63,7 +83,20 @@ def discover(
             " letters, digits, - and _, and starting with a letter or digit"
         )
     variables["COMPOSE_PROJECT_NAME"] = name
-    return Discovered(name=name, directory=directory, files=files, variables=variables)
+    return Discovered(
+        name=name, directory=directory, files=files, variables=variables, templates=templates
+    )
+
+
+def _templates(
+    files: Sequence[Path], given: Mapping[str, str], reader: FileReader
+) -> dict[str, str]:
+    return {
+        name: template
+        for path in files
+        for name, template in dotenv_templates(reader.text(path), reader.name(path)).items()
+        if template is not None and name not in given
+    }
 
 
 def split_list(text: str, separator: str = ",") -> list[str]:

@@ -10,44 +10,54 @@ from shoal.cli.compose.local_files import LocalFiles
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.compose.referenced_files import files_for_manager, symlink_warnings
 from shoal.cli.compose.stored_files import written_project
+from shoal.cli.compose.untrusted_paths import PathGuard
 from shoal.common.compose.assembly import Assembler
 from shoal.common.compose.defaults import used_resources, with_defaults
 from shoal.common.compose.env_files import with_env_and_label_files
 from shoal.common.compose.file_reader import FileReader
 from shoal.common.compose.profiles import active_services
+from shoal.common.compose.stored_secrets import with_stored_secrets
+from shoal.model.apps.settings import ProjectVariables
 from shoal.model.compose.long_form import RESOURCE_KINDS
 from shoal.model.errors import InvalidArgument
 
 
-def load_project(options: ProjectOptions) -> Project:
-    """Read a project. This blocks while it reads files.
+def load_project(options: ProjectOptions, files: LocalFiles | None = None) -> Project:
+    """Read a project, also from `files` that were read before. This blocks while it reads.
 
     Raises:
         InvalidArgument: a file is missing or invalid; includes its name and line.
         NotFound: there is nothing to deploy, or no service of a given name.
     """
-    reader = FileReader(options.directory, LocalFiles(options.stdin))
+    reader = FileReader(options.directory, files or LocalFiles(options.stdin))
     try:
         found = discover(options, reader)
         if not found.files:
             project = implied_project(found)
             active_services(project.services, (), options.services)  # checks the names
             return project
+        if options.untrusted:
+            reader.interpolator = PathGuard(
+                options.untrusted, found.templates, reader.interpolator
+            )
         merged = Assembler(reader, found.directory, found.variables).assemble(found.files)
         with reader.with_positions():
             project = _resolve(merged, found, options, reader)
-        return _with_written(project, found, reader)
+        return _with_written(project, found, options, reader)
     except OSError as error:
         raise InvalidArgument(f"cannot read {error.filename}: {error.strerror}") from error
 
 
-def _with_written(project: Project, found: Discovered, reader: FileReader) -> Project:
+def _with_written(
+    project: Project, found: Discovered, options: ProjectOptions, reader: FileReader
+) -> Project:
     try:
-        written = written_project(project, found.files, reader.files)
+        written, variables = written_project(project, found, options.stored, reader.files)
     except InvalidArgument as error:
         warning = f"the dashboard will not show the files as they are written: {error}"
-        return replace(project, warnings=(*project.warnings, warning))
-    return replace(project, written=written)
+        variables = ProjectVariables(stored=options.stored)
+        return replace(project, warnings=(*project.warnings, warning), variables=variables)
+    return replace(project, written=written, variables=variables)
 
 
 def _resolve(
@@ -71,6 +81,7 @@ def _resolve(
         document[kind] = used_resources(document, kind)
         if not document[kind]:
             del document[kind]
+    document = with_stored_secrets(document, found.name, options.stored_secrets)
     for_builds = {
         secret["source"]
         for service in services.values()

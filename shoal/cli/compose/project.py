@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.settings import ProjectVariables
 
 
 class ProjectOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -17,6 +18,8 @@ class ProjectOptions(msgspec.Struct, frozen=True, kw_only=True):
         files: `-f`; `-` stands for `stdin`.
         services: the services named by the user. They must exist, and their profiles are
             active.
+        stored, stored_secrets: the app's variables and the names of its secrets in the cluster.
+        untrusted: the stored variables that no admin has set.
     """
 
     directory: Path
@@ -28,6 +31,9 @@ class ProjectOptions(msgspec.Struct, frozen=True, kw_only=True):
     env_files: Sequence[str] = ()
     profiles: Sequence[str] = ()
     services: Sequence[str] = ()
+    stored: Mapping[str, str] = {}
+    stored_secrets: frozenset[str] = frozenset()
+    untrusted: frozenset[str] = frozenset()
 
 
 class Project(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,12 +43,13 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
         document: in the long form of `docker compose config`. Relative sources of binds,
             secrets and configs stay relative to `directory`; paths of builds are absolute.
         files: contents of the files that the manager needs, by their paths in `document`.
-        environment: the shell's variables, and those of `.env`.
+        environment: the stored variables, the shell's, and those of `.env`.
         inactive_services: those whose profiles are not active, by name; not in `document`.
         build_secrets: definitions of the secrets that builds use; managers never get them.
         private_files: patterns of files never sent to a build, regardless of `.dockerignore`.
         is_implied: there is no compose file, only a Dockerfile or a static site.
         written: the source files that managers store for the dashboard's editor.
+        variables: what else managers need to interpolate those files again.
     """
 
     name: str
@@ -56,6 +63,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
     private_files: tuple[str, ...] = ()
     is_implied: bool = False
     written: WrittenProject | None = None
+    variables: ProjectVariables = ProjectVariables()
 
     @property
     def services(self) -> Mapping[str, Any]:

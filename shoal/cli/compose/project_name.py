@@ -3,11 +3,10 @@
 from collections.abc import Mapping
 from pathlib import Path
 
-from shoal.cli.compose.discovery import discover
+from shoal.cli.compose.discovery import locate
 from shoal.cli.compose.implied_project import implies_project
 from shoal.cli.compose.local_files import LocalFiles
 from shoal.cli.compose.project import ProjectOptions
-from shoal.common.compose.file_reader import FileReader
 from shoal.model.errors import InvalidArgument
 
 
@@ -18,7 +17,7 @@ def project_name(directory: Path, environment: Mapping[str, str]) -> str:
     """
     options = ProjectOptions(directory=directory, environment=environment)
     try:
-        found = discover(options, FileReader(directory, LocalFiles(b"")), needs_name=False)
+        found = locate(options, LocalFiles(b""), needs_name=False)
         has_project = bool(found.files) or implies_project(found.directory)
     except (InvalidArgument, OSError) as error:
         raise InvalidArgument(

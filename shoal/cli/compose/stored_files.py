@@ -5,20 +5,26 @@ contents, and only variables that end up in specs and configs are included.
 """
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
+import msgspec
 from typing_extensions import override
 
+from shoal.cli.compose.discovery import Discovered
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import stand_ins
+from shoal.common.compose.dotenv import dotenv_templates
 from shoal.common.compose.file_reader import Files
 from shoal.common.compose.without_folder import SpecReader, definitions, spelled_out_secrets
 from shoal.model.apps.compose_files import NOT_KEPT, WrittenProject
+from shoal.model.apps.settings import ProjectVariables
+from shoal.model.compose.interpolation import referenced_names
 from shoal.model.compose.text_changes import ABSENT, with_value
 from shoal.model.compose.yaml_documents import YamlDocument
 from shoal.model.errors import InvalidArgument
 
+_WORD = re.compile(r"\w+", re.ASCII)
 _VARIABLE = re.compile(r"\$\$|\$\{?(\w+)", re.ASCII)
 
 
@@ -29,6 +35,7 @@ class _Recorder(SpecReader):
         super().__init__(directory, files, profiles)
         self.texts: dict[str, str] = {}
         self.env_files: dict[str, dict[str, str]] = {}
+        self.templates: dict[str, dict[str, str | None]] = {}
         self.named: set[str] = set()
 
     @override
@@ -48,22 +55,32 @@ class _Recorder(SpecReader):
         found = super().dotenv(path, variables, earlier)
         own = {name: value for name, value in found.items() if earlier.get(name) != value}
         self.env_files.setdefault(self.name(path), {}).update(own)
+        self.templates[self.name(path)] = {
+            name: template
+            for name, template in dotenv_templates(self.text(path), self.name(path)).items()
+            if template is None or referenced_names(template)
+        }
         return found
 
     @override
     def raw_variables(self, path: Path, variables: Mapping[str, str]) -> dict[str, str]:
         found = self.env_files[self.name(path)] = super().raw_variables(path, variables)
+        lines = self.text(path).split("\n")
+        bare = (line.strip() for line in lines if "=" not in line)
+        self.templates[self.name(path)] = {name: None for name in bare if name.isidentifier()}
         return found
 
 
-def written_project(project: Project, merged: Sequence[Path], files: Files) -> WrittenProject:
+def written_project(
+    project: Project, found: Discovered, stored: Mapping[str, str], files: Files
+) -> tuple[WrittenProject, ProjectVariables]:
     """Return the Compose files and variables to store; raise if that is impossible."""
     active, inactive = (
         {profile for service in services.values() for profile in service.get("profiles", ())}
         for services in (project.services, project.inactive_services)
     )
     reader = _Recorder(project.directory, files, active - inactive)
-    reader.load(merged, project.environment)
+    reader.load(found.files, project.environment)
     in_specs = {
         entry
         for service in project.services.values()
@@ -78,18 +95,51 @@ def written_project(project: Project, merged: Sequence[Path], files: Files) -> W
 
     written = WrittenProject(
         directory=str(project.directory),
-        merged=tuple(map(reader.name, merged)),
+        merged=tuple(map(reader.name, found.files)),
         texts={name: _without_secrets(text, name) for name, text in reader.texts.items()},
         env_files={name: in_use(values) for name, values in reader.env_files.items()},
         variables=in_use(project.environment),
         profiles=tuple(sorted(active - inactive)),
         stand_ins=stand_ins(project.document, project.files, project.directory),
     )
+    variables = _project_variables(written, reader.templates, found, stored)
     try:
         written.encoded()
+        msgspec.json.encode(variables)
     except UnicodeError as error:
         raise InvalidArgument("a path or a variable is not UTF-8") from error
-    return written
+    return written, variables
+
+
+def _project_variables(
+    written: WrittenProject,
+    env_files: Mapping[str, Mapping[str, str | None]],
+    found: Discovered,
+    stored: Mapping[str, str],
+) -> ProjectVariables:
+    """Select the entries that are built from other variables, and those variables."""
+    needed = set(written.variables)
+    for entries in env_files.values():
+        needed |= referenced_names(dict(entries))
+        needed |= {name for name, template in entries.items() if template is None}
+    derived = {}
+    for name, template in reversed(list(found.templates.items())):
+        if name in needed and (inputs := referenced_names(template)):
+            derived[name] = template
+            needed |= inputs
+    words = {word for text in written.texts.values() for word in _WORD.findall(text)}
+    return ProjectVariables(
+        stored={
+            name: value for name, value in stored.items() if name in words or name in needed
+        },
+        derived=dict(reversed(derived.items())),
+        env_files={name: entries for name, entries in env_files.items() if entries},
+        inputs={
+            name: found.variables[name]
+            for name in sorted(needed - written.variables.keys())
+            if name in found.variables
+        },
+    )
 
 
 def _without_secrets(text: str, file: str) -> str:

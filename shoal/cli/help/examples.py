@@ -27,6 +27,14 @@ shoal rm
 shoal rm shop --volumes --yes
 shoal volume ls
 shoal volume rm shop/data
+shoal env set LOG_LEVEL=debug
+shoal env set SENTRY_DSN --service web
+shoal env import .env
+shoal env ls --reveal
+shoal env unset LOG_LEVEL
+shoal secret set db_password
+shoal secret set tls_key --file key.pem
+shoal secret ls
 shoal volume backup shop_data data.backup
 shoal volume restore shop_data data.backup
 shoal volume move shop_data --to node2

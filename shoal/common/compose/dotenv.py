@@ -5,7 +5,7 @@ Errors name the line but never repeat it: these files hold passwords.
 
 import re
 from collections import ChainMap
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from shoal.model.compose.interpolation import Interpolator
 from shoal.model.errors import InvalidArgument
@@ -31,19 +31,36 @@ def parse_dotenv(
     Raises:
         InvalidArgument: with the line.
     """
-    text, found, at = text.replace("\r\n", "\n"), dict(earlier), 0
+    found = dict(earlier)
     visible = ChainMap(dict(variables), found)
+    for name, value in _entries(text, file, lambda raw: interpolator.text(raw, visible)):
+        if value is not None:
+            found[name] = value
+        elif name in variables:
+            found[name] = variables[name]
+    return found
+
+
+def dotenv_templates(text: str, file: str) -> dict[str, str | None]:
+    r"""Return a file's values before interpolation; None for a name without a value.
+
+    >>> dotenv_templates("A='$B'\nC=$B\nD", ".env")
+    {'A': '$$B', 'C': '$B', 'D': None}
+    """
+    return dict(_entries(text, file, str))
+
+
+def _entries(
+    text: str, file: str, expand: Callable[[str], str]
+) -> Iterator[tuple[str, str | None]]:
+    text, at = text.replace("\r\n", "\n"), 0
     try:
         while (skipped := _SKIPPED.match(text, at)) and (at := skipped.end()) < len(text):
-            name, value, at = _entry(text, at, lambda raw: interpolator.text(raw, visible))
-            if value is not None:
-                found[name] = value
-            elif name in variables:
-                found[name] = variables[name]
+            name, value, at = _entry(text, at, expand)
+            yield name, value
     except ValueError as error:
         line = text.count("\n", 0, at) + 1
         raise InvalidArgument(f"{file}, line {line}: {error}") from error
-    return found
 
 
 def parse_raw(text: str, file: str, variables: Mapping[str, str]) -> dict[str, str]:
@@ -71,7 +88,7 @@ def _entry(text: str, at: int, expand: Callable[[str], str]) -> tuple[str, str |
     if written is None:
         raise ValueError(f"the value of {key[1]} has no closing quote")
     if written[0].startswith("'"):
-        value = written[0][1:-1].replace("\\'", "'")
+        value = expand(written[0][1:-1].replace("\\'", "'").replace("$", "$$"))
     elif written[0].startswith('"'):
         value = expand(_ESCAPE.sub(_unescape, written[0][1:-1]))
     else:

@@ -26,6 +26,7 @@ from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.project_binds import LocalBind
 from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.settings import ProjectVariables
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth
 
@@ -48,7 +49,8 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         document: the Compose document in its long form.
         files: the contents of the files that it names.
-        written: the original Compose files, stored for the editor.
+        written: the original Compose files, stored for the editor and for new variables.
+        variables: what else it takes to interpolate them again.
         images: by service, the name of the image that was built for it on the manager's host.
         unbuilt: for a plan, services whose images are yet to be built.
         credentials: by registry.
@@ -68,6 +70,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     document: Mapping[str, Any]
     files: Mapping[str, bytes] = field(default_factory=dict)
     written: WrittenProject | None = None
+    variables: ProjectVariables = ProjectVariables()
     images: Mapping[str, str] = field(default_factory=dict)
     unbuilt: tuple[str, ...] = ()
     credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)

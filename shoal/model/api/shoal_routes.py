@@ -38,8 +38,8 @@ SERVICE_PROBE = Route("POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=
 # Variables and secrets of apps
 SETTINGS_LIST = Route("GET", "/shoal/v1/apps/{app}/settings", VIEWER, unmasked_for=VIEWER)
 SETTINGS_REVEAL = Route("GET", "/shoal/v1/apps/{app}/settings/values", DEPLOYER)
-VARIABLES_CHANGE = Route("POST", "/shoal/v1/apps/{app}/variables", DEPLOYER)
-SECRETS_CHANGE = Route("POST", "/shoal/v1/apps/{app}/secrets", DEPLOYER)
+VARIABLES_CHANGE = Route("POST", "/shoal/v1/apps/{app}/variables", DEPLOYER, feature="editor")
+SECRETS_CHANGE = Route("POST", "/shoal/v1/apps/{app}/secrets", DEPLOYER, feature="editor")
 
 # Editing apps
 APP_SOURCE = Route(

@@ -15,6 +15,8 @@ ENGINE_API = "docker"
 """The `source` of versions created through the Engine API."""
 SHOAL_DEPLOY = "shoal deploy"
 """The `source` of versions created by `shoal deploy`."""
+EDIT = "edit"
+"""The `source` of versions created in the editor."""
 
 
 class VersionState(StrEnum):

@@ -16,9 +16,13 @@ _INVALID = "invalid interpolation: write ${NAME} or ${NAME:-default}, or $$ for 
 
 
 class Interpolator:
-    """Interpolates a project's strings; `unset` lists variables with no value or default."""
+    """Interpolates a project's strings; `unset` lists variables with no value or default.
 
-    def __init__(self) -> None:
+    Unless it is `strict`, a required variable may be missing too.
+    """
+
+    def __init__(self, *, strict: bool = True) -> None:
+        self._is_strict = strict
         self.unset: set[str] = set()
         self._inserted = 0
 
@@ -70,8 +74,8 @@ class Interpolator:
         if is_set:
             return self._value(name, variables)
         word = self.text(word, variables, depth)
-        if operator[-1] == "?":
-            hint = word or "set it in the shell or in .env"
+        if operator[-1] == "?" and self._is_strict:
+            hint = word or "set it with `shoal env set`, in the shell or in .env"
             raise ValueError(f"the required variable {name} has no value: {hint}")
         return word
 
@@ -85,6 +89,19 @@ class Interpolator:
                 f"variables expand to more than {_MAX_CHARACTERS >> 20} MiB of text"
             )
         return value
+
+
+def referenced_names(value: object) -> frozenset[str]:
+    """Return the variables that a document's values name, also in unused defaults.
+
+    >>> sorted(referenced_names({"$KEY": ["${A:-$B}", "$$C", 1]}))
+    ['A', 'B']
+    """
+    if isinstance(value, dict | list):
+        items = value.values() if isinstance(value, dict) else value
+        return frozenset().union(*map(referenced_names, items))
+    matches = _REFERENCE.finditer(value) if isinstance(value, str) else ()
+    return frozenset(filter(None, (match["bare"] or match["name"] for match in matches)))
 
 
 def _closing_brace(text: str, start: int) -> int:

@@ -1,0 +1,53 @@
+"""Lists an app's variables and secrets: HTTP handlers over `manager.apps.settings`."""
+
+import asyncio
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.api.backend import Backend
+from shoal.common.aio.late_imports import import_in_thread
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.app_settings import SettingsList
+from shoal.model.apps.settings import AppSettings
+from shoal.model.errors import NotFound
+from shoal.model.formats.wording import did_you_mean
+
+
+class SettingsHandlers:
+    """An app without settings costs no import."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+
+    @handles(shoal_routes.SETTINGS_LIST)
+    async def list(self, call: Call) -> web.StreamResponse:
+        return call.json(await self._listed(call, with_values=False))
+
+    @handles(shoal_routes.SETTINGS_REVEAL)
+    async def reveal(self, call: Call) -> web.StreamResponse:
+        app, found = call.parts["app"], await self._listed(call, with_values=True)
+        if name := call.text("name"):
+            if not (chosen := tuple(one for one in found.variables if one.name == name)):
+                hint = did_you_mean(name, (one.name for one in found.variables))
+                raise NotFound(
+                    f"app {app} has no such variable" + (f": {hint}" if hint else "")
+                )
+            found = replace(found, variables=chosen)
+        if found.variables:
+            await self._backend.operations.writer.record(
+                "variable", "reveal", app, name or "all"
+            )
+        return call.json(found)
+
+    async def _listed(self, call: Call, *, with_values: bool) -> SettingsList:
+        operations, app = await self._backend.read(call), call.parts["app"]
+        if operations.memory.keyed(AppSettings, app) is None:
+            return SettingsList()
+        await import_in_thread("manager.apps.settings.requests")
+        from manager.apps.settings.requests import SettingsRequests
+
+        listing = await SettingsRequests(operations, self._backend.clock, app).listing()
+        return await asyncio.to_thread(listing.all, with_values=with_values)

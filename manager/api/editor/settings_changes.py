@@ -1,0 +1,41 @@
+"""Changes of an app's variables and secrets: HTTP handlers over `manager.apps.settings`."""
+
+from functools import partial
+
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.api.editor.settings_rollout import SettingsRollouts
+from manager.apps.settings.requests import SettingsRequests
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.app_settings import SecretsChange, VariablesChange
+
+
+class SettingsChangeHandlers:
+    """Each streams `DeployEvent`s, ending with a verdict."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._rollouts = SettingsRollouts(backend)
+
+    @handles(shoal_routes.VARIABLES_CHANGE)
+    async def variables(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(VariablesChange)
+        requests = SettingsRequests(self._backend.operations, self._backend.clock, app)
+        checked = await requests.of_variables(request)
+        audit = partial(requests.audit, "variable", checked)
+        return await self._rollouts.apply(
+            call, app, "shoal env", checked.change, request, checked.notices, audit
+        )
+
+    @handles(shoal_routes.SECRETS_CHANGE)
+    async def secrets(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(SecretsChange)
+        requests = SettingsRequests(self._backend.operations, self._backend.clock, app)
+        checked = await requests.of_secrets(request)
+        audit = partial(requests.audit, "secret", checked)
+        return await self._rollouts.apply(
+            call, app, "shoal secret", checked.change, request, checked.notices, audit
+        )

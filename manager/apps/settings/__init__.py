@@ -1,0 +1,1 @@
+"""Variables and secrets that survive a deploy. See docs/design/settings.md."""

@@ -1,0 +1,53 @@
+"""Reads and changes the environment and the secrets of a service spec. Pure."""
+
+from collections.abc import Container, Mapping
+
+from msgspec.structs import replace
+
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
+
+
+def container_of(spec: ServiceSpec) -> ContainerSpec:
+    return spec.task_template.container_spec or ContainerSpec()
+
+
+def with_container(spec: ServiceSpec, **fields: object) -> ServiceSpec:
+    if (container := replace(container_of(spec), **fields)) == container_of(spec):
+        return spec
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
+
+
+def environment_of(spec: ServiceSpec) -> dict[str, str]:
+    """Return the entries, each `NAME=value` or `NAME`, by name."""
+    return {entry.partition("=")[0]: entry for entry in container_of(spec).env}
+
+
+def entry_for(name: str, value: str) -> str:
+    """Return an entry whose value is plain text, even if it looks like a Swarm template."""
+    return f"{name}={value}".replace("{{", '{{"{{"}}')
+
+
+def with_entries(spec: ServiceSpec, entries: Mapping[str, str | None]) -> ServiceSpec:
+    """Set entries of the environment; None removes one."""
+    before = environment_of(spec)
+    after = {name: entry for name, entry in {**before, **entries}.items() if entry is not None}
+    return spec if after == before else with_container(spec, env=tuple(sorted(after.values())))
+
+
+def with_current_payloads(
+    spec: ServiceSpec, secrets: Container[str], configs: Container[str] = ()
+) -> ServiceSpec:
+    """Clear the IDs of these secrets and configs, so that the planner resolves their names."""
+    container = container_of(spec)
+    return with_container(
+        spec,
+        secrets=tuple(
+            replace(secret, secret_id="") if secret.secret_name in secrets else secret
+            for secret in container.secrets
+        ),
+        configs=tuple(
+            replace(config, config_id="") if config.config_name in configs else config
+            for config in container.configs
+        ),
+    )

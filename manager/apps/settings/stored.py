@@ -1,0 +1,80 @@
+"""Reads and writes an app's encrypted settings."""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from manager.control.lookup import visible_payloads
+from manager.store.encryption import Sealer
+from manager.view import View
+from shoal.model.apps.settings import AppSettings, secret_name
+from shoal.model.apps.versions import app_of
+from shoal.model.changes import Change, Create, Update
+from shoal.model.objects import Secret
+
+
+class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A variable or a secret. A secret's content is in its Swarm secret.
+
+    Attributes:
+        services: the services that get it without naming it, by their keys.
+        former_services: those that got it that way earlier.
+        is_removed: it is only remembered, so that a rollback does not bring back its value.
+    """
+
+    value: str = ""
+    services: tuple[str, ...] = ()
+    former_services: tuple[str, ...] = ()
+    is_removed: bool = False
+    updated_at: datetime
+    updated_by: str
+    by_admin: bool = False
+
+
+class Settings(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """An app's variables and secrets by name, including removed ones."""
+
+    variables: Mapping[str, Entry] = field(default_factory=dict)
+    secrets: Mapping[str, Entry] = field(default_factory=dict)
+
+    @property
+    def values(self) -> dict[str, str]:
+        return {name: entry.value for name, entry in present(self.variables).items()}
+
+    @property
+    def secret_names(self) -> frozenset[str]:
+        return frozenset(present(self.secrets))
+
+
+def present(entries: Mapping[str, Entry]) -> dict[str, Entry]:
+    return {name: entry for name, entry in entries.items() if not entry.is_removed}
+
+
+def current_secrets(view: View, app: str) -> dict[str, Secret]:
+    """Return the app's Swarm secrets by name, without replaced ones."""
+    secrets = visible_payloads(view.secrets())
+    return {secret.name: secret for secret in secrets if app_of(secret.labels) == app}
+
+
+def read_settings(view: View, sealer: Sealer, app: str) -> Settings:
+    """Return an app's settings. A secret that `docker secret rm` deleted counts as removed."""
+    if (record := view.keyed(AppSettings, app)) is None:
+        return Settings()
+    settings = msgspec.json.decode(sealer.open(record.sealed_text, record.id), type=Settings)
+    existing = current_secrets(view, app) if settings.secrets else {}
+    secrets = {
+        key: entry if secret_name(app, key) in existing else replace(entry, is_removed=True)
+        for key, entry in settings.secrets.items()
+    }
+    return replace(settings, secrets=secrets)
+
+
+def storing(view: View, sealer: Sealer, app: str, settings: Settings, now: datetime) -> Change:
+    identity = AppSettings.id_for(app)
+    sealed = sealer.seal(msgspec.json.encode(settings), identity)
+    if (record := view.keyed(AppSettings, app)) is not None:
+        return Update(replace(record, sealed_text=sealed, updated_at=now))
+    return Create(AppSettings(id=identity, created_at=now, updated_at=now, sealed_text=sealed))

@@ -1,0 +1,60 @@
+"""Loads a project with the variables and secrets that the cluster stores for its app."""
+
+import asyncio
+
+from msgspec.structs import replace
+
+from shoal.cli.client.api import Client
+from shoal.cli.compose.discovery import locate
+from shoal.cli.compose.loading import load_project
+from shoal.cli.compose.local_files import LocalFiles
+from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.model.api.app_settings import SettingsList
+from shoal.model.api.shoal_routes import SETTINGS_REVEAL
+from shoal.model.apps.settings import without_values
+from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.formats.wording import first_names
+
+_NAMED = 10
+
+
+class ProjectFolder:
+    """A project whose name is known. Creating it blocks while it reads files."""
+
+    def __init__(self, options: ProjectOptions) -> None:
+        self._options = options
+        self._files = LocalFiles(options.stdin)
+        try:
+            self._found = locate(options, self._files)
+        except OSError as error:
+            raise InvalidArgument(f"cannot read {error.filename}: {error.strerror}") from error
+
+    async def load(self, client: Client) -> Project:
+        try:
+            path = SETTINGS_REVEAL.path(app=self._found.name)
+            settings = await client.get(path, SettingsList)
+        except NotFound:  # a manager before 0.3 stores no settings
+            settings = SettingsList()
+        return await asyncio.to_thread(self.load_with, settings)
+
+    def load_with(self, settings: SettingsList) -> Project:
+        stored = {variable.name: variable.value or "" for variable in settings.variables}
+        options = replace(
+            self._options,
+            name=self._found.name,
+            stored=stored,
+            stored_secrets=frozenset(secret.name for secret in settings.secrets),
+            untrusted=frozenset(one.name for one in settings.variables if not one.by_admin),
+        )
+        try:
+            project = load_project(options, self._files)
+        except InvalidArgument as error:
+            raise without_values(error, stored) from None
+        local, used = self._found.variables, project.variables.stored
+        if names := sorted(name for name in used if local.get(name, used[name]) != used[name]):
+            warning = (
+                f"{first_names(names, _NAMED)}: using the value of `shoal env set`, not that of"
+                " the shell or .env"
+            )
+            project = replace(project, warnings=(*project.warnings, warning))
+        return project

@@ -1,0 +1,1 @@
+"""`shoal env` and `shoal secret`: an app's settings that survive a deploy."""

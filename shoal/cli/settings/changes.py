@@ -1,0 +1,81 @@
+"""What `shoal env` and `shoal secret` share: their options, their requests and their table."""
+
+import argparse
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from shoal.cli.apps.app_selection import add_app_argument, selected_app
+from shoal.cli.apps.display import open_display
+from shoal.cli.apps.report import report
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
+from shoal.cli.apps.targets import service_of
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.subcommands import Subcommands
+from shoal.model.api.app_settings import SecretsChange, Setting, SettingsList, VariablesChange
+from shoal.model.api.apps import Verdict
+from shoal.model.api.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLES_CHANGE
+from shoal.model.errors import FailedPrecondition, NotFound
+
+Action = Callable[[argparse.Namespace], int]
+
+
+def add_command(
+    commands: Subcommands, name: str, meaning: str, action: Action
+) -> argparse.ArgumentParser:
+    parser = commands.add_parser(name, help=meaning, description=f"{meaning.capitalize()}.")
+    parser.set_defaults(action=action)
+    add_app_argument(parser)
+    add_connection_arguments(parser)
+    return parser
+
+
+def add_change_arguments(parser: argparse.ArgumentParser, service_help: str) -> None:
+    parser.add_argument(
+        "-s", "--service", action="append", default=[], metavar="SERVICE", help=service_help
+    )
+    parser.add_argument(
+        "--no-deploy", action="store_true", help="only store the change; restart nothing"
+    )
+    add_rollout_arguments(parser)
+
+
+async def send_change(
+    change: VariablesChange | SecretsChange, client: Client, arguments: argparse.Namespace
+) -> int:
+    """Send a change, show its rollout, and return the exit status."""
+    app = await selected_app(client, arguments)
+    await list_settings(client, app)  # an older manager gets a clear message
+    change = replace(
+        change,
+        services=tuple(service_of(app, text) for text in arguments.service),
+        no_deploy=arguments.no_deploy,
+        timeout=arguments.timeout,
+    )
+    route = VARIABLES_CHANGE if isinstance(change, VariablesChange) else SECRETS_CHANGE
+    rollout = RolloutClient(client, app, yes=arguments.yes)
+
+    async def work() -> Verdict:
+        with open_display(f"Updating {app}", arguments.progress) as display:
+            return await rollout.follow(route, change, display)
+
+    return await report(rollout, work())
+
+
+async def list_settings(client: Client, app: str) -> SettingsList:
+    try:
+        return await client.get(SETTINGS_LIST.path(app=app), SettingsList)
+    except NotFound as error:
+        raise FailedPrecondition(
+            f"the manager at {client.url} is too old to store variables and secrets: upgrade it"
+            " with `shoal cluster upgrade`"
+        ) from error
+
+
+def services_text(setting: Setting) -> str:
+    """Return a table's cell for the services that a setting reaches."""
+    names = (
+        f"{name} (pending)" if name in setting.pending else name for name in setting.services
+    )
+    return ", ".join(names) or "none"

@@ -1,0 +1,98 @@
+"""`shoal secret`: sets, removes and lists an app's secrets, which services read from files."""
+
+import argparse
+import os
+from functools import partial
+
+import msgspec
+
+from shoal.cli.apps.app_selection import selected_app
+from shoal.cli.apps.display import say
+from shoal.cli.apps.listings import ago
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import run_with_client
+from shoal.cli.settings.changes import (
+    add_change_arguments,
+    add_command,
+    list_settings,
+    send_change,
+    services_text,
+)
+from shoal.cli.settings.value_input import read_input, read_value
+from shoal.cli.subcommands import add_subcommands
+from shoal.cli.tables import print_table
+from shoal.common.clock import SystemClock
+from shoal.model.api.app_settings import SecretsChange
+from shoal.model.apps.settings import check_secret_key
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    commands = add_subcommands(parser)
+    setting = add_command(commands, "set", "store a secret and restart what uses it", _set)
+    setting.add_argument(
+        "secret",
+        metavar="NAME[=VALUE]",
+        help="without a value, it comes from a prompt, standard input or --file",
+    )
+    setting.add_argument("--file", help="store this file unchanged; - for standard input")
+    add_change_arguments(setting, "also give it to this service, as /run/secrets/NAME")
+    removing = add_command(commands, "rm", "remove stored secrets", _remove)
+    removing.add_argument("names", nargs="+", metavar="NAME")
+    add_change_arguments(removing, "only undo `set --service` for this service")
+    listing = add_command(commands, "ls", "list secrets and the services they reach", _list)
+    listing.add_argument("--json", action="store_true", help="print JSON")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    status: int = arguments.action(arguments)
+    return status
+
+
+def _set(arguments: argparse.Namespace) -> int:
+    name, equals, value = arguments.secret.partition("=")
+    check_secret_key(name)
+    if equals and arguments.file is not None:
+        raise InvalidArgument("give either NAME=VALUE or --file, not both")
+    if arguments.file is not None:
+        content = read_input(arguments.file)
+    else:
+        content = os.fsencode(value) if equals else without_line_end(read_value())
+    return run_with_client(arguments, partial(send_change, SecretsChange(set={name: content})))
+
+
+def without_line_end(content: bytes) -> bytes:
+    r"""Remove what `echo` adds to a password. Several lines or binary data stay as they are.
+
+    >>> list(map(without_line_end, (b"word\r\n", b"a\nb\n", b"\xff\n")))
+    [b'word', b'a\nb\n', b'\xff\n']
+    """
+    try:
+        text = decode_text(content, "") if has_byte_order_mark(content) else content.decode()
+    except (InvalidArgument, UnicodeDecodeError):
+        return content
+    line = text.removesuffix("\n").removesuffix("\r")
+    return content if "\n" in line or "\0" in line else line.encode()
+
+
+def _remove(arguments: argparse.Namespace) -> int:
+    change = SecretsChange(remove=tuple(dict.fromkeys(arguments.names)))
+    return run_with_client(arguments, partial(send_change, change))
+
+
+def _list(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _print_secrets)
+
+
+async def _print_secrets(client: Client, arguments: argparse.Namespace) -> int:
+    app = await selected_app(client, arguments)
+    secrets, now = (await list_settings(client, app)).secrets, SystemClock().now()
+    if arguments.json:
+        print(msgspec.json.encode(secrets).decode())
+    elif not secrets:
+        say(f"{app} has no stored secrets. Add one with `shoal secret set NAME`.")
+    else:
+        rows = ((one.name, services_text(one), ago(one.updated_at, now)) for one in secrets)
+        print_table(("NAME", "SERVICES", "UPDATED"), rows)
+    return 0

@@ -1,0 +1,115 @@
+"""An app that is deployed from real files, and whose settings change as through the API."""
+
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+
+from manager.apps.deployer import Deployer
+from manager.apps.settings.applying import SettingsRollout
+from manager.apps.settings.requests import SettingsRequests
+from manager.apps.settings.spec_entries import container_of, environment_of
+from manager.apps.stored_compose_files import KeptFiles
+from manager.control.secrets_and_configs import secret_bytes
+from shoal.cli.apps.project_folder import ProjectFolder
+from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.model.api.app_settings import SecretsChange, Setting, VariablesChange
+from shoal.model.api.apps import DeployEvent, Verdict
+from shoal.model.apps.compose_files import app_owner
+from shoal.model.apps.records import ProjectOrigin
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
+
+ORIGIN = ProjectOrigin(directory="/home/me/shop", repository="example.com/shop")
+
+
+def _loaded(files: Mapping[str, str], shell, settings) -> Project:
+    with tempfile.TemporaryDirectory() as folder:
+        for name, text in files.items():
+            Path(folder, name).parent.mkdir(exist_ok=True)
+            Path(folder, name).write_text(text)
+        options = ProjectOptions(directory=Path(folder), environment=shell, name=APP)
+        return ProjectFolder(options).load_with(settings)
+
+
+class SettingsApp:
+    def __init__(self, cluster: AppCluster) -> None:
+        self.cluster = cluster
+        self.operations, self.clock = cluster.manager.operations, cluster.manager.clock
+        self.deployer = Deployer(self.operations, self.clock, cluster.answer)
+        self.notices = ""
+
+    async def load(self, files: Mapping[str, str], shell=None) -> Project:
+        settings = (await self._requests().listing()).all(with_values=True)
+        return _loaded(files, shell or {}, settings)
+
+    async def deploy(
+        self, compose: str | Project, files=None, shell=None, **options
+    ) -> Verdict:
+        project = compose
+        if isinstance(compose, str):
+            project = await self.load({"compose.yaml": compose, **(files or {})}, shell)
+        request = {"files": project.files, "written": project.written, **options}
+        verdict = await self.cluster.deploy(
+            project.document, variables=project.variables, origin=ORIGIN, **request
+        )
+        await KeptFiles(self.operations, self.clock).keep(app_owner(APP), project.written)
+        self.notices = "\n".join((*project.warnings, self.cluster.notices))
+        return verdict
+
+    async def rollback(self, version: int = 0) -> Verdict:
+        verdict = await self.cluster.rollback(version)
+        self.notices = self.cluster.notices
+        return verdict
+
+    async def set(self, *services: str, no_deploy: bool = False, **values: str) -> Verdict:
+        return await self.change(
+            VariablesChange(set=values, services=services, no_deploy=no_deploy)
+        )
+
+    async def unset(self, *names: str, **options) -> Verdict:
+        return await self.change(VariablesChange(unset=names, **options))
+
+    async def set_secret(self, *services: str, **values: bytes) -> Verdict:
+        return await self.change(SecretsChange(set=values, services=services))
+
+    async def change(self, request: VariablesChange | SecretsChange) -> Verdict:
+        requests = self._requests()
+        is_secret = isinstance(request, SecretsChange)
+        checked = await (requests.of_secrets if is_secret else requests.of_variables)(request)
+        events = [DeployEvent(notice=notice) for notice in checked.notices]
+
+        async def send(event: DeployEvent) -> None:
+            events.append(event)
+
+        rollout = SettingsRollout(
+            self.operations, self.clock, self.deployer, APP, "shoal env", request
+        )
+        await rollout.begin(checked.change)
+        await rollout.run(send)
+        self.notices = "\n".join(event.notice for event in events if event.notice)
+        return events[-1].verdict
+
+    async def listed(self) -> dict[str, Setting]:
+        found = (await self._requests().listing()).all(with_values=True)
+        return {setting.name: setting for setting in (*found.variables, *found.secrets)}
+
+    def container(self, service: str):
+        return container_of(self.cluster.service(service).spec)
+
+    def env(self, service: str) -> dict[str, str | None]:
+        entries = environment_of(self.cluster.service(service).spec)
+        return {name: e.partition("=")[2] if "=" in e else None for name, e in entries.items()}
+
+    def secrets(self, service: str) -> dict[str, bytes]:
+        """Return the contents of a service's secrets, by file name."""
+        memory, sealer = self.cluster.memory, self.operations.sealer
+        return {
+            one.file.name: secret_bytes(sealer, memory.secret(one.secret_id))
+            for one in self.container(service).secrets
+        }
+
+    def _requests(self) -> SettingsRequests:
+        return SettingsRequests(self.operations, self.clock, APP)
+
+
+def with_app(test):
+    return simulated(lambda cluster: test(SettingsApp(cluster)))
