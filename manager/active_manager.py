@@ -64,6 +64,7 @@ class ActiveManager:
             is_listening=is_listening,
             is_host_up=lambda address: is_host_up(f"{address}:{config.agent_port}"),
             save_backup=self.backups.save,
+            open_volume_backups=self.backups.open_volumes,
             deliver_alert=partial(deliver, sealer),
             alert_copy=host.alert_copy,
             challenge_check=ChallengeCheck(memory),

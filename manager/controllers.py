@@ -40,6 +40,9 @@ from manager.wiring import Host, ManagerParts
 from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.api.volume_backup_records import AppRestore, VolumeBackupRecord, VolumeSchedule
+from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 from shoal.model.backup import BackupSchedule
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.settings import IngressSettings
@@ -68,6 +71,29 @@ def _renewal_info(m: ManagerParts, c: Context) -> Reconcile:
     from manager.ingress.certificates.renewal_info import RenewalInfoPoller
 
     return RenewalInfoPoller(m.memory, c.commit, m.sealer, m.clock).reconcile
+
+
+def _has_volume_backups(view: View) -> bool:
+    return any(map(view.all_keyed, (VolumeSchedule, VolumeBackupRecord, AppRestore)))
+
+
+def _volume_backups(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.backup.volumes.controller import VolumeBackups
+    from manager.backup.volumes.job_tools import JobTools
+    from manager.backup.volumes.node_jobs import NodeJobs
+    from manager.backup.volumes.node_volumes import NodeVolumes
+    from manager.backup.volumes.storages import Storages
+
+    tools = JobTools(
+        memory=m.memory,
+        commit=c.commit,
+        clock=m.clock,
+        storages=Storages(m.memory, m.sealer, m.env.open_volume_backups),
+        node_jobs=NodeJobs(m.memory, m.env.agents, m.sealer),
+        node_volumes=NodeVolumes(m.env.agents),
+        writer=m.operations.writer,
+    )
+    return VolumeBackups(tools, c.jobs).reconcile
 
 
 def _leaderless_alerts(m: ManagerParts, c: Context) -> Reconcile:
@@ -165,6 +191,18 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         Scope.LEADER,
         lambda m, c: ScheduledBackups(m.memory, c.commit, m.env.save_backup, m.clock).reconcile,
         woken_by=(BackupSchedule, Cluster),
+    ),
+    Controller(
+        "volume backups",
+        Scope.LEADER,
+        _volume_backups,
+        woken_by=(
+            *(BackupSchedule, VolumeSchedule, VolumeBackupRecord, AppRestore),
+            *(VolumeClaim, AnonymousVolumes, VolumeHold, Service, Node),
+        ),
+        batch_seconds=0.2,
+        needed_if=_has_volume_backups,
+        imports=("manager.backup.volumes.controller",),
     ),
     Controller(
         "certificates",

@@ -11,6 +11,7 @@ from functools import partial
 from msgspec import Struct
 
 from manager.agents.connector import AgentConnector
+from manager.backup.backups import OpenVolumes
 from manager.backup.scheduled_backups import Save
 from manager.ca.authorities import Authorities
 from manager.control.attachments import Attachments
@@ -99,6 +100,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     is_listening: TimedProbe
     is_host_up: Probe
     save_backup: Save
+    open_volume_backups: OpenVolumes
     deliver_alert: Deliver
     alert_copy: Callable[[], LocalCopy]
     challenge_check: ChallengeCheck

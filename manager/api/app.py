@@ -63,6 +63,7 @@ def cluster_api(backend: Backend) -> Router:
         AuditHandlers(backend),
         EventHandlers(backend),
     )
+    router.bind_lazily("backups", partial(load_volume_backups, backend))
     router.bind_lazily("editor", partial(load_editor, backend))
     router.bind_lazily("lifecycle", partial(load_lifecycle, backend))
     ContainerHandlers(backend).add_to(router)
@@ -99,3 +100,11 @@ async def load_lifecycle(backend: Backend) -> tuple[object, ...]:
     from manager.api.app_lifecycle import LifecycleHandlers
 
     return (LifecycleHandlers(backend),)
+
+
+async def load_volume_backups(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers of scheduled volume backups and of restores."""
+    await import_in_thread("manager.api.volume_backups")
+    from manager.api.volume_backups import VolumeBackupHandlers
+
+    return (VolumeBackupHandlers(backend),)

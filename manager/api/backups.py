@@ -13,6 +13,9 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.backup import MANUAL, Credentials, LastBackup, ScheduleRequest
+from manager.api.leader_relay import relay_to_leader
+from shoal.model.api.volume_backups import BackupSource
+from shoal.model.api.volume_backup_records import VolumeSchedule
 from shoal.model.changes import Group
 from shoal.model.errors import Unimplemented
 
@@ -63,9 +66,23 @@ class BackupHandlers:
     async def set_schedule(self, call: Call) -> web.StreamResponse:
         await import_in_thread("shoal.common.backup.s3")  # checks the destination
         request, sealer = await call.body(ScheduleRequest), self._backend.operations.sealer
-        await self._write(
-            lambda: schedule.set_schedule(self._memory, request, sealer, self._now())
-        )
+
+        def decide() -> Group:
+            return schedule.set_schedule(self._memory, request, sealer, self._now())
+
+        await self._backend.read(call)
+        if not self._memory.all_keyed(VolumeSchedule):
+            await self._write(decide)
+            return await self.status(call)
+        decide()  # refuses a bad request before the repositories are touched
+        if (relayed := await relay_to_leader(self._backend, call, request)) is not None:
+            return relayed
+        await import_in_thread("manager.backup.volumes.storages")
+        from manager.backup.volumes.storages import Storages
+
+        source = BackupSource(destination=request.spec.destination, credentials=request.credentials)
+        async with Storages(self._memory, sealer, self._backups.open_volumes).changing_to(source):
+            await self._write(decide)
         return await self.status(call)
 
     @handles(shoal_routes.BACKUP_UNSCHEDULE)

@@ -24,6 +24,7 @@ from manager.orchestration.orchestrator.slots import (
     stopping,
     unreachable,
 )
+from manager.orchestration.scheduler.volume_holds import HELD
 from manager.view import View
 from shoal.model.defaults import job_schedule, longest_stop_time, update_rule
 from shoal.model.ids import TaskID
@@ -145,6 +146,9 @@ class ServiceWatch:
         waited, blocked = now - self._progress_at, self.tasks.blocked
         if self.tasks.lacks_nodes:
             return Trouble(NO_NODE) if waited >= (self._timeout or NO_ROOM_WAIT) else None
+        if blocked is not None and blocked.status.err.startswith(HELD) and not self._timeout:
+            self._progress_at = now  # a restore is loading its data, and a hold always ends
+            return None
         if blocked is not None:
             limit = self._timeout or _time_to_unblock(view, service, blocked)
             return Trouble(trouble_of(blocked), blocked) if waited >= limit else None

@@ -47,6 +47,7 @@ from shoal.model.objects import (
 )
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
+from shoal.model.api.volume_backup_records import AppRestore, VolumeBackupRecord
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})
 _DEPLOY_ENDS = {VersionState.DEPLOYED: "finish", VersionState.FAILED: "fail"}
@@ -89,6 +90,11 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | DeployerSidecar()
             ):
                 continue
+            case VolumeBackupRecord():
+                name = after.id.split("/")[2]
+                yield Description("app", "backup", after.app, f"volume {name}")
+            case AppRestore():
+                yield _of_restore(after)
             case LastBackup():
                 yield Description("backup", "create", "")
             case VolumeHold():
@@ -176,6 +182,13 @@ def _public_values(stored: StoredObject) -> dict[str, str]:
         if mode_of(stored.spec) is Mode.REPLICATED:
             values["replicas"] = str(replicas_of(stored.spec))
     return values
+
+
+def _of_restore(restore: AppRestore) -> Description:
+    if restore.has_ended:
+        return Description("app", "cancel restore", restore.app)
+    volumes = (f"{v.name} from {v.repository} {v.snapshot[:8]}" for v in restore.volumes)
+    return Description("app", "restore", restore.app, ", ".join(volumes))
 
 
 def _of_app(

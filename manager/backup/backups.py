@@ -1,7 +1,10 @@
 """A running manager's backup operations. Their code is imported on first use."""
 
-from collections.abc import AsyncIterable, AsyncIterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager
 from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 from manager.store.kv import KV
 from manager.view import View
@@ -9,8 +12,15 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.common.linux.process_memory import bulk_transfer
+from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import BackupSchedule, Verification
 from shoal.model.ids import ClusterID
+
+if TYPE_CHECKING:
+    from manager.backup.volumes.repositories import Repositories
+
+OpenVolumes = Callable[[BackupSource, str], "AbstractAsyncContextManager[Repositories]"]
+"""Opens a storage of volume backups; it must have the given mark, unless that is empty."""
 
 
 class Backups:
@@ -21,6 +31,15 @@ class Backups:
     ) -> None:
         self._config = config
         self._source = (kv, data_key, cluster, clock)
+
+    def open_volumes(
+        self, source: BackupSource, mark: str
+    ) -> "AbstractAsyncContextManager[Repositories]":
+        """Open the volumes' repositories. Its callers have imported their code already."""
+        from manager.backup.volumes.repositories import open_repositories
+
+        state, clock = Path(self._config.state), self._source[-1]
+        return open_repositories(source.destination, source.credentials, state, clock, mark)
 
     async def content(self, passphrase: str) -> AsyncIterator[bytes]:
         """Yield a backup file."""

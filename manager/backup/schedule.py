@@ -6,10 +6,11 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.backup.status import replacing
+from manager.backup.volumes.selection import deselecting, requesting_all
 from manager.orchestration.orchestrator.cron_jobs import why_no_schedule
 from manager.store.encryption import Sealer
 from manager.view import View
-from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials, ScheduleRequest
+from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials, Destination, ScheduleRequest
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument, NotFound
 
@@ -30,11 +31,14 @@ def set_schedule(view: View, request: ScheduleRequest, sealer: Sealer, now: date
         sealed=sealed,
         due_at=now,
     )
-    return Group((replacing(view.keyed(BackupSchedule, SCHEDULED), schedule),), "schedule set")
+    change = replacing(view.keyed(BackupSchedule, SCHEDULED), schedule)
+    return Group((change, *requesting_all(view, now)), "schedule set")
 
 
 def remove_schedule(view: View) -> Group:
-    return Group(tuple(map(Delete, view.all_keyed(BackupSchedule))), "schedule removed")
+    return Group(
+        (*map(Delete, view.all_keyed(BackupSchedule)), *deselecting(view)), "schedule removed"
+    )
 
 
 def run_now(view: View, now: datetime) -> Group:
@@ -42,7 +46,7 @@ def run_now(view: View, now: datetime) -> Group:
     if schedule is None:
         raise NotFound("there is no backup schedule: set one with `shoal backup schedule`")
     due = replace(schedule, due_at=min(schedule.due_at, now), error="")
-    return Group((Update(due),), "backup requested")
+    return Group((Update(due), *requesting_all(view, now)), "backup requested")
 
 
 def check_passphrase(credentials: Credentials) -> None:
@@ -51,20 +55,24 @@ def check_passphrase(credentials: Credentials) -> None:
 
 
 def _check(request: ScheduleRequest, now: datetime) -> None:
-    from shoal.common.backup import s3  # imported late, with its XML parser
-
-    spec, location = request.spec, request.spec.destination.location
+    spec = request.spec
     if len(msgspec.json.encode(request)) > _MAX_REQUEST_BYTES:
         raise InvalidArgument(f"a schedule has {_MAX_REQUEST_BYTES} bytes at most")
-    check_passphrase(request.credentials)
     if why := why_no_schedule(spec.cron, now):
         raise InvalidArgument(why, field="Spec.Cron")
     if not 1 <= spec.keep <= MAX_KEPT:
         raise InvalidArgument(
             f"keep 1 to {MAX_KEPT} backups, not {spec.keep}", field="Spec.Keep"
         )
-    if s3.is_url(location):
-        s3.check_settings(spec.destination, request.credentials)
+    check_destination(spec.destination, request.credentials)
+
+
+def check_destination(destination: Destination, credentials: Credentials) -> None:
+    from shoal.common.backup import s3  # imported late, with its XML parser
+
+    check_passphrase(credentials)
+    if s3.is_url(location := destination.location):
+        s3.check_settings(destination, credentials)
     elif not location.startswith("/") or not location.isprintable():
         raise InvalidArgument(
             f"{location!r} is neither an absolute path on the managers nor s3://BUCKET/PATH",

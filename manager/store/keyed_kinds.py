@@ -38,7 +38,7 @@ from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.releases import ClusterFormat
 from shoal.model.sidecars import NamespaceOwners
-from shoal.model.volumes.backup_records import AppRestore, VolumeBackupRecord, VolumeSchedule
+from shoal.model.api.volume_backup_records import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     HostMountVolume,

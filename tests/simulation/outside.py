@@ -11,6 +11,7 @@ from manager.ingress.certificates.challenge_check import ChallengeCheck, NotAnsw
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.messages import Message
 from shoal.model.alerts import AlertChannel
+from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import BackupSchedule
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -40,6 +41,9 @@ class OutsideServices:
             raise self.storage_error
         self.backups.append(manager)
         return f"{schedule.spec.destination.location}/{len(self.backups)}"
+
+    def open_volume_backups(self, _source: BackupSource, _mark: str) -> NoReturn:
+        raise Unavailable("simulated hosts have no restic")
 
     async def deliver_alert(
         self, _channel: AlertChannel, message: Message | None, _now: datetime

@@ -11,7 +11,7 @@ from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import report_of, shared_plugins
 from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
 from manager.view import View, adopted_volumes
-from shoal.model.api.volume_backups import UncoveredData
+from shoal.model.api.volume_backups import UncoveredData, is_same_volume
 from shoal.model.apps.names import object_name
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.container import Mount
@@ -167,11 +167,6 @@ def anonymous_name(service: str, path: str) -> str:
 
 def mount_name(spec: ServiceSpec, path: str) -> str:
     return f"{short_name(spec)}:{posixpath.normpath(path)}"
-
-
-def is_same_volume(text: str, app: str, name: str) -> bool:
-    """Whether a user means the volume `name` of an app: `data`, `shop/data` or `shop_data`."""
-    return name in (text, f"{app}_{text}", text.replace("/", "_", 1))
 
 
 def _is_excluded(spec: ServiceSpec, mount: Mount, name: str) -> bool:

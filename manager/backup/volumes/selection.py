@@ -6,16 +6,16 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.backup.volumes.coverage import AppVolume, is_same_volume, volumes_of_app
+from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import record_of, schedule_of
 from manager.view import View
 from shoal.model.api.repositories import check_retention
-from shoal.model.api.volume_backups import BackupRequest, VolumeSelection
+from shoal.model.api.volume_backups import BackupRequest, VolumeSelection, is_same_volume
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
-from shoal.model.volumes.backup_records import BackupOrder, VolumeBackupRecord, VolumeSchedule
+from shoal.model.api.volume_backup_records import BackupOrder, VolumeBackupRecord, VolumeSchedule
 
 MAX_APPS = 1000
 _APP = re.compile(r"\w[\w.-]{0,199}")
@@ -44,9 +44,13 @@ def check_selection(selection: VolumeSelection) -> None:
     if len(selection.apps) > MAX_APPS:
         raise InvalidArgument(f"name at most {MAX_APPS} apps, or none for all", field="Apps")
     for app in selection.apps:
-        if not _APP.fullmatch(app):
-            raise InvalidArgument(f"{app[:80]!r} is not a valid app name", field="Apps")
+        check_app_name(app)
     check_retention(selection.retention)
+
+
+def check_app_name(app: str) -> None:
+    if not _APP.fullmatch(app):
+        raise InvalidArgument(f"{app[:80]!r} is not a valid app name")
 
 
 def deselecting(view: View) -> tuple[Change, ...]:

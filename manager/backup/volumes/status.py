@@ -15,6 +15,7 @@ from manager.backup.volumes.coverage import (
 )
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.orchestration.scheduler.volume_advice import is_lost
+from shoal.model.formats.wording import utc_text
 from manager.view import View
 from shoal.model.api.volume_backups import (
     BackupState,
@@ -22,8 +23,9 @@ from shoal.model.api.volume_backups import (
     VolumeBackupStatus,
     VolumeSelection,
 )
+from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
-from shoal.model.volumes.backup_records import (
+from shoal.model.api.volume_backup_records import (
     FinishedBackup,
     VolumeBackupRecord,
     VolumeSchedule,
@@ -35,6 +37,7 @@ GRACE = timedelta(hours=1)
 RUNNING_GRACE = timedelta(hours=6)
 """How long a due backup may wait for its turn, and may run, before it is overdue."""
 _FIRST_RETRY, _LONGEST_RETRY = timedelta(minutes=1), timedelta(hours=1)
+_UNVERIFIED = timedelta(days=3)
 _RECENT_REQUEST = timedelta(minutes=1)
 
 
@@ -159,13 +162,15 @@ def _judge(
         return BackupState.WAITING, "its first backup is still to come"
     if record.damage:
         return BackupState.DAMAGED, f"the verification failed: {record.damage}"
+    if record.unverified_since and now - record.unverified_since > _UNVERIFIED:
+        return BackupState.DAMAGED, f"no verification could run for {_UNVERIFIED.days} days"
     return BackupState.OK, record.warning
 
 
 def backup_status(view: View, now: datetime, app: str = "") -> VolumeBackupStatus:
     """Return the status of one app's volumes, or of all."""
     volumes = volumes_of_app(view, app) if app else all_volumes(view)
-    services = view.services_of_app(app) if app else list(view.services())
+    services = view.services_of_app(app) if app else [s for s in view.services() if not is_one_off(s.spec.labels)]
     status = VolumeBackupStatus(
         now=now,
         volumes=tuple(volume_status(view, volume, now) for volume in volumes),
@@ -176,10 +181,6 @@ def backup_status(view: View, now: datetime, app: str = "") -> VolumeBackupStatu
     apps = (app,) if app and schedule.volumes.apps else schedule.volumes.apps
     selection = VolumeSelection(apps=apps, retention=schedule.volumes.retention)
     return replace(status, cron=schedule.cluster.spec.cron, selection=selection)
-
-
-def utc_text(time: datetime) -> str:
-    return f"{time:%Y-%m-%d %H:%M:%S} UTC"
 
 
 def app_command(verb: str, app: str, flags: Iterable[str] = ()) -> str:

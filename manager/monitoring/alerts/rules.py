@@ -15,7 +15,7 @@ from shoal.model.alerts import (
     Delivery,
 )
 from shoal.model.api.alerts import ChannelKind
-from shoal.model.api.problems import Problem, ProblemKind, Severity
+from shoal.model.api.problems import NEVER_ALERTED, Problem, ProblemKind, Severity
 
 ALL = "all"
 RESOLVED = "resolved"
@@ -45,14 +45,19 @@ class Tracker:
         self._changed_at: dict[str, datetime] = {}
 
     def observe(self, problems: Iterable[Problem], now: datetime, delay: timedelta) -> None:
-        self.problems = {problem.id: problem for problem in problems}
+        self.problems = {p.id: p for p in problems if p.kind not in NEVER_ALERTED}
         firing = {one.cause: one for one in self.alerts.values() if one.resolved_at is None}
-        suffering = {name for problem in self.problems.values() for name in problem.services}
+        suffering = {
+            name
+            for problem in self.problems.values()
+            if problem.kind is not ProblemKind.BACKUP_FAILED
+            for name in problem.services
+        }
         # Keep an alert firing while its service still has a problem, even with another cause.
         lasting = {
             cause
             for cause, alert in firing.items()
-            if alert.kind not in _OF_HOSTS and suffering.intersection(alert.services)
+            if alert.kind not in (*_OF_HOSTS, ProblemKind.BACKUP_FAILED) and suffering.intersection(alert.services)
         }
         changed = (self.problems.keys() ^ firing.keys()) - lasting
         self._changed_at = {

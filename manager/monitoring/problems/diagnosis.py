@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 
-from manager.monitoring.problems import cluster, hosts, ingress, volumes
+from manager.monitoring.problems import cluster, hosts, ingress, volume_backups, volumes
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost, quorum_of
@@ -43,7 +43,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     problems = [
         *cluster.quorum_problems(view, facts),
         *(
-            hosts.lost_host(view, quorum, node, by_host[node.id])
+            hosts.lost_host(view, quorum, node, by_host[node.id], facts.now)
             for node in lost
             if facts.quorum or node.manager is None or by_host[node.id]
         ),
@@ -57,6 +57,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *(service_problem(view, group, facts) for group in by_id.values()),
         *cluster.store_problems(view, facts, full),
         *cluster.backup_problems(view, facts),
+        *volume_backups.backup_risks(view, facts),
         *cluster.certificate_problems(facts),
         *cluster.route_problems(facts, broken),
         *ingress.missing_ingress(view),

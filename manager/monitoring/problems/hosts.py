@@ -1,6 +1,7 @@
 """Node problems: lost nodes, full disks, and ports used by other programs."""
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from itertools import islice
 from shlex import quote
 
@@ -8,6 +9,7 @@ from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.advice import other_port
 from manager.monitoring.problems.quorum import Quorum, is_lost
 from manager.monitoring.problems.services import Trouble, worst
+from manager.monitoring.problems.volume_backups import recovery_of
 from manager.monitoring.problems.volumes import volume_actions
 from manager.monitoring.problems.wording import listed, sentences, size
 from manager.orchestration.orchestrator.node_health import MASS_SILENCE_MESSAGE
@@ -33,7 +35,7 @@ def bring_back(view: View, node: Node) -> Action:
     return Action(label=f"Power on {name_of(node)}, or restart Shoal there", command=command)
 
 
-def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Problem:
+def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble], now: datetime) -> Problem:
     """Return the problem for a lost node, including the services that it affects."""
     name = name_of(node)
     risk = quorum.sentence if node.manager is not None else ""
@@ -59,14 +61,17 @@ def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble
         request=Request(path=NODE_REMOVE.path(id=node.id)),
         confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",
     )
-    restores = [first for t in troubles for first in islice(volume_actions(view, t.task), 1)]
+    recovery = recovery_of(view, (trouble.name for trouble in troubles), now)
+    others = (trouble for trouble in troubles if trouble.name not in recovery.services)
+    by_hand = (first for t in others for first in islice(volume_actions(view, t.task), 1))
+    restores = (*recovery.actions, *by_hand)
     at_risk = ": the quorum is at risk" if risk and not quorum.spare else ""
     return Problem(
         id=f"host/{node.id}",
         kind=ProblemKind.HOST_LOST,
         severity=worst(own, *(trouble.severity for trouble in troubles)),
         title=f"Node {name} {state}{at_risk}",
-        reason=sentences(cause, risk, _effects(troubles), outlook),
+        reason=sentences(cause, risk, _effects(troubles), outlook, *recovery.sentences),
         since=node.lost_since or node.down_since,
         services=tuple(trouble.name for trouble in troubles),
         hosts=(name,),

@@ -11,6 +11,7 @@ from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.service_state import Standing, exit_code_of, was_rolled_back
 from manager.monitoring.problems.slow_starts import SLOW, slowness
+from manager.monitoring.problems.volume_backups import recovery_of
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
@@ -143,19 +144,25 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
         for trouble in troubles
         if trouble.task and trouble.task.node_id
     )
+    actions = advice(view, [trouble.standing for trouble in troubles], cause, task)
+    reason = f"{cause.reason} {_outlook(first)}".strip()
+    recovery = recovery_of(view, names if cause.kind is ProblemKind.NO_HOST else (), facts.now)
+    if recovery.services:
+        reason = sentences("Its node is down or was removed", *recovery.sentences)
+        actions = recovery.actions or actions
     return Problem(
         id=first.problem_id,
         kind=cause.kind,
         severity=worst(*(trouble.severity for trouble in troubles)),
         title=f"{effect}: {cause.summary}",
-        reason=f"{cause.reason} {_outlook(first)}".strip(),
+        reason=reason,
         since=min(trouble.since for trouble in troubles),
         services=names,
         hosts=tuple(dict.fromkeys(name_of(node) for node in nodes if node)),
         task_id=task.id if task else "",
         exit_code=exit_code_of(task) if task else None,
         logs=facts.outputs.get(task.id, _NO_OUTPUT).logs if task else (),
-        actions=advice(view, [trouble.standing for trouble in troubles], cause, task),
+        actions=actions,
     )
 
 

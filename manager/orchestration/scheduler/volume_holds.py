@@ -13,6 +13,8 @@ from shoal.model.states import TaskState
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
 
+HELD = "waits while volume"
+
 
 def mounted_volumes(view: View, task: Task, node: NodeID) -> set[str]:
     """Return the names that a task's volumes have on a node."""
@@ -46,7 +48,7 @@ def why_held(view: View, task: Task, node: NodeID) -> str | None:
     """Return a wait reason if the task's volume is being copied on this node."""
     for hold in view.all_keyed(VolumeHold):
         if node in hold.nodes and (held := mounted_volumes(view, task, node) & {*hold.volumes}):
-            return f"waits while volume {min(held)} is copied"
+            return f"{HELD} {min(held)} is copied"
     return None
 
 

@@ -4,12 +4,15 @@ import argparse
 
 from shoal.cli.apps import lifecycle, remove
 from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.backup import app_backups, app_restore
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.subcommands import add_subcommands
 
 _MODULES = (
     lifecycle,
     remove,
+    app_backups,
+    app_restore,
 )
 """Each module adds its subcommands, as `shoal.cli.subcommands` describes."""
 

@@ -5,7 +5,7 @@ import argparse
 import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_name
-from shoal.cli.apps.listings import ago
+from shoal.model.formats.wording import ago
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client

@@ -1,21 +1,10 @@
 """Prints an app's service status and a deploy's planned changes."""
 
 from collections.abc import Iterable
-from datetime import datetime
 
 from shoal.cli.tables import print_table
 from shoal.model.api.apps import PlannedChange, ServiceStatus
 from shoal.model.formats.wording import counted
-
-_UNITS = (("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1))
-
-
-def ago(then: datetime, now: datetime) -> str:
-    seconds = int((now - then).total_seconds())
-    spans = (
-        f"{counted(seconds // size, unit)} ago" for unit, size in _UNITS if seconds >= size
-    )
-    return next(spans, "just now")
 
 
 def addresses(services: Iterable[ServiceStatus]) -> str:

@@ -5,7 +5,8 @@ import argparse
 import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
-from shoal.cli.apps.listings import addresses, ago, print_services
+from shoal.cli.apps.listings import addresses, print_services
+from shoal.model.formats.wording import ago
 from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client

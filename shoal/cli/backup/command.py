@@ -7,7 +7,9 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from shoal.cli.backup import files
+from shoal.cli.backup import files, volume_schedule
+from shoal.cli.backup.volume_status import check_volumes, failing, print_status
+from shoal.model.api.volume_backups import VolumeBackupStatus
 from shoal.cli.backup.restore import describe
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -33,10 +35,11 @@ _COMMANDS = {
     "verify": "restore a backup into a temporary store and compare it",
     "schedule": "schedule regular backups on the leader, and take the first one now",
     "now": "run the scheduled backup now",
-    "status": "show the schedule and the last backup; fails if one is overdue",
+    "status": "show the last backups of the cluster and of each volume; fails if one is overdue",
     "off": "remove the schedule; existing backups are kept",
 }
 _POLL_SECONDS = 0.2
+_KEEP = 14
 
 
 def with_implied_command(words: list[str]) -> list[str]:
@@ -59,21 +62,21 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     files.add_file_arguments(commands["create"])
     files.add_file_arguments(commands["verify"])
     schedule = commands["schedule"]
-    schedule.add_argument("cron", metavar="WHEN", help="such as '0 3 * * *' (UTC) or @hourly")
+    schedule.add_argument("cron", nargs="?", metavar="WHEN", help="such as '0 3 * * *' (UTC) or @hourly")
     schedule.add_argument(
         "--to",
-        required=True,
         metavar="PLACE",
         help="a directory on the leader, or s3://BUCKET/PATH",
     )
     schedule.add_argument(
         "--keep",
         type=int,
-        default=14,
         metavar="N",
-        help="number of backups to keep (default: 14)",
+        help=f"number of backups of the cluster to keep (default: {_KEEP})",
     )
+    volume_schedule.add_arguments(schedule)
     files.add_s3_arguments(schedule)
+    schedule.set_defaults(usage_error=schedule.error)
     commands["status"].add_argument("--json", action="store_true", help="print JSON")
 
 
@@ -81,9 +84,24 @@ def run(arguments: argparse.Namespace) -> int:
     action = arguments.action
     if action is _create:
         _refuse_mistyped_command(arguments.file)
+    if action is _schedule and _changes_only_volumes(arguments):
+        return run_with_client(arguments, _select_volumes)
     if action in (_create, _verify, _schedule):
         arguments.passphrase = files.ask_passphrase(is_new=action is not _verify)
     return run_with_client(arguments, action, needs_manager=action is not _verify)
+
+
+def _changes_only_volumes(arguments: argparse.Namespace) -> bool:
+    """Check the arguments of `schedule`; without WHEN and --to, it keeps the schedule."""
+    volume_schedule.take_back_cron(arguments)
+    required = {"WHEN": arguments.cron, "--to": arguments.to}
+    s3 = (arguments.s3_endpoint, arguments.s3_region, arguments.s3_ca)
+    is_kept = {*required.values(), arguments.keep} == {None} and not any(s3)
+    if is_kept and volume_schedule.is_asked(arguments):
+        return True
+    if missing := [name for name, value in required.items() if value is None]:
+        arguments.usage_error(f"the following arguments are required: {', '.join(missing)}")
+    return False
 
 
 def _refuse_mistyped_command(file: str) -> None:
@@ -136,12 +154,22 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
 async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
     destination, credentials = files.access_to(arguments.to, arguments)
     spec = ScheduleSpec(
-        cron=arguments.cron.strip(), destination=destination, keep=arguments.keep
+        cron=arguments.cron.strip(), destination=destination, keep=_KEEP if arguments.keep is None else arguments.keep
     )
     request = ScheduleRequest(spec=spec, credentials=credentials)
-    return await _wait_for_backup(
-        client, await client.call("POST", BACKUP_SCHEDULE.path(), BackupStatus, body=request)
-    )
+    selection = await volume_schedule.selection(client, arguments)
+    if arguments.no_volumes:
+        await volume_schedule.apply(client, None)
+    status = await client.call("POST", BACKUP_SCHEDULE.path(), BackupStatus, body=request)
+    if selection is not None:
+        await volume_schedule.apply(client, selection)
+    return await _wait_for_backup(client, status)
+
+
+async def _select_volumes(client: Client, arguments: argparse.Namespace) -> int:
+    await volume_schedule.apply(client, await volume_schedule.selection(client, arguments))
+    volumes = await volume_schedule.finished_status(client)
+    return _print(await client.get(BACKUP_STATUS.path(), BackupStatus), volumes)
 
 
 async def _now(client: Client, _: argparse.Namespace) -> int:
@@ -157,15 +185,16 @@ async def _wait_for_backup(client: Client, before: BackupStatus) -> int:
             break
         await asyncio.sleep(_POLL_SECONDS)
         status = await client.get(BACKUP_STATUS.path(), BackupStatus)
-    return _print(status)
+    return _print(status, await volume_schedule.finished_status(client))
 
 
 async def _status(client: Client, arguments: argparse.Namespace) -> int:
     status = await client.get(BACKUP_STATUS.path(), BackupStatus)
+    volumes = await volume_schedule.cluster_status(client)
     if not arguments.json:
-        return _print(status)
-    print(msgspec.json.encode(status).decode())
-    return 1 if status.overdue else 0
+        return _print(status, volumes)
+    print(msgspec.json.encode(msgspec.to_builtins(status) | {"Volumes": volumes}).decode())
+    return 1 if status.overdue or (volumes and failing(volumes.volumes)) else 0
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
@@ -174,7 +203,7 @@ async def _off(client: Client, _: argparse.Namespace) -> int:
     return 0
 
 
-def _print(status: BackupStatus) -> int:
+def _print(status: BackupStatus, volumes: VolumeBackupStatus | None) -> int:
     if (spec := status.schedule) is None:
         print("Schedule: none")
     else:
@@ -185,6 +214,9 @@ def _print(status: BackupStatus) -> int:
     else:
         where = status.last_location or "by hand"
         print(f"Last:     {status.last_at:%Y-%m-%d %H:%M:%S} UTC, {where}")
+    if volumes is not None:
+        print_status(volumes)
     if status.overdue:
         raise FailedPrecondition(status.overdue)
+    check_volumes(volumes.volumes if volumes is not None else ())
     return 0

@@ -40,7 +40,10 @@ shoal volume restore shop_data data.backup
 shoal volume move shop_data --to node2
 shoal backup cluster.backup
 shoal backup verify cluster.backup
+shoal backup schedule @hourly --to s3://backups/shoal --volumes
 shoal backup status
+shoal app backups
+shoal app restore --at "yesterday 18:00"
 shoal restore cluster.backup
 shoal cluster create root@a root@b root@c
 shoal cluster connect root@a

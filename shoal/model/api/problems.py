@@ -45,6 +45,12 @@ class ProblemKind(StrEnum):
     CERTIFICATE = "certificate"
     QUORUM_AT_RISK = "quorum-at-risk"
     BACKUP_OVERDUE = "backup-overdue"
+    BACKUP_FAILED = "backup-failed"
+    BACKUP_MISSING = "backup-missing"
+
+
+NEVER_ALERTED = (ProblemKind.BACKUP_MISSING,)
+"""Risks that are shown but not sent: every new volume has them, and so do upgraded clusters."""
 
 
 class Request(FullJSON, frozen=True, kw_only=True):

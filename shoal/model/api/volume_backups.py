@@ -9,7 +9,7 @@
     POST   /shoal/v1/apps/APP/backups          BackupRequest -> VolumeBackupStatus
     POST   /shoal/v1/apps/APP/restore/plan     RestoreRequest -> RestorePlan; changes nothing
     POST   /shoal/v1/apps/APP/restore          RestoreRequest -> RestoreStatus
-    GET    /shoal/v1/apps/APP/restore          RestoreStatus of the last restore
+    GET    /shoal/v1/apps/APP/restore          RestoreStatus of the last restore, or null
     DELETE /shoal/v1/apps/APP/restore          cancels a restore
 
 Volumes use the times, the destination and the passphrase of the cluster's schedule
@@ -210,3 +210,8 @@ class RestoreStatus(FullJSON, frozen=True, kw_only=True):
     steps: tuple[str, ...] = ()
     error: str = ""
     undo: str = ""
+
+
+def is_same_volume(text: str, app: str, name: str) -> bool:
+    """Whether a user means the volume `name` of an app: `data`, `shop/data` or `shop_data`."""
+    return name in (text, f"{app}_{text}", text.replace("/", "_", 1))

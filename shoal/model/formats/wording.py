@@ -1,6 +1,9 @@
 """Format counts, lists of names and suggestions for messages. Pure."""
 
 from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+
+_UNITS = (("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1))
 
 
 def counted(number: int, noun: str) -> str:
@@ -34,3 +37,15 @@ def did_you_mean(word: str, known: Iterable[str], prefix: str = "") -> str:
     words = {name.lower(): name for name in known}
     close = difflib.get_close_matches(word[:80].lower(), words, n=1, cutoff=0.7)
     return f"did you mean {prefix}{words[close[0]]}?" if close else ""
+
+
+def ago(then: datetime, now: datetime) -> str:
+    seconds = int((now - then).total_seconds())
+    spans = (
+        f"{counted(seconds // size, unit)} ago" for unit, size in _UNITS if seconds >= size
+    )
+    return next(spans, "just now")
+
+
+def utc_text(time: datetime) -> str:
+    return f"{time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -5,6 +5,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from shoal.model.api.repositories import Retention
+from shoal.model.api.volume_backups import RestoreState
 from shoal.model.backup import Destination
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
@@ -63,6 +64,7 @@ class VolumeBackupRecord(KeyedObject, frozen=True, kw_only=True, gc=False):
         error: why the last `failures` attempts have failed.
         is_paused: `error` says that the volume is not the one that its backups came from.
         origin: the volume of the last backup, or of the last restore if `is_restored`.
+        unverified_since: when verifications began to end without a result.
         damage: why the last verification has failed.
         warning: what went wrong in the last backup or cleanup without failing it.
     """
@@ -80,6 +82,7 @@ class VolumeBackupRecord(KeyedObject, frozen=True, kw_only=True, gc=False):
     origin: VolumeOrigin | None = None
     is_restored: bool = False
     verified_at: datetime | None = None
+    unverified_since: datetime | None = None
     verifications: int = 0
     pruned_at: datetime | None = None
     damage: str = ""
@@ -115,6 +118,7 @@ class AppRestore(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         run: tells it from the app's other restores.
         state: a `RestoreState`.
+        by_deployer: no privileged service may mount the volumes when their data is replaced.
         destination: the storage to read, if it is not the schedule's.
         sealed: the `Credentials` of `destination`, until the restore ends.
         has_stopped: the services were stopped, and stay so when a new leader continues.
@@ -129,10 +133,16 @@ class AppRestore(KeyedObject, frozen=True, kw_only=True, gc=False):
     state: str
     volumes: tuple[RestoredVolume, ...]
     skip_backup: bool = False
+    by_deployer: bool = False
     destination: Destination | None = None
     sealed: bytes = b""
     has_stopped: bool = False
+    has_begun_swapping: bool = False
     is_swapped: bool = False
     steps: tuple[str, ...] = ()
     error: str = ""
     undo: str = ""
+
+    @property
+    def has_ended(self) -> bool:
+        return self.state not in (RestoreState.RUNNING, RestoreState.WAITING)

@@ -1,0 +1,27 @@
+"""Passes a request on to the leader, whose disk has the backups that go to a directory."""
+
+import msgspec
+from aiohttp import web
+
+from manager.agents.agent_http import agent_client
+from manager.api.backend import Backend
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.client_request import JSON_CONTENT, Request
+
+_RELAYED = "X-Shoal-Relayed"
+
+
+async def relay_to_leader(
+    backend: Backend, call: Call, body: msgspec.Struct | None = None
+) -> web.Response | None:
+    """Return the leader's response; None if this manager is to answer."""
+    leader = backend.leader()
+    if leader is None or leader == backend.operations.me or _RELAYED in call.request.headers:
+        return None
+    content = msgspec.json.encode(body) if body is not None else b""
+    request = Request(
+        call.request.method, call.request.raw_path, [(_RELAYED, "1"), JSON_CONTENT], content
+    )
+    async with agent_client(backend.agents, leader).send(request) as response:
+        await response.raise_for_status()
+        return call.json_bytes(await response.read(), response.status)

@@ -1,0 +1,168 @@
+"""Scheduled volume backups and restores of apps: HTTP handlers over `manager.backup.volumes`."""
+
+from collections.abc import Callable
+from functools import partial
+
+from aiohttp import web
+
+from manager.agents import agent_http
+from manager.agents.node_queries import NodeQueries
+from manager.api.backend import Backend
+from manager.api.leader_relay import relay_to_leader
+from manager.apps.node_versions import require_new_nodes
+from manager.backup.volumes import restore_plan, restore_requests, restore_rights, selection
+from manager.backup.volumes.catalog import app_backups
+from manager.backup.volumes.node_volumes import NodeVolumes
+from manager.backup.volumes.status import backup_status
+from manager.backup.volumes.storages import Storages
+from manager.backup.schedule import check_destination
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.volume_backups import (
+    BackupRequest,
+    BackupSource,
+    RestoreRequest,
+    VolumeSelection,
+)
+from shoal.model.changes import Group
+from shoal.model.errors import FailedPrecondition, PermissionDenied, Unimplemented
+from shoal.model.api.volume_backup_records import AppRestore
+
+
+
+class VolumeBackupHandlers:
+    """Handlers that store requests for the leader's controller, and read the storage."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._operations = backend.operations
+        self._memory = backend.operations.memory
+        self._now = backend.clock.now
+
+    @property
+    def _storages(self) -> Storages:
+        if self._backend.backups is None:
+            raise Unimplemented("this manager has no access to backups")
+        return Storages(self._memory, self._operations.sealer, self._backend.backups.open_volumes)
+
+    @handles(shoal_routes.VOLUME_BACKUPS_STATUS, shoal_routes.APP_BACKUP_STATUS)
+    async def status(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        return call.json(backup_status(self._memory, self._now(), call.parts.get("app", "")))
+
+    @handles(shoal_routes.VOLUME_BACKUPS_SELECT)
+    async def select(self, call: Call) -> web.StreamResponse:
+        chosen = await call.body(VolumeSelection)
+        await self._backend.read(call)
+        selection.select_volumes(self._memory, chosen, self._now())  # refuses a bad request
+        if (relayed := await self._relay(call, chosen)) is not None:
+            return relayed
+        async with self._storages.open(None) as repositories:
+            await repositories.check_passphrase()
+        await self._write(lambda: selection.select_volumes(self._memory, chosen, self._now()))
+        return await self.status(call)
+
+    @handles(shoal_routes.VOLUME_BACKUPS_OFF)
+    async def deselect(self, call: Call) -> web.StreamResponse:
+        await self._write(lambda: Group(selection.deselecting(self._memory), "volumes left out"))
+        return call.empty()
+
+    @handles(shoal_routes.APP_BACKUP_CREATE)
+    async def back_up(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(BackupRequest)
+        await self._backend.read(call)
+        restore_requests.check_idle(self._memory, app)
+        await self._check_leader()
+        await self._write(lambda: selection.request_backup(self._memory, app, request, self._now()))
+        return await self.status(call)
+
+    @handles(shoal_routes.APP_BACKUP_LIST)
+    async def list_scheduled(self, call: Call) -> web.StreamResponse:
+        return await self._list(call, None)
+
+    @handles(shoal_routes.APP_BACKUP_SEARCH)
+    async def search(self, call: Call) -> web.StreamResponse:
+        source = await call.body(BackupSource)
+        check_destination(source.destination, source.credentials)
+        return await self._list(call, source)
+
+    async def _list(self, call: Call, source: BackupSource | None) -> web.StreamResponse:
+        await self._backend.read(call)
+        if (relayed := await self._relay(call, source)) is not None:
+            return relayed
+        return call.json(app_backups(await self._storages.saved(call.parts["app"], source)))
+
+    @handles(shoal_routes.APP_RESTORE_PLAN)
+    async def plan(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(RestoreRequest)
+        await self._check(call, request)
+        if (relayed := await self._relay(call, request)) is not None:
+            return relayed
+        planned = await self._plan(app, request)
+        return call.json(restore_plan.describe(self._memory, app, request, planned, self._now()))
+
+    @handles(shoal_routes.APP_RESTORE)
+    async def restore(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(RestoreRequest)
+        await self._check(call, request)
+        if (relayed := await self._relay(call, request)) is not None:
+            return relayed
+        planned, start = await self._plan(app, request), restore_requests.start_restore
+        return call.json(
+            await self._operations.writer.write(
+                lambda: start(self._operations, app, request, planned, self._now())
+            )
+        )
+
+    async def _check(self, call: Call, request: RestoreRequest) -> None:
+        restore_plan.check_request(request)
+        for app in filter(None, (call.parts["app"], request.from_app)):
+            selection.check_app_name(app)
+            if not caller_sees(app):
+                raise PermissionDenied("a restore into another app needs the rights to both apps")
+        if request.source is not None:
+            if caller_is_limited():
+                raise PermissionDenied("naming a storage needs the role admin, not deployer")
+            check_destination(request.source.destination, request.source.credentials)
+        await self._backend.read(call)
+        restore_requests.check_idle(self._memory, call.parts["app"])
+
+    async def _plan(self, app: str, request: RestoreRequest) -> restore_plan.Restoration:
+        saved = await self._storages.saved(request.from_app or app, request.source)
+        planned = restore_plan.plan_restore(self._memory, app, request, saved)
+        if caller_apps():
+            nodes = NodeVolumes(self._backend.agents)
+            await restore_rights.check_own(self._memory, planned.volumes, nodes)
+        if caller_is_limited():
+            writer = self._operations.writer
+            await restore_rights.check_unprivileged(self._memory, planned.volumes, writer)
+        return planned
+
+    @handles(shoal_routes.APP_RESTORE_STATUS)
+    async def restore_status(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        restore = self._memory.keyed(AppRestore, call.parts["app"])
+        return call.json(restore_requests.restore_status(restore) if restore else None)
+
+    @handles(shoal_routes.APP_RESTORE_CANCEL)
+    async def cancel(self, call: Call) -> web.StreamResponse:
+        app = call.parts["app"]
+        await self._write(lambda: restore_requests.cancel_restore(self._memory, app, self._now()))
+        return call.empty()
+
+    async def _relay(
+        self, call: Call, body: VolumeSelection | BackupSource | RestoreRequest | None
+    ) -> web.Response | None:
+        await self._check_leader()
+        return await relay_to_leader(self._backend, call, body)
+
+    async def _check_leader(self) -> None:
+        leader = self._backend.leader()
+        if leader and leader != self._operations.me and (node := self._memory.node(leader)):
+            ask = partial(agent_http.get, self._backend.agents)
+            await require_new_nodes(ask, (node,), "a scheduled backup of volumes")
+
+    async def _write(self, decide: Callable[[], Group]) -> None:
+        await self._operations.writer.write(lambda: (decide(), None))

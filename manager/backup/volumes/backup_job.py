@@ -1,0 +1,220 @@
+"""Backs up one volume, then verifies and thins its repository when that is due."""
+
+import asyncio
+from datetime import timedelta
+
+import structlog
+from msgspec.structs import replace
+
+from manager.backup.volumes.catalog import run_id, saved_of_app, snapshot_tags
+from manager.backup.volumes.coverage import AppVolume
+from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
+from manager.backup.volumes.repository import Repository, RepositoryDamaged
+from manager.backup.volumes.repository_retention import expired
+from manager.backup.volumes.status import (
+    Schedule,
+    app_command,
+    due_at,
+    record_of,
+    schedule_of,
+)
+from shoal.model.formats.wording import utc_text
+from manager.view import View
+from shoal.model.backup import MANUAL, SCHEDULED
+from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, Unavailable
+from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.api.volume_backup_records import (
+    FinishedBackup,
+    VolumeBackupRecord,
+    VolumeOrigin,
+    VolumeSchedule,
+)
+
+_log = structlog.get_logger(__name__)
+
+VERIFY_EVERY = PRUNE_EVERY = timedelta(hours=23)
+"""Less than a day, so that each backup of a daily schedule is followed by both."""
+_MAX_HOURS = 24
+_FAILURES_BEFORE_PRUNING = 1
+
+
+class _Paused(FailedPrecondition):
+    """The volume is not the one that its backups came from."""
+
+
+class BackupJob:
+    """One attempt. Its record says how far it has come, so that a new leader can repeat it."""
+
+    def __init__(
+        self, tools: JobTools, schedule: Schedule, volume: AppVolume, marking: asyncio.Lock
+    ) -> None:
+        self._tools = tools
+        self._schedule = schedule
+        self._volume = volume
+        self._marking = marking
+        self._now = tools.clock.now
+
+    @property
+    def _record(self) -> VolumeBackupRecord:
+        return record_of(self._tools.memory, self._volume.key, self._now())
+
+    async def _store(self, **fields: object) -> None:
+        await self._tools.update(
+            VolumeBackupRecord, self._volume.key, lambda record: replace(record, **fields)
+        )
+
+    async def run(self) -> None:
+        begun = self._record
+        await self._store(started_at=self._now())
+        is_saved = due_at(self._schedule, begun, self._now()) > self._now()
+        try:
+            async with asyncio.timeout(_MAX_HOURS * 3600):
+                await self._mark_storage()
+                async with self._tools.storages.open(None) as repositories:
+                    repository = await repositories.open_or_create(self._volume.name)
+                    if not is_saved:  # else the last leader was lost while it cleaned up
+                        await self._back_up_or_make_room(repository, begun)
+                        is_saved = True
+                    await self._verify(repository)
+                    await self._thin(repository)
+        except Exception as error:  # noqa: BLE001 - stored, and the other volumes go on
+            if isinstance(error, TimeoutError):
+                error = Unavailable(f"it did not end within {_MAX_HOURS} hours")
+            text = failure_text(error)
+            _log.warning("volume backup failed", volume=self._volume.key, reason=text)
+            if is_saved:
+                await self._store(warning=f"old backups were not deleted: {text}")
+            else:
+                is_paused, failures = isinstance(error, _Paused), begun.failures + 1
+                await self._end(begun, error=text, failures=failures, is_paused=is_paused)
+        await self._store(started_at=None)
+
+    async def _end(self, begun: VolumeBackupRecord, **fields: object) -> None:
+        """Store an attempt's outcome. A request that came meanwhile is still to be served."""
+
+        def ended(record: VolumeBackupRecord) -> VolumeBackupRecord:
+            order = None if record.order == begun.order else record.order
+            record = replace(record, order=order, round=self._schedule.volumes.round)
+            return replace(record, ended_at=self._now(), **fields)
+
+        await self._tools.update(VolumeBackupRecord, self._volume.key, ended)
+
+    async def _mark_storage(self) -> None:
+        async with self._marking:
+            if (schedule := schedule_of(self._tools.memory)) is None or schedule.mark:
+                return
+            async with self._tools.storages.open(None) as repositories:
+                mark = await repositories.mark()
+            await self._tools.update(
+                VolumeSchedule,
+                SCHEDULED,
+                lambda s: replace(s, mark=mark, marked_schedule=schedule.cluster.created_at),
+            )
+
+    async def _back_up_or_make_room(
+        self, repository: Repository, begun: VolumeBackupRecord
+    ) -> None:
+        """Back up. If that keeps failing, thin the repository: the storage may be full."""
+        try:
+            await self._back_up(repository, begun)
+        except ClusterError as error:
+            if begun.failures == _FAILURES_BEFORE_PRUNING and not isinstance(error, _Paused):
+                try:
+                    await self._thin(repository, is_urgent=True)
+                except ClusterError as second:
+                    _log.warning("no room made", volume=self._volume.key, reason=str(second))
+            raise
+
+    async def _back_up(self, repository: Repository, begun: VolumeBackupRecord) -> None:
+        tools, volume, began_at = self._tools, self._volume, self._now()
+        origin = await tools.node_volumes.origin(volume.node_id, volume.hostname, volume.volume)
+        is_same_storage = begun.last is not None and begun.last.storage == self._schedule.storage
+        is_known = (is_same_storage or begun.is_restored) and _continues(
+            tools.memory, volume, begun.origin, origin
+        )
+        if not is_known and not (begun.order and begun.order.fresh):
+            await self._check_displaces_nothing(repository, origin)
+        reason = MANUAL if begun.order is not None else SCHEDULED
+        run = run_id(due_at(self._schedule, begun, began_at), reason)
+        tags = snapshot_tags(volume, tools.cluster_id, run, reason)
+        done = await tools.node_jobs.back_up(volume.node_id, volume.volume, repository, tags)
+        _log.info("volume backed up", volume=volume.key, size=done.size, added=done.added)
+        last = FinishedBackup(
+            at=began_at,
+            storage=self._schedule.storage,
+            method=done.content.kind,
+            size=done.size,
+            added=done.added,
+        )
+        unverified = {} if is_same_storage else {"verified_at": None, "damage": ""}
+        await self._end(
+            begun,
+            last=last,
+            origin=origin,
+            error="",
+            failures=0,
+            is_paused=False,
+            is_restored=False,
+            warning="; ".join(done.warnings)[:MAX_MESSAGE],
+            **unverified,
+        )
+
+    async def _check_displaces_nothing(
+        self, repository: Repository, origin: VolumeOrigin
+    ) -> None:
+        """Refuse to make a new, empty volume the newest backup of a lost or deleted one."""
+        volume = self._volume
+        saved = saved_of_app(volume.app, volume.name, await repository.snapshots())
+        earlier = [s for s in saved if s.copy == volume.copy and not s.is_replaced_data]
+        if (newest := max(earlier, key=lambda s: s.taken_at, default=None)) is None:
+            return
+        is_own = newest.cluster == self._tools.cluster_id
+        if is_own and origin.created_at <= newest.taken_at:
+            return
+        raise _Paused(
+            f"its backups, the last of {utc_text(newest.taken_at)}, are of"
+            f" {'an earlier volume' if is_own else 'another cluster'}. To get that data back:"
+            f" {app_command('restore', volume.app, ('--volume', volume.name))}; to back up the"
+            " present data, and let the old backups expire:"
+            f" {app_command('backup', volume.app, ('--volume', volume.name, '--fresh'))}"
+        )
+
+    async def _verify(self, repository: Repository) -> None:
+        record = self._record
+        is_recent = record.verified_at and self._now() - record.verified_at < VERIFY_EVERY
+        if is_recent and not record.damage:
+            return
+        try:
+            await repository.verify(record.verifications)
+        except RepositoryDamaged as error:  # the next turn reads the same part again
+            await self._store(damage=failure_text(error))
+        except ClusterError as error:  # this says nothing about the data
+            since = record.unverified_since or self._now()
+            warning = f"not verified: {failure_text(error)}"
+            await self._store(warning=warning, unverified_since=since)
+        else:
+            turn = record.verifications + 1
+            await self._store(verified_at=self._now(), verifications=turn, damage="", unverified_since=None)
+
+    async def _thin(self, repository: Repository, *, is_urgent: bool = False) -> None:
+        record, now = self._record, self._now()
+        if record.damage or record.unverified_since:  # an old backup may be the only intact one
+            return
+        snapshots = await repository.snapshots()
+        await repository.forget(expired(snapshots, self._schedule.volumes.retention, now))
+        if is_urgent or now - (record.pruned_at or record.created_at) >= PRUNE_EVERY:
+            await repository.prune()
+            await self._store(pruned_at=now)
+
+
+def _continues(
+    view: View, volume: AppVolume, before: VolumeOrigin | None, origin: VolumeOrigin
+) -> bool:
+    """Whether a volume has the data of `before`: it is the same, or was moved with its data."""
+    if before is None or before.volume != origin.volume:
+        return False
+    if before.node_id == origin.node_id:
+        return before.created_at == origin.created_at
+    services = filter(None, map(view.service_named, volume.services))
+    abandoned = {host for service in services for host in abandoned_hosts(service.spec.labels)}
+    return abandoned.isdisjoint((before.node_id.lower(), before.hostname.lower()))

@@ -1,0 +1,112 @@
+"""The tags of an app's snapshots, and the backups that they form. Pure.
+
+The tags have all that a restore needs to know, so that it works without the cluster's store.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+
+from msgspec import Struct
+
+from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
+from shoal.common.backup.restic import Snapshot
+from shoal.model.api.volume_backups import AppBackup, SavedVolume
+
+BEFORE_RESTORE = "before restore"
+
+
+class Saved(Struct, frozen=True, kw_only=True):
+    """A snapshot of an app's volume. `run` is the ID of its `AppBackup`."""
+
+    repository: str
+    snapshot: str
+    taken_at: datetime
+    run: str
+    reason: str
+    copy: str
+    mount: str
+    node: str
+    cluster: str
+    method: str
+    size: int
+    is_anonymous: bool
+
+    @property
+    def is_replaced_data(self) -> bool:
+        return self.reason == BEFORE_RESTORE
+
+
+def run_id(at: datetime, reason: str) -> str:
+    """Return the ID that the snapshots of one backup share; `at` is when it became due."""
+    suffix = "-replaced" if reason == BEFORE_RESTORE else ""
+    return f"{at.astimezone(UTC):%Y%m%d-%H%M%S}{suffix}"
+
+
+def snapshot_tags(volume: AppVolume, cluster: str, run: str, reason: str) -> dict[str, str]:
+    tags = {
+        "app": volume.app,
+        "copy": volume.copy,
+        "volume": volume.volume,
+        "mount": volume.mount,
+        "node": volume.hostname,
+        "cluster": cluster,
+        "run": run,
+        # Each value of `reason` has a retention of its own.
+        "reason" if reason == BEFORE_RESTORE else "trigger": reason,
+    }
+    return {name: value for name, value in tags.items() if value}
+
+
+def saved_of_app(app: str, repository: str, snapshots: Iterable[Snapshot]) -> Iterator[Saved]:
+    for snapshot in snapshots:
+        if (tags := snapshot.tags).get("app") == app:
+            yield Saved(
+                repository=repository,
+                snapshot=snapshot.id,
+                taken_at=snapshot.time.astimezone(UTC),
+                run=tags.get("run") or run_id(snapshot.time, ""),
+                reason=tags.get("reason") or tags.get("trigger", ""),
+                copy=tags.get("copy", FIRST_COPY),
+                mount=tags.get("mount", ""),
+                node=tags.get("node", snapshot.hostname),
+                cluster=tags.get("cluster", ""),
+                method=tags.get("kind", ""),
+                size=snapshot.size or 0,
+                is_anonymous=tags.get("volume", repository) != repository,
+            )
+
+
+def newest_of_each(saved: Iterable[Saved]) -> list[Saved]:
+    """Return the newest snapshot of each copy of each volume."""
+    newest = {(s.repository, s.copy): s for s in sorted(saved, key=lambda s: s.taken_at)}
+    return [newest[key] for key in sorted(newest)]
+
+
+def app_backups(saved: Iterable[Saved]) -> list[AppBackup]:
+    """Group snapshots into backups, the newest first.
+
+    A backup has the time of its last snapshot, so that a restore to that time finds them all.
+    """
+    runs = defaultdict[str, list[Saved]](list)
+    for entry in saved:
+        runs[entry.run].append(entry)
+    backups = (
+        AppBackup(
+            id=run,
+            taken_at=max(entry.taken_at for entry in entries),
+            reason=entries[-1].reason,
+            volumes=tuple(
+                SavedVolume(
+                    volume=entry.repository,
+                    node=entry.node,
+                    snapshot=entry.snapshot,
+                    method=entry.method,
+                    size=entry.size,
+                )
+                for entry in newest_of_each(entries)
+            ),
+        )
+        for run, entries in runs.items()
+    )
+    return sorted(backups, key=lambda backup: backup.taken_at, reverse=True)

@@ -1,0 +1,143 @@
+"""The leader's controller that starts volume backups when they are due, and restores."""
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import datetime, timedelta
+from functools import partial
+
+from manager.backup.volumes.backup_job import BackupJob
+from manager.backup.volumes.coverage import AppVolume, all_volumes
+from manager.backup.volumes.job_tools import JobTools
+from manager.backup.volumes.restore_job import RestoreJob
+from manager.backup.volumes.status import Schedule, due_at, record_of, schedule_of
+from manager.controller_runner import Jobs
+from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.orchestration.scheduler.volume_claims import report_of
+from manager.orchestration.scheduler.volume_holds import users_of
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.changes import Change, Create, Delete, Group
+from shoal.model.states import TaskState
+from shoal.model.api.volume_backup_records import AppRestore, VolumeBackupRecord
+
+AT_ONCE, AT_ONCE_ON_A_NODE = 4, 2
+START_WAIT = timedelta(minutes=5)
+"""How long a due backup waits for a starting task, whose database cannot be dumped yet."""
+RESTORE_SHOWN_FOR = timedelta(days=1)
+_LONGEST_SLEEP = 60.0
+"""Maximum sleep, since the wall clock may change meanwhile."""
+_START_POLL_SECONDS = 2.0
+
+
+class VolumeBackups:
+    """Runs one job at a time for each repository. A restore goes before a backup."""
+
+    def __init__(self, tools: JobTools, jobs: Jobs) -> None:
+        self._tools = tools
+        self._view = tools.memory
+        self._jobs = jobs
+        self._backups: dict[str, AppVolume] = {}
+        self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
+        self._marking = asyncio.Lock()
+
+    async def reconcile(self) -> float | None:
+        view, now = self._view, self._tools.clock.now()
+        volumes, schedule = all_volumes(view), schedule_of(view)
+        covered = [v for v in volumes if schedule is not None and schedule.backs_up(v)]
+        if changes := list(self._record_changes(volumes, covered, now)):
+            groups = [Group((change,), "track volume backups") for change in changes]
+            await view.wait_for((await self._tools.commit.commit(groups)).revision)
+            return 0.0
+        restores = [restore for restore in view.all_keyed(AppRestore) if not restore.has_ended]
+        reserved = {name for restore in restores for name in _repositories(restore)}
+        able = [
+            volume
+            for volume in covered
+            if volume.name not in reserved and not is_lost(view.node(volume.node_id))
+        ]
+        self._cancel_all_but({*(v.key for v in able), *(r.run for r in restores)})
+        for restore in restores:
+            self._jobs.start(restore.run, partial(self._restore, restore))
+        if schedule is None:
+            return _LONGEST_SLEEP if view.all_keyed(AppRestore) else None
+        return min(self._start_due(schedule, able, now), default=_LONGEST_SLEEP)
+
+    def _record_changes(
+        self, volumes: Sequence[AppVolume], covered: Sequence[AppVolume], now: datetime
+    ) -> Iterator[Change]:
+        view, keys = self._view, {VolumeBackupRecord.id_for(v.key) for v in volumes}
+        for volume in covered:
+            if view.keyed(VolumeBackupRecord, volume.key) is None:
+                yield Create(record_of(view, volume.key, now))
+        for record in view.all_keyed(VolumeBackupRecord):
+            if record.id not in keys and not self._is_needed(record, now):
+                yield Delete(record)
+        for restore in view.all_keyed(AppRestore):
+            if restore.has_ended and now - restore.updated_at > RESTORE_SHOWN_FOR:
+                yield Delete(restore)
+
+    def _is_needed(self, record: VolumeBackupRecord, now: datetime) -> bool:
+        """Whether the record of a volume that no task uses says where its data came from."""
+        if (origin := record.origin) is None or self._view.node(origin.node_id) is None:
+            return False
+        is_new = record.is_restored and now - (record.ended_at or now) < START_WAIT
+        return is_new or not report_of(self._view, origin.node_id).lacks(origin.volume)
+
+    def _cancel_all_but(self, keys: set[str]) -> None:
+        for key in self._jobs.running:
+            if key not in keys:
+                self._jobs.cancel(key)
+        running = set(self._jobs.running)
+        self._backups = {key: v for key, v in self._backups.items() if key in running}
+
+    def _start_due(
+        self, schedule: Schedule, volumes: Sequence[AppVolume], now: datetime
+    ) -> Iterator[float]:
+        """Start the longest due backups; yield the seconds after which to look again."""
+        yield _LONGEST_SLEEP
+        records = {volume: record_of(self._view, volume.key, now) for volume in volumes}
+        times = {volume: due_at(schedule, record, now) for volume, record in records.items()}
+        for volume in sorted(volumes, key=times.__getitem__):
+            if times[volume] > now and records[volume].started_at is None:
+                yield (times[volume] - now).total_seconds()
+            elif now - times[volume] < START_WAIT and self._is_starting(volume):
+                yield _START_POLL_SECONDS
+            elif self._has_room(volume) and not self._is_held(volume):
+                self._backups[volume.key] = volume
+                self._jobs.start(volume.key, partial(self._back_up, schedule, volume))
+
+    def _is_starting(self, volume: AppVolume) -> bool:
+        return any(
+            task.desired_state is TaskState.RUNNING and task.status.state < TaskState.RUNNING
+            for task in users_of(self._view, (volume.volume,), volume.node_id)
+        )
+
+    def _is_held(self, volume: AppVolume) -> bool:
+        return any(volume.volume in hold.volumes for hold in self._view.all_keyed(VolumeHold))
+
+    def _has_room(self, volume: AppVolume) -> bool:
+        running = self._backups.values()
+        on_node = Counter(other.node_id for other in running)[volume.node_id]
+        is_free = all(other.name != volume.name for other in running)
+        return is_free and len(running) < AT_ONCE and on_node < AT_ONCE_ON_A_NODE
+
+    async def _back_up(self, schedule: Schedule, volume: AppVolume) -> None:
+        async with self._locked({volume.name}):
+            await BackupJob(self._tools, schedule, volume, self._marking).run()
+
+    async def _restore(self, restore: AppRestore) -> None:
+        async with self._locked(_repositories(restore)):
+            await RestoreJob(self._tools, restore).run()
+
+    @asynccontextmanager
+    async def _locked(self, repositories: set[str]) -> AsyncIterator[None]:
+        """Wait until the repositories' other jobs have ended, also the cancelled ones."""
+        async with AsyncExitStack() as stack:
+            for name in sorted(repositories):
+                await stack.enter_async_context(self._locks[name])
+            yield
+
+
+def _repositories(restore: AppRestore) -> set[str]:
+    return {name for volume in restore.volumes for name in (volume.repository, volume.name)}

@@ -1,0 +1,72 @@
+"""What the leader's backup and restore jobs work with."""
+
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+import structlog
+from msgspec import Struct
+
+from manager.backup.volumes.node_jobs import NodeJobs
+from manager.backup.volumes.node_volumes import NodeVolumes
+from manager.backup.volumes.storages import Storages
+from manager.store.commit import Commit
+from manager.store.memory import Memory
+from shoal.common.clock import Clock
+from shoal.model.changes import Change, Group, Update
+from shoal.model.errors import ClusterError, Unavailable, first_of
+from shoal.model.objects import KeyedObject
+from manager.control.store_writer import StoreWriter
+
+_log = structlog.get_logger(__name__)
+
+K = TypeVar("K", bound=KeyedObject)
+
+MAX_MESSAGE = 1000
+_ATTEMPTS = 20
+
+
+class JobTools(Struct, frozen=True, kw_only=True):
+    """The store, the storage and the nodes. `writer` only tells which specs are privileged."""
+
+    memory: Memory
+    commit: Commit
+    clock: Clock
+    storages: Storages
+    node_jobs: NodeJobs
+    node_volumes: NodeVolumes
+    writer: StoreWriter
+
+    @property
+    def cluster_id(self) -> str:
+        cluster = self.memory.cluster()
+        return cluster.id if cluster is not None else ""
+
+    async def write(self, reason: str, decide: Callable[[], Sequence[Change]]) -> None:
+        """Write changes together; decide them again after a conflict."""
+        for _ in range(_ATTEMPTS):
+            if not (changes := tuple(decide())):
+                return
+            outcome = await self.commit.commit([Group(changes, reason)])
+            await self.memory.wait_for(outcome.revision)
+            if not outcome.conflicts:
+                return
+        raise Unavailable(f"the store did not accept a change: {reason}")
+
+    async def update(self, kind: type[K], name: str, change: Callable[[K], K]) -> None:
+        """Change a record, unless it is gone."""
+
+        def decide() -> list[Change]:
+            before = self.memory.keyed(kind, name)
+            after = change(before) if before is not None else None
+            return [Update(after)] if after is not None and after != before else []
+
+        await self.write(f"progress of {kind.table}", decide)
+
+
+def failure_text(error: Exception) -> str:
+    """Return the message to store for a job's error; log one that is a bug."""
+    error = first_of(error)
+    if isinstance(error, ClusterError):
+        return str(error)[:MAX_MESSAGE]
+    _log.error("backup job failed", exc_info=error)
+    return f"internal error ({type(error).__name__}): see the leader's log"

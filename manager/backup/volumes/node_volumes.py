@@ -1,0 +1,65 @@
+"""Asks a node about one of its volumes, or has it create an empty one."""
+
+import asyncio
+from collections.abc import Mapping
+from datetime import datetime
+from typing import TypeVar
+
+import msgspec
+
+from manager.agents.agent_http import agent_client
+from manager.agents.connector import AgentConnector
+from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
+from shoal.model.api.shoal_routes import VOLUME_STATUS
+from shoal.model.api.volume_transfer import VolumeUse
+from shoal.model.errors import NotFound, Unavailable
+from shoal.model.formats.json_names import FullJSON
+from shoal.model.ids import NodeID
+from shoal.model.api.volume_backup_records import VolumeOrigin
+
+T = TypeVar("T")
+
+_SECONDS = 60.0
+
+
+class _Volume(FullJSON, frozen=True):
+    created_at: datetime
+
+
+class NodeVolumes:
+    """Requests about single volumes. `hostname` is for messages."""
+
+    def __init__(self, agents: AgentConnector) -> None:
+        self._agents = agents
+
+    async def origin(self, node: NodeID, hostname: str, volume: str) -> VolumeOrigin:
+        request = Request("GET", build_target("/volumes", volume))
+        try:
+            found = await self._ask(node, hostname, request, _Volume)
+        except NotFound as error:
+            raise NotFound(f"node {hostname} has no volume {volume}") from error
+        return VolumeOrigin(
+            node_id=node, hostname=hostname, volume=volume, created_at=found.created_at
+        )
+
+    async def use(self, node: NodeID, hostname: str, volume: str) -> VolumeUse:
+        request = Request("GET", build_target(VOLUME_STATUS.path(), query={"name": volume}))
+        return await self._ask(node, hostname, request, VolumeUse)
+
+    async def create(
+        self, node: NodeID, hostname: str, volume: str, labels: Mapping[str, str]
+    ) -> None:
+        """Create an empty volume, unless it exists."""
+        body = msgspec.json.encode({"Name": volume, "Labels": labels})
+        request = Request("POST", "/volumes/create", [JSON_CONTENT], body)
+        await self._ask(node, hostname, request, _Volume)
+
+    async def _ask(self, node: NodeID, hostname: str, request: Request, kind: type[T]) -> T:
+        try:
+            async with asyncio.timeout(_SECONDS):
+                answer = await agent_client(self._agents, node).fetch_json(request)
+            return msgspec.convert(answer, kind)
+        except TimeoutError as error:
+            raise Unavailable(f"node {hostname} did not respond in {_SECONDS:.0f} s") from error
+        except msgspec.ValidationError as error:
+            raise Unavailable(f"node {hostname} sent an invalid response: {error}") from error

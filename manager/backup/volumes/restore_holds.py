@@ -1,0 +1,90 @@
+"""Keeps the services of a restore stopped, and then moves them to the restored volumes."""
+
+import asyncio
+from collections.abc import Iterator
+from datetime import timedelta
+
+from msgspec.structs import replace
+
+from manager.backup import volume_moves
+from manager.backup.volumes.job_tools import JobTools
+from manager.control.wait_until import wait_until
+from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.api.volume_backup_records import AppRestore
+
+_RENEW_EVERY = HOLD_TIME / 4
+_PATIENCE = timedelta(minutes=2)
+
+
+def holds_of(restore: AppRestore) -> dict[str, tuple[HoldRequest, NodeID | None]]:
+    """Return, by name, a hold for each target node and lost node, and that lost node."""
+    groups: dict[tuple[NodeID, NodeID | None], list[str]] = {}
+    for volume in restore.volumes:
+        groups.setdefault((volume.node_id, volume.lost_node), []).append(volume.volume)
+    return {
+        f"{restore.run}-{number}": (HoldRequest(volumes=tuple(names), target=node), lost)
+        for number, ((node, lost), names) in enumerate(groups.items())
+    }
+
+
+class RestoreHolds:
+    """The holds of one restore. Their names are fixed, so a new leader takes them over."""
+
+    def __init__(self, tools: JobTools, restore: AppRestore) -> None:
+        self._tools = tools
+        self._view = tools.memory
+        self._wanted = holds_of(restore)
+
+    def _stored(self) -> list[VolumeHold]:
+        return [hold for name in self._wanted if (hold := self._view.keyed(VolumeHold, name))]
+
+    async def acquire(self) -> None:
+        def decide() -> list[Change]:
+            now = self._tools.clock.now()
+            return [
+                Create(volume_moves.new_hold(self._view, request, name, now))
+                for name, (request, _) in self._wanted.items()
+                if self._view.keyed(VolumeHold, name) is None
+            ]
+
+        await self._tools.write("restore", decide)
+
+    async def keep_renewing(self) -> None:
+        def decide() -> list[Change]:
+            until = self._tools.clock.now() + HOLD_TIME
+            return [Update(replace(hold, until=until)) for hold in self._stored()]
+
+        while True:
+            await self._tools.write("hold renewed", decide)
+            await asyncio.sleep(_RENEW_EVERY.total_seconds())
+
+    async def wait_until_stopped(self) -> None:
+        times = (volume_moves.status_of(self._view, h).stop_seconds for h in self._stored())
+        seconds = max(times, default=0) + _PATIENCE.total_seconds()
+        if not await wait_until(
+            self._view, lambda: all(hold.stopped for hold in self._stored()), seconds
+        ):
+            raise Unavailable(f"the volumes' tasks did not stop within {seconds:.0f} s")
+        self.check()
+
+    def check(self) -> None:
+        """Raise unless no task can use the volumes."""
+        for name in self._wanted:
+            volume_moves.stopped_hold(self._view, name)
+
+    def finishing(self) -> Iterator[Change]:
+        """Release the holds; move the claims, and mark the lost nodes' copies as outdated."""
+        changes: dict[str, Change] = {}
+        for name, (_, lost) in self._wanted.items():
+            if lost is None and self._view.keyed(VolumeHold, name) is None:
+                continue  # it has expired after the swap, and no service has to move
+            hold = replace(volume_moves.find_hold(self._view, name), source=lost)
+            group = volume_moves.finish(self._view, hold, self._tools.clock.now())
+            changes |= {change.object.id: change for change in group.changes}
+        return iter(changes.values())
+
+    def releasing(self) -> Iterator[Change]:
+        return map(Delete, self._stored())

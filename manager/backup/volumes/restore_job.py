@@ -1,0 +1,266 @@
+"""Restores an app's volumes: stage all, stop the services, save the present data, swap.
+
+Until the first swap nothing has changed, so a failed or interrupted job loses nothing. A new
+leader runs the job again, with the services still stopped if they had been.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator
+from datetime import timedelta
+
+from msgspec.structs import replace
+
+from manager.backup.volume_moves import places_of
+from manager.backup.volumes.catalog import BEFORE_RESTORE, run_id, snapshot_tags
+from manager.backup.volumes.coverage import AppVolume
+from manager.backup.volumes.job_tools import JobTools, failure_text
+from manager.backup.volumes.node_jobs import StagedRestore
+from manager.backup.volumes.repositories import Repositories
+from manager.backup.volumes.restore_holds import RestoreHolds
+from manager.backup.volumes.restore_plan import undeployed
+from manager.backup.volumes.restore_rights import check_unprivileged
+from manager.backup.volumes.restore_targets import services_using, targets_of
+from manager.backup.volumes.selection import storing
+from manager.backup.volumes.status import app_command, record_of
+from manager.control.wait_until import wait_until
+from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.orchestration.scheduler.volume_claims import report_of
+from shoal.model.api.volume_backups import BackupSource, RestoreState
+from shoal.model.changes import Change, Update
+from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
+from shoal.model.formats.wording import first_names
+from shoal.model.ids import NodeID
+from shoal.model.stack_labels import APP_LABEL
+from shoal.model.api.volume_backup_records import AppRestore, RestoredVolume, VolumeOrigin
+from shoal.model.volumes.snapshot_content import SnapshotContent
+
+DEPLOY_WAIT = timedelta(hours=24)
+_START_WAIT = timedelta(minutes=2)
+_LONGEST_START = timedelta(minutes=30)
+_REPORT_SECONDS = 60.0
+_MAX_STEPS = 200
+
+
+class RestoreJob:
+    """Carries out an `AppRestore`, and keeps its record up to date."""
+
+    def __init__(self, tools: JobTools, restore: AppRestore) -> None:
+        self._tools = tools
+        self._view = tools.memory
+        self._restore = restore
+        self._holds = RestoreHolds(tools, restore)
+
+    async def run(self) -> None:
+        error = ""
+        try:
+            if not self._restore.is_swapped:
+                await self._replace_volumes()
+            await self._wait_for_services()
+        except Exception as failure:  # noqa: BLE001 - stored for the user
+            error = f"{failure_text(failure).rstrip('.')}. {self._aftermath()}"
+        now = self._tools.clock.now()
+        state = RestoreState.FAILED if error else RestoreState.DONE
+        await self._write(self._holds.releasing, state=state, error=error, updated_at=now, sealed=b"")
+
+    def _aftermath(self) -> str:
+        restore = self._restore
+        if restore.is_swapped:
+            return "The data is restored."
+        if not restore.has_begun_swapping:
+            return "No volume was changed."
+        advice = "run the restore again"
+        if restore.undo:
+            undo = app_command("restore", restore.app, ("--backup", restore.undo))
+            advice += f", or return to the earlier data: {undo}"
+        return f"Some volumes may be restored, and others not: {advice}"
+
+    async def _write(
+        self, others: Callable[[], Iterator[Change]] = lambda: iter(()), **fields: object
+    ) -> None:
+        """Change the record, together with `others`. Stop the job if it was cancelled."""
+
+        def decide() -> list[Change]:
+            stored = self._view.keyed(AppRestore, self._restore.app)
+            if stored is None or stored.run != self._restore.run or stored.has_ended:
+                raise Conflict("the restore was cancelled")
+            return [Update(replace(stored, **fields)), *others()]
+
+        await self._tools.write("restore", decide)
+        self._restore = replace(self._restore, **fields)
+
+    async def _step(self, text: str, **fields: object) -> None:
+        await self._write(steps=(*self._restore.steps, text)[:_MAX_STEPS], **fields)
+
+    def _source(self) -> BackupSource | None:
+        if (destination := self._restore.destination) is None:
+            return None
+        credentials = self._tools.storages.unsealed(self._restore.sealed, self._restore.id)
+        return BackupSource(destination=destination, credentials=credentials)
+
+    async def _replace_volumes(self) -> None:
+        volumes = self._restore.volumes
+        async with AsyncExitStack() as stack:
+            if is_held := self._restore.has_stopped or bool(undeployed(self._view, volumes)):
+                await stack.enter_async_context(self._held())
+                await self._wait_for_deploy()
+            await self._check_rights()
+            source = await stack.enter_async_context(self._tools.storages.open(self._source()))
+            staged = [await self._stage(stack, source, volume) for volume in volumes]
+            self._check_still_wanted()
+            if not is_held:
+                await stack.enter_async_context(self._held())
+            await self._holds.wait_until_stopped()
+            await self._save_present_data()
+            await self._check_rights()
+            self._check_still_wanted()
+            await self._step("Replacing the volumes' data", has_begun_swapping=True)
+            origins = {}
+            for volume, ready in zip(volumes, staged, strict=True):
+                self._holds.check()
+                await ready.swap()
+                origins[volume] = await self._tools.node_volumes.origin(*_place(volume))
+            await self._write(lambda: self._finishing(origins), is_swapped=True)
+
+    @asynccontextmanager
+    async def _held(self) -> AsyncIterator[None]:
+        await self._holds.acquire()
+        async with asyncio.TaskGroup() as group:
+            renewing = group.create_task(self._holds.keep_renewing(), name="restore holds")
+            if names := self._services():
+                await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)
+            yield
+            renewing.cancel()
+
+    def _services(self) -> list[str]:
+        volumes = self._restore.volumes
+        return sorted({s.spec.name for v in volumes for s in services_using(self._view, v.volume)})
+
+    async def _wait_for_deploy(self) -> None:
+        """Create the volumes that are held, so that the first tasks wait on their nodes."""
+        restore, view = self._restore, self._view
+        if not undeployed(view, restore.volumes):
+            await self._write(state=RestoreState.RUNNING)
+            return
+        for volume in restore.volumes:
+            await self._tools.node_volumes.create(*_place(volume), {APP_LABEL: restore.app})
+        await wait_until(
+            view,
+            lambda: all(v.volume in report_of(view, v.node_id).local for v in restore.volumes),
+            _REPORT_SECONDS,
+        )
+        await self._step(
+            f"Waiting for the first deploy of {restore.app}, because only its database can load"
+            " a dump. Its services will start with the restored data",
+            state=RestoreState.WAITING,
+            has_stopped=True,
+        )
+        left = restore.created_at + DEPLOY_WAIT - self._tools.clock.now()
+        if not await wait_until(
+            view, lambda: not undeployed(view, restore.volumes), max(left.total_seconds(), 0)
+        ):
+            raise FailedPrecondition(f"app {restore.app} was not deployed within a day")
+        await self._write(state=RestoreState.RUNNING)
+
+    async def _check_rights(self) -> None:
+        if self._restore.by_deployer:
+            await check_unprivileged(self._view, self._restore.volumes, self._tools.writer)
+
+    async def _stage(
+        self, stack: AsyncExitStack, source: Repositories, volume: RestoredVolume
+    ) -> StagedRestore:
+        await self._step(f"Reading the backup of {volume.repository} on {volume.hostname}")
+        repository = await source.open(volume.repository)
+        snapshots = {snapshot.id: snapshot for snapshot in await repository.snapshots()}
+        if (snapshot := snapshots.get(volume.snapshot)) is None:
+            raise NotFound(f"the backup of volume {volume.repository} has been deleted")
+        labels = dict(SnapshotContent.of(snapshot.tags).labels)
+        if APP_LABEL in labels or self._restore.app != self._restore.from_app:
+            labels[APP_LABEL] = self._restore.app
+        staged = await stack.enter_async_context(
+            self._tools.node_jobs.stage_restore(
+                volume.node_id, volume.volume, repository, snapshot.id, snapshot.tags, labels=labels
+            )
+        )
+        for warning in staged.warnings:
+            await self._step(f"Warning: {warning}")
+        return staged
+
+    def _check_still_wanted(self) -> None:
+        """Refuse if a lost node is back with newer data, or a volume has moved meanwhile."""
+        present = {t.key: t for t in targets_of(self._view, self._restore.app)}
+        for volume in self._restore.volumes:
+            if volume.lost_node is not None and not is_lost(self._view.node(volume.lost_node)):
+                raise FailedPrecondition(
+                    f"node {volume.lost_hostname} is back with its own volume {volume.name}"
+                )
+            target = present.get(self._target(volume).key)
+            nodes = ("", volume.node_id, volume.lost_node)
+            if target and (target.volume != volume.volume or target.node_id not in nodes):
+                raise Conflict(f"volume {volume.name} has moved to {target.hostname} meanwhile")
+
+    def _target(self, volume: RestoredVolume) -> AppVolume:
+        return AppVolume(
+            app=self._restore.app,
+            name=volume.name,
+            copy=volume.copy,
+            volume=volume.volume,
+            node_id=volume.node_id,
+            hostname=volume.hostname,
+        )
+
+    async def _save_present_data(self) -> None:
+        tools, run = self._tools, run_id(self._tools.clock.now(), BEFORE_RESTORE)
+        volumes = () if self._restore.skip_backup else self._restore.volumes
+        filled = [v for v in volumes if (await tools.node_volumes.use(*_place(v))).has_files]
+        if not filled:
+            return
+        own = None if tools.storages.scheduled() is not None else self._source()
+        try:
+            async with tools.storages.open(own) as repositories:
+                for volume in filled:
+                    await self._step(f"Backing up the present data of {volume.name}")
+                    tags = snapshot_tags(self._target(volume), tools.cluster_id, run, BEFORE_RESTORE)
+                    repository = await repositories.open_or_create(volume.name)
+                    await tools.node_jobs.back_up(
+                        volume.node_id, volume.volume, repository, tags, as_files=True
+                    )
+        except ClusterError as error:
+            raise FailedPrecondition(
+                f"the present data could not be backed up (--no-backup skips that, and loses"
+                f" the data): {error}"
+            ) from error
+        if not (self._restore.undo and self._restore.has_begun_swapping):
+            await self._write(undo=run)
+
+    def _finishing(self, origins: Mapping[RestoredVolume, VolumeOrigin]) -> Iterator[Change]:
+        yield from self._holds.finishing()
+        now = self._tools.clock.now()
+        for volume, origin in origins.items():
+            record = record_of(self._view, self._target(volume).key, now)
+            record = replace(record, origin=origin, is_restored=True, ended_at=now)
+            yield storing(self._view, replace(record, error="", failures=0, is_paused=False))
+
+    async def _wait_for_services(self) -> None:
+        if not (names := self._services()):
+            return
+        await self._step(f"Starting {first_names(names, 10)}")
+        began = self._tools.clock.now()
+        while True:
+            await asyncio.sleep(0.5)  # the stopped tasks' replacements come a moment later
+            late = [
+                place
+                for volume in self._restore.volumes
+                for place in places_of(self._view, volume.volume)
+                if place.node_id == volume.node_id and place.waiting
+            ]
+            if not late:
+                return
+            limit = _LONGEST_START if late[0].is_starting else _START_WAIT
+            if self._tools.clock.now() - began > limit:
+                raise Unavailable(f"a service does not start: {late[0].waiting[0]}")
+
+
+def _place(volume: RestoredVolume) -> tuple[NodeID, str, str]:
+    return volume.node_id, volume.hostname, volume.volume

@@ -1,0 +1,85 @@
+"""Starts and cancels the restore of an app, and reports its progress."""
+
+from datetime import datetime
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.backup.volume_moves import new_hold
+from manager.backup.volumes.restore_holds import holds_of
+from manager.backup.volumes.restore_plan import Restoration
+from manager.control.operations import Operations
+from manager.view import View
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.api.volume_backups import RestoreRequest, RestoreState, RestoreStatus
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.errors import Conflict, NotFound
+from shoal.model.api.volume_backup_records import AppRestore
+
+
+def check_idle(view: View, app: str) -> None:
+    if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
+        raise Conflict(
+            f"a restore of app {app} is {restore.state}: wait for it, or end it with"
+            f" `shoal app restore --app {app} --cancel`"
+        )
+
+
+def start_restore(
+    operations: Operations,
+    app: str,
+    request: RestoreRequest,
+    restoration: Restoration,
+    now: datetime,
+) -> tuple[Group, RestoreStatus]:
+    view, identity = operations.memory, AppRestore.id_for(app)
+    check_idle(view, app)
+    restore = AppRestore(
+        id=identity,
+        created_at=now,
+        updated_at=now,
+        app=app,
+        from_app=request.from_app or app,
+        run=operations.ids.new(),
+        state=RestoreState.RUNNING,
+        volumes=restoration.volumes,
+        skip_backup=request.skip_backup,
+        by_deployer=caller_is_limited(),
+    )
+    for name, (hold, _) in holds_of(restore).items():
+        new_hold(view, hold, name, now)  # refuses volumes that another command is copying
+    if (source := request.source) is not None:
+        sealed = operations.sealer.seal(msgspec.json.encode(source.credentials), identity)
+        restore = replace(restore, destination=source.destination, sealed=sealed)
+    before = view.keyed(AppRestore, app)
+    change = Update(replace(restore, guard=before.guard)) if before else Create(restore)
+    return Group((change,), "restore requested"), restore_status(restore)
+
+
+def cancel_restore(view: View, app: str, now: datetime) -> Group:
+    if (restore := view.keyed(AppRestore, app)) is None or restore.has_ended:
+        raise NotFound(f"no restore of app {app} is running")
+    if restore.has_begun_swapping:
+        raise Conflict(f"the restore of app {app} has begun to replace data: let it finish")
+    ended = replace(
+        restore,
+        state=RestoreState.FAILED,
+        error="the restore was cancelled. No volume was changed.",
+        sealed=b"",
+        updated_at=now,
+    )
+    holds = filter(None, (view.keyed(VolumeHold, name) for name in holds_of(restore)))
+    return Group((Update(ended), *map(Delete, holds)), "restore cancelled")
+
+
+def restore_status(restore: AppRestore) -> RestoreStatus:
+    return RestoreStatus(
+        id=restore.run,
+        app=restore.app,
+        state=RestoreState(restore.state),
+        started_at=restore.created_at,
+        steps=restore.steps,
+        error=restore.error,
+        undo=restore.undo,
+    )

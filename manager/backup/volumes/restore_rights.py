@@ -1,0 +1,45 @@
+"""Checks that a caller who is not an admin may replace the data of volumes."""
+
+from collections.abc import Iterable, Iterator
+
+from manager.backup.volumes.restore_targets import services_using
+from manager.control.store_writer import StoreWriter
+from manager.view import View
+from shoal.model.access.privileges import refuse
+from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.errors import PermissionDenied
+from shoal.common.engine_http.callers import caller_sees
+from manager.backup.volumes.node_volumes import NodeVolumes
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.api.volume_backup_records import RestoredVolume
+from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
+
+
+def specs_using(view: View, volume: str) -> Iterator[ServiceSpec]:
+    """Yield the specs that mount a volume now, or would after a rollback."""
+    yield from (service.spec for service in services_using(view, volume))
+    earlier = [service.previous_spec for service in view.services()]
+    earlier += (spec for v in view.all_keyed(AppVersion) for spec in v.services.values())
+    for spec in filter(None, earlier):
+        if any(may_be_same(volume, mount.source) for mount in volume_mounts(spec)):
+            yield spec
+
+
+async def check_unprivileged(view: View, volumes: Iterable[RestoredVolume], writer: StoreWriter) -> None:
+    for volume in volumes:
+        for spec in list(specs_using(view, volume.volume)):
+            subject = f"volume {volume.name} is for service {spec.name}, which has"
+            refuse(subject, await writer.privileges(spec))
+
+
+async def check_own(view: View, volumes: Iterable[RestoredVolume], nodes: NodeVolumes) -> None:
+    """Refuse volumes that belong to, or are mounted by, an app that the caller may not use."""
+    for volume in volumes:
+        apps = {app_of(spec.labels) for spec in specs_using(view, volume.volume)}
+        use = await nodes.use(volume.node_id, volume.hostname, volume.volume)
+        if use.exists and (app_of(use.labels) or not apps):
+            apps.add(app_of(use.labels))
+        if not all(map(caller_sees, apps)):
+            raise PermissionDenied(
+                f"volume {volume.name} is also used outside of your apps: ask an admin"
+            )

@@ -1,0 +1,168 @@
+"""Finds the volume that a snapshot replaces, and the node on which it is restored. Pure."""
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from manager.backup.volumes.catalog import Saved
+from manager.backup.volumes.coverage import FIRST_COPY, AppVolume, mount_name, volumes_of_app
+from manager.control.lookup import find_node
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
+from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
+from manager.sidecars import linked_services
+from manager.view import View, adopted_volumes
+from shoal.model.errors import FailedPrecondition
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node, Service
+from shoal.model.states import NodeRole
+from shoal.model.api.volume_backup_records import RestoredVolume
+from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
+from shoal.model.volumes.locations import VolumeClaim
+
+NOWHERE = NodeID("")
+
+
+def services_using(view: View, volume: str) -> list[Service]:
+    """Return the services of all apps that mount a volume of this name."""
+
+    def mounts(service: Service) -> bool:
+        adopted = adopted_volumes(view, service)
+        return (adopted is not None and volume in adopted.names.values()) or any(
+            may_be_same(volume, mount.source) for mount in volume_mounts(service.spec)
+        )
+
+    return [service for service in view.services() if mounts(service)]
+
+
+def targets_of(view: View, app: str) -> list[AppVolume]:
+    """Return an app's volumes, and those that its tasks have yet to use."""
+    found = volumes_of_app(view, app)
+    for service in view.services_of_app(app):
+        for mount in volume_mounts(service.spec):
+            if "{{" not in mount.source and all(v.name != mount.source for v in found):
+                place = mount_name(service.spec, mount.target)
+                found.append(replace(_unused(view, app, mount.source), mount=place))
+    return found
+
+
+def target_for(
+    view: View, saved: Saved, source: str, app: str, targets: Sequence[AppVolume]
+) -> AppVolume | None:
+    """Return the volume of `app` with the snapshot's name, or else with its mount point."""
+    name = saved.repository
+    if name.startswith(f"{source}_"):
+        name = f"{app}{name.removeprefix(source)}"
+    if not view.services_of_app(app):
+        is_known = not saved.is_anonymous and saved.copy == FIRST_COPY
+        has_own_name = app == source or name != saved.repository
+        return _unused(view, app, name) if is_known and has_own_name else None
+    named = [target for target in targets if target.name == name]
+    candidates = named or [t for t in targets if saved.mount and t.mount == saved.mount]
+    return next((target for target in candidates if target.copy == saved.copy), None)
+
+
+def _unused(view: View, app: str, volume: str) -> AppVolume:
+    """Locate a volume that no task of the app has used, where the scheduler would find it."""
+    outdated = outdated_copies(view)
+    places = [(c.node_id, c.hostname) for c in view.all_keyed(VolumeClaim) if c.volume == volume]
+    places += [
+        (task.node_id, name_of(node))
+        for service in services_using(view, volume)
+        for task in view.tasks_of_service(service.id)
+        if task.wanted and task.node_id is not None and (node := view.node(task.node_id))
+    ]
+    places += [
+        (node.id, name_of(node))
+        for node in sorted(view.nodes(), key=is_lost)
+        if volume in report_of(view, node.id).local and (node.id, volume) not in outdated
+    ]
+    node_id, hostname = places[0] if places else (NOWHERE, "")
+    return AppVolume(
+        app=app, name=volume, copy=FIRST_COPY, volume=volume, node_id=node_id, hostname=hostname
+    )
+
+
+def is_homeless(view: View, volume: AppVolume) -> bool:
+    """Whether a volume has no node yet, or one that is down or removed."""
+    return is_lost(view.node(volume.node_id))
+
+
+def placed(
+    view: View, pairs: Sequence[tuple[Saved, AppVolume]], wanted: str
+) -> Iterator[RestoredVolume]:
+    """Give each volume its node. Volumes that were on one node stay together."""
+    nodes: dict[NodeID, Node] = {}
+    taken = {(c.volume, c.node_id) for c in view.all_keyed(VolumeClaim)}
+    for saved, target in pairs:
+        restored = RestoredVolume(
+            repository=saved.repository,
+            snapshot=saved.snapshot,
+            taken_at=saved.taken_at,
+            method=saved.method,
+            size=saved.size,
+            name=target.name,
+            copy=target.copy,
+            volume=target.volume,
+            node_id=target.node_id,
+            hostname=target.hostname,
+        )
+        if is_homeless(view, target):
+            if target.node_id not in nodes:
+                group = [other for _, other in pairs if other.node_id == target.node_id]
+                node = nodes[target.node_id] = _choose(view, group, taken, wanted)
+                taken |= {(other.volume, node.id) for other in group}
+            restored = replace(
+                restored,
+                node_id=nodes[target.node_id].id,
+                hostname=name_of(nodes[target.node_id]),
+                lost_node=target.node_id or None,
+                lost_hostname=target.hostname,
+            )
+        yield restored
+
+
+def _choose(
+    view: View, group: Sequence[AppVolume], taken: set[tuple[str, NodeID]], wanted: str
+) -> Node:
+    """Pick a node on which the volumes' services can run, near the app's other data."""
+    services = {s.id: s for volume in group for s in services_using(view, volume.volume)}
+    linked = [other for s in services.values() for other in (s, *linked_services(view, s.spec))]
+    own = volumes_of_app(view, group[0].app)
+    names = {service.spec.name for service in linked}
+    related = {volume.node_id for volume in own if names & {*volume.services}}
+
+    def obstacle(node: Node) -> str:
+        if not node.is_connected:
+            return "it is down"
+        if not accepts_new_tasks(node):
+            return "it accepts no tasks: set its availability to active"
+        for volume in group:
+            if (volume.volume, node.id) in taken:
+                return f"another replica has its volume {volume.volume} there"
+        for service in linked:
+            if not meets_constraints(service.spec, node):
+                return f"the constraints of service {service.spec.name} rule it out"
+        return ""
+
+    def rank(node: Node) -> tuple[int | str, ...]:
+        pins = (pinned_node(view, s.spec, pin) for s in linked for pin in pins_of(view, s.spec))
+        return (
+            bool(obstacle(node)),
+            node.id not in {*related, *pins},
+            any(volume.volume in report_of(view, node.id).local for volume in group),
+            all(volume.node_id != node.id for volume in own),
+            node.role is NodeRole.MANAGER,
+            view.totals(node.id).tasks,
+            name_of(node),
+        )
+
+    candidates = [node for node in view.nodes() if node.is_connected] or list(view.nodes())
+    node = find_node(view, wanted) if wanted else min(candidates, key=rank)
+    if why := obstacle(node):
+        where = f"on {name_of(node)}:" if wanted else f"on any node; of {name_of(node)}:"
+        raise FailedPrecondition(f"volume {group[0].name} cannot be restored {where} {why}")
+    return node

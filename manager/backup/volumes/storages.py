@@ -1,0 +1,112 @@
+"""Opens the storage of volume backups, and reads an app's snapshots from it."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+
+import msgspec
+
+from manager.backup.backups import OpenVolumes
+from manager.backup.volumes.catalog import Saved, saved_of_app
+from manager.backup.volumes.repositories import Repositories
+from manager.backup.volumes.restore_targets import targets_of
+from manager.backup.volumes.status import schedule_of, storage_name
+from manager.store.encryption import Sealer
+from manager.view import View
+from shoal.common.backup.restic import Snapshot
+from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
+from shoal.model.errors import ClusterError, FailedPrecondition, first_of
+
+_READ_AT_ONCE = 3
+
+
+class Storages:
+    """The schedule's storage, or one that a request names."""
+
+    def __init__(self, view: View, sealer: Sealer, open_storage: OpenVolumes) -> None:
+        self._view = view
+        self._sealer = sealer
+        self._open = open_storage
+
+    def scheduled(self) -> BackupSource | None:
+        if (schedule := self._view.keyed(BackupSchedule, SCHEDULED)) is None:
+            return None
+        credentials = self.unsealed(schedule.sealed, schedule.id)
+        return BackupSource(destination=schedule.spec.destination, credentials=credentials)
+
+    def unsealed(self, sealed: bytes, owner: str) -> Credentials:
+        return msgspec.json.decode(self._sealer.open(sealed, owner), type=Credentials)
+
+    def open(self, source: BackupSource | None) -> AbstractAsyncContextManager[Repositories]:
+        """Open `source`, or without one the schedule's storage."""
+        if source is not None:
+            return self._open(source, "")
+        if (scheduled := self.scheduled()) is None:
+            raise FailedPrecondition(
+                "there is no backup schedule, so the storage is unknown: an admin can name it"
+                " with --from"
+            )
+        schedule = schedule_of(self._view)
+        return self._open(scheduled, schedule.mark if schedule is not None else "")
+
+    @asynccontextmanager
+    async def changing_to(self, new: BackupSource) -> AsyncIterator[None]:
+        """Re-key the repositories around a block that stores a schedule with `new`.
+
+        The old passphrase opens them until the new one is stored.
+        """
+        old = self.scheduled()
+        if (
+            old is None
+            or storage_name(old.destination) != storage_name(new.destination)
+            or old.credentials.passphrase == new.credentials.passphrase
+        ):
+            yield
+            return
+        async with self.open(new) as repositories:
+            await repositories.add_passphrase(old.credentials.passphrase)
+            await repositories.check_passphrase()
+            yield
+            await repositories.remove_passphrase(old.credentials.passphrase)
+
+    async def saved(self, app: str, source: BackupSource | None) -> list[Saved]:
+        """Return the snapshots of an app's volumes.
+
+        Opening a repository takes a second, so only likely ones are read for a deployed app.
+        """
+        own = {target.name for target in targets_of(self._view, app)}
+        is_deployed = bool(self._view.services_of_app(app))
+        async with self.open(source) as repositories:
+            names = await repositories.volumes()
+            likely = {name for name in names if name in own or name.startswith(f"{app}_")}
+            found, errors = await _read(repositories, likely if is_deployed else names)
+        # An unreadable repository of another app does not matter, unless none can be read.
+        needed = own if is_deployed else likely
+        for name, error in errors.items():
+            if name in needed or not found:
+                raise error
+        return [entry for name in sorted(found) for entry in saved_of_app(app, name, found[name])]
+
+
+async def _read(
+    repositories: Repositories, names: Iterable[str]
+) -> tuple[dict[str, list[Snapshot]], dict[str, ClusterError]]:
+    found: dict[str, list[Snapshot]] = {}
+    errors: dict[str, ClusterError] = {}
+    turns = asyncio.Semaphore(_READ_AT_ONCE)
+
+    async def read(name: str) -> None:
+        async with turns:
+            try:
+                found[name] = await (await repositories.open(name)).snapshots()
+            except ClusterError as error:
+                errors[name] = error
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            for name in sorted(names):
+                group.create_task(read(name), name=f"snapshots of {name}")
+    except ExceptionGroup as failures:
+        raise first_of(failures) from failures
+    return found, errors

@@ -1,0 +1,169 @@
+"""Volumes without a good backup, and the restore of those whose node is lost."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import NamedTuple
+from urllib.parse import quote
+
+from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
+from manager.backup.volumes.status import (
+    app_command,
+    last_backup,
+    schedule_of,
+    volume_status,
+)
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.wording import listed, sentences
+from manager.orchestration.scheduler.volume_advice import is_lost
+from shoal.model.formats.wording import utc_text
+from manager.view import View
+from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.api.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
+from shoal.model.api.volume_backups import BackupState, VolumeBackup
+from shoal.model.apps.versions import app_of
+from shoal.model.backup import BackupSchedule
+from shoal.model.formats.wording import ago
+from shoal.model.shoal_labels import BACKUP_EXCLUDE
+from shoal.model.api.volume_backup_records import AppRestore
+
+_TITLES = {
+    BackupState.FAILED: "The backup of {} has failed",
+    BackupState.DAMAGED: "The backups of {} may be damaged",
+    BackupState.OVERDUE: "The backup of {} is overdue",
+    BackupState.PAUSED: "The backups of {} are paused",
+}
+_REASONS_SHOWN = 3
+
+
+class Recovery(NamedTuple):
+    """The services whose lost volumes have backups, and how to restore those."""
+
+    services: set[str]
+    sentences: list[str]
+    actions: tuple[Action, ...]
+
+
+def backup_risks(view: View, facts: Facts) -> Iterator[Problem]:
+    """Yield a problem for all unscheduled volumes, and one for each app with bad backups."""
+    by_state = defaultdict[BackupState, list[VolumeBackup]](list)
+    by_app = defaultdict[str, list[VolumeBackup]](list)
+    for volume in all_volumes(view):
+        if not is_lost(view.node(volume.node_id)):  # that node's problem covers it
+            status = volume_status(view, volume, facts.now)
+            group = by_app[volume.app] if status.state in _TITLES else by_state[status.state]
+            group.append(status)
+    if unscheduled := by_state[BackupState.UNSCHEDULED]:
+        yield _unscheduled(view, unscheduled)
+    if waiting := by_state[BackupState.WAITING]:
+        yield _waiting(waiting)
+    yield from (_failing(app, volumes) for app, volumes in by_app.items())
+
+
+def _names(volumes: Iterable[VolumeBackup | AppVolume]) -> list[str]:
+    return sorted({v.name if isinstance(v, AppVolume) else v.volume for v in volumes})
+
+
+def _subject(names: Sequence[str]) -> str:
+    return f"volume{'s' * (len(names) > 1)} {listed(names)}"
+
+
+def _missing(identity: str, volumes: Sequence[VolumeBackup], state: str, *rest: Action) -> Problem:
+    names = _names(volumes)
+    return Problem(
+        id=identity,
+        kind=ProblemKind.BACKUP_MISSING,
+        severity=Severity.WARNING,
+        title=f"V{_subject(names)[1:]} {'have' if len(names) > 1 else 'has'} {state}",
+        reason=sentences(
+            "A volume is on one node's disk, so its data is lost with that node",
+            f"If it is only a cache, give its service the label {BACKUP_EXCLUDE}=true",
+        ),
+        actions=rest,
+    )
+
+
+def _unscheduled(view: View, volumes: Sequence[VolumeBackup]) -> Problem:
+    when = "" if view.all_keyed(BackupSchedule) else " @hourly --to PLACE"
+    command = f"shoal backup schedule{when} --volumes"
+    label = "Schedule backups" if schedule_of(view) is None else "Schedule backups of all apps"
+    action = Action(label=label, command=command, link="/backups?schedule=1")
+    state = "no scheduled backup" if any(v.last_at for v in volumes) else "no backup"
+    return _missing("backup/unscheduled", volumes, state, action)
+
+
+def _waiting(volumes: Sequence[VolumeBackup]) -> Problem:
+    apps = sorted({volume.app for volume in volumes})[:_REASONS_SHOWN]
+    return _missing("backup/first", volumes, "no backup yet", *map(_back_up_now, apps))
+
+
+def _back_up_now(app: str) -> Action:
+    return Action(
+        label=f"Back up {app} now",
+        command=app_command("backup", app),
+        request=Request(path=APP_BACKUP_CREATE.path(app=quote(app, safe=""))),
+    )
+
+
+def _failing(app: str, volumes: Sequence[VolumeBackup]) -> Problem:
+    state = next(state for state in _TITLES if any(v.state is state for v in volumes))
+    reasons = (
+        f"{v.volume} on {v.node}"
+        f" ({f'last backup {utc_text(v.last_at)}' if v.last_at else 'no backup'}): {v.message}"
+        for v in volumes[:_REASONS_SHOWN]
+    )
+    link = f"/stacks/{quote(app, safe='')}/backups"
+    look = Action(label="See the backups", command=app_command("backups", app), link=link)
+    return Problem(
+        id=f"backup/app/{app}",
+        kind=ProblemKind.BACKUP_FAILED,
+        severity=Severity.WARNING,
+        title=_TITLES[state].format(_subject(_names(v for v in volumes if v.state is state))),
+        reason=sentences(*reasons),
+        services=tuple(sorted({name for volume in volumes for name in volume.services})),
+        actions=(look,) if state is BackupState.PAUSED else (_back_up_now(app), look),
+    )
+
+
+def recovery_of(view: View, services: Iterable[str], now: datetime) -> Recovery:
+    """Offer a restore for each of these services' apps that has backups of lost volumes."""
+    names = set(services)
+    apps = {app_of(s.spec.labels) for s in map(view.service_named, names) if s is not None}
+    covered: set[str] = set()
+    offers = []
+    for app in sorted(apps - {""}):
+        lost = {
+            volume: last.at
+            for volume in volumes_of_app(view, app)
+            if volume.can_move and is_lost(view.node(volume.node_id))
+            if (last := last_backup(view, volume)) is not None
+        }
+        if affected := names.intersection(name for volume in lost for name in volume.services):
+            covered |= affected
+            offers.append(_offer(view, app, lost, now))
+    actions = tuple(action for _, action in offers if action is not None)
+    return Recovery(covered, [sentence for sentence, _ in offers], actions)
+
+
+def _offer(
+    view: View, app: str, lost: dict[AppVolume, datetime], now: datetime
+) -> tuple[str, Action | None]:
+    subject, oldest = _subject(_names(lost)), min(lost.values())
+    restore = view.keyed(AppRestore, app)
+    if restore is not None and not restore.has_ended:
+        return f"A restore of {app} is running", None
+    command = app_command("restore", app, ("--lost",))
+    sentence = (
+        f"The last backup of {subject} was taken {ago(oldest, now)}. If the node is lost for"
+        f" good, `{command}` restores it on another node"
+    )
+    if restore is not None and restore.error and restore.updated_at > oldest:
+        sentence += f". The last restore has failed: {restore.error}"
+    action = Action(
+        label=f"Restore {app} from the backup of {ago(oldest, now)}",
+        command=command,
+        request=Request(path=APP_RESTORE.path(app=quote(app, safe="")), body={"Lost": True}),
+        confirm=f"{app} starts on another node with the backup of {subject} from"
+        f" {utc_text(oldest)}. Later changes are lost, even if the old node returns.",
+    )
+    return sentence, action

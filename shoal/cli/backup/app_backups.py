@@ -1,0 +1,150 @@
+"""`shoal app backup` and `shoal app backups`."""
+
+import argparse
+
+import msgspec
+
+from shoal.cli.apps.app_selection import add_app_argument, app_flag, app_name, selected_app
+from shoal.cli.backup import files
+from shoal.cli.backup.volume_status import (
+    check_volumes,
+    failing,
+    needing_new_manager,
+    print_uncovered,
+    print_volumes,
+    wait_for_backups,
+)
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.subcommands import Subcommands
+from shoal.cli.tables import print_table
+from shoal.common.error_text import printable
+from shoal.model.api.shoal_routes import (
+    APP_BACKUP_CREATE,
+    APP_BACKUP_LIST,
+    APP_BACKUP_SEARCH,
+    APP_BACKUP_STATUS,
+)
+from shoal.model.api.volume_backups import (
+    AppBackup,
+    BackupRequest,
+    BackupSource,
+    VolumeBackup,
+    VolumeBackupStatus,
+    is_same_volume,
+)
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.units import format_size
+from shoal.model.formats.wording import utc_text
+
+
+def add_commands(commands: Subcommands) -> None:
+    take = add_parser(commands, "backup", "back up an app's volumes now")
+    add_volume_argument(take)
+    take.add_argument(
+        "--fresh",
+        action="store_true",
+        help="also back up a new volume whose name has backups of earlier data",
+    )
+    take.set_defaults(action=lambda arguments: run_with_client(arguments, _back_up))
+    listing = add_parser(commands, "backups", "list the backups of an app's volumes")
+    listing.add_argument("--json", action="store_true", help="print JSON")
+    add_source_arguments(listing)
+    listing.set_defaults(action=_run_list)
+
+
+def add_parser(commands: Subcommands, name: str, meaning: str) -> argparse.ArgumentParser:
+    parser = commands.add_parser(name, help=meaning, description=meaning)
+    parser.add_argument(
+        "app", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
+    )
+    add_app_argument(parser)
+    add_connection_arguments(parser)
+    return parser
+
+
+def add_volume_argument(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--volume",
+        dest="volumes",
+        action="append",
+        default=[],
+        type=str.strip,
+        metavar="VOLUME",
+        help="only this volume; can be repeated",
+    )
+
+
+def add_source_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--from",
+        dest="place",
+        metavar="PLACE",
+        help="a directory on the leader, or s3://BUCKET/PATH (default: that of the schedule)",
+    )
+    files.add_s3_arguments(parser)
+
+
+def named_source(arguments: argparse.Namespace) -> BackupSource | None:
+    """Return the storage of `--from`. It may prompt, so call it before the event loop runs."""
+    if arguments.place is None:
+        if arguments.s3_endpoint or arguments.s3_region or arguments.s3_ca:
+            raise InvalidArgument("the --s3-... flags need --from s3://BUCKET/PATH")
+        return None
+    arguments.passphrase = files.ask_passphrase(is_new=False)
+    destination, credentials = files.access_to(arguments.place, arguments)
+    return BackupSource(destination=destination, credentials=credentials)
+
+
+async def named_app(client: Client, arguments: argparse.Namespace) -> str:
+    """Return the app of the command, which need not be deployed."""
+    if arguments.app and app_flag(arguments) not in ("", arguments.app):
+        raise InvalidArgument(f"name one app, not {arguments.app} and {app_flag(arguments)}")
+    return str(arguments.app or await selected_app(client, arguments))
+
+
+async def _back_up(client: Client, arguments: argparse.Namespace) -> int:
+    app = await named_app(client, arguments)
+
+    def is_named(volume: VolumeBackup) -> bool:
+        named = (is_same_volume(text, app, volume.volume) for text in arguments.volumes)
+        return not arguments.volumes or any(named)
+
+    request = BackupRequest(volumes=tuple(arguments.volumes), fresh=arguments.fresh)
+    with needing_new_manager(client):
+        await client.send("POST", APP_BACKUP_CREATE.path(app=app), body=request)
+    status = await wait_for_backups(client, APP_BACKUP_STATUS.path(app=app), is_named)
+    print_volumes(status, filter(is_named, status.volumes))
+    print_uncovered(status)
+    check_volumes(filter(is_named, status.volumes))
+    return 0
+
+
+def _run_list(arguments: argparse.Namespace) -> int:
+    arguments.source = named_source(arguments)
+    return run_with_client(arguments, _list)
+
+
+async def _list(client: Client, arguments: argparse.Namespace) -> int:
+    app = await named_app(client, arguments)
+    route = APP_BACKUP_LIST if arguments.source is None else APP_BACKUP_SEARCH
+    with needing_new_manager(client):
+        path = route.path(app=app)
+        backups = await client.call(route.method, path, list[AppBackup], body=arguments.source)
+    if arguments.json:
+        print(msgspec.json.encode(backups).decode())
+        return 0
+    if backups:
+        print_table(("ID", "TAKEN", "REASON", "SIZE", "VOLUMES"), map(_row, backups))
+    else:
+        print(f"App {app} has no backups.")
+    status = await client.get(APP_BACKUP_STATUS.path(app=app), VolumeBackupStatus)
+    for volume in failing(status.volumes) if arguments.source is None else ():
+        print(printable(f"Warning: volume {volume.volume} on {volume.node}: {volume.message}"))
+    return 0
+
+
+def _row(backup: AppBackup) -> tuple[str, ...]:
+    names = (f"{volume.volume} ({volume.method})" for volume in backup.volumes)
+    size = format_size(sum(volume.size for volume in backup.volumes))
+    return backup.id, utc_text(backup.taken_at), backup.reason, size, ", ".join(names)

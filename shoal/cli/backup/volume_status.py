@@ -1,0 +1,125 @@
+"""Waits for the backups of volumes, and prints their status."""
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+from shoal.cli.client.api import Client
+from shoal.cli.tables import print_table
+from shoal.common.clock import monotonic
+from shoal.common.error_text import printable
+from shoal.model.api.volume_backups import BackupState, VolumeBackup, VolumeBackupStatus
+from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.formats.units import format_size
+from shoal.model.formats.wording import ago, first_names
+
+T = TypeVar("T")
+
+POLL_SECONDS = 0.5
+_PATIENCE_SECONDS = 60.0
+_QUIET_SECONDS = 20.0
+_FAILING = (BackupState.FAILED, BackupState.OVERDUE, BackupState.DAMAGED, BackupState.PAUSED)
+
+
+class OldManager(FailedPrecondition):
+    """The manager has no routes for backups of volumes."""
+
+
+@contextmanager
+def needing_new_manager(client: Client) -> Iterator[None]:
+    try:
+        yield
+    except NotFound as error:
+        if str(error) != "page not found":
+            raise
+        raise OldManager(
+            f"scheduled backups of volumes need Shoal 0.3: upgrade {client.url}"
+        ) from error
+
+
+async def patiently(request: Callable[[], Awaitable[T]]) -> T:
+    """Repeat a read while the managers elect a leader or restart."""
+    deadline = monotonic() + _PATIENCE_SECONDS
+    while True:
+        try:
+            return await request()
+        except Unavailable:
+            if monotonic() > deadline:
+                raise
+        await asyncio.sleep(POLL_SECONDS)
+
+
+async def wait_for_backups(
+    client: Client, path: str, matters: Callable[[VolumeBackup], bool] = lambda _: True
+) -> VolumeBackupStatus:
+    """Return the status once each volume has been seen without a due or running backup."""
+    done: set[tuple[str, str, str]] = set()
+    tell_at = monotonic() + _QUIET_SECONDS
+    while True:
+        status = await patiently(lambda: client.get(path, VolumeBackupStatus))
+        volumes = {(v.app, v.volume, v.node): v for v in status.volumes if matters(v)}
+        done |= {key for key, volume in volumes.items() if not volume.is_busy}
+        if not (busy := sorted({key[1] for key in volumes.keys() - done})):
+            return status
+        if monotonic() > tell_at:
+            names = first_names(busy, 5)
+            print(f"Backing up {names}; this goes on if you press Ctrl-C", file=sys.stderr)
+            tell_at = float("inf")
+        await asyncio.sleep(POLL_SECONDS)
+
+
+def print_status(status: VolumeBackupStatus) -> None:
+    """Print the volume part of `shoal backup status`; nothing if the cluster has no data."""
+    if (selection := status.selection) is not None:
+        kept = selection.retention
+        print(
+            f"Volumes:  of {', '.join(selection.apps) or 'all apps'}, keeping {kept.hourly}"
+            f" hourly, {kept.daily} daily, {kept.weekly} weekly and {kept.monthly} monthly"
+        )
+    elif status.volumes:
+        print("Volumes:  not scheduled; see `shoal backup schedule --volumes`")
+    if status.volumes:
+        print()
+        print_volumes(status, status.volumes)
+    print_uncovered(status)
+
+
+def print_volumes(status: VolumeBackupStatus, volumes: Iterable[VolumeBackup]) -> None:
+    volumes = list(volumes)
+    print_table(
+        ("APP", "VOLUME", "NODE", "LAST BACKUP", "METHOD", "SIZE", "VERIFIED", "STATE"),
+        (
+            (
+                *(volume.app, volume.volume, volume.node),
+                ago(volume.last_at, status.now) if volume.last_at else "never",
+                volume.method or "-",
+                format_size(volume.size) if volume.last_at else "-",
+                ago(volume.verified_at, status.now) if volume.verified_at else "never",
+                volume.state + (", running" if volume.is_busy else ""),
+            )
+            for volume in volumes
+        ),
+    )
+    for volume in volumes:
+        if volume.state is BackupState.OK and volume.message:
+            print(printable(f"Warning: {volume.volume}: {volume.message}"))
+
+
+def print_uncovered(status: VolumeBackupStatus) -> None:
+    if status.uncovered:
+        print("\nNot covered:")
+    for entry in status.uncovered:
+        print(printable(f"- {entry.mount} of {entry.service}: {entry.reason}"))
+
+
+def failing(volumes: Iterable[VolumeBackup]) -> list[VolumeBackup]:
+    return [volume for volume in volumes if volume.state in _FAILING]
+
+
+def check_volumes(volumes: Iterable[VolumeBackup]) -> None:
+    """Raise with the reason for each scheduled volume that has no good backup."""
+    if reasons := [f"volume {v.volume} on {v.node}: {v.message}" for v in failing(volumes)]:
+        sys.stdout.flush()
+        raise FailedPrecondition("\n".join(map(printable, reasons)))
