@@ -5,6 +5,7 @@ from collections.abc import Callable
 from aiohttp import web
 
 from manager.api.backend import Backend
+from manager.api.leader_relay import relay_to_leader
 from manager.backup import schedule
 from manager.backup.backups import Backups
 from manager.backup.status import backup_status, begun_backup, replacing
@@ -12,10 +13,9 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.backup import MANUAL, Credentials, LastBackup, ScheduleRequest
-from manager.api.leader_relay import relay_to_leader
-from shoal.model.api.volume_backups import BackupSource
 from shoal.model.api.volume_backup_records import VolumeSchedule
+from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backup import MANUAL, Credentials, LastBackup, ScheduleRequest
 from shoal.model.changes import Group
 from shoal.model.errors import Unimplemented
 
@@ -80,8 +80,12 @@ class BackupHandlers:
         await import_in_thread("manager.backup.volumes.storages")
         from manager.backup.volumes.storages import Storages
 
-        source = BackupSource(destination=request.spec.destination, credentials=request.credentials)
-        async with Storages(self._memory, sealer, self._backups.open_volumes).changing_to(source):
+        source = BackupSource(
+            destination=request.spec.destination, credentials=request.credentials
+        )
+        async with Storages(self._memory, sealer, self._backups.open_volumes).changing_to(
+            source
+        ):
             await self._write(decide)
         return await self.status(call)
 

@@ -6,20 +6,20 @@ from functools import partial
 from aiohttp import web
 
 from manager.agents import agent_http
-from manager.agents.node_queries import NodeQueries
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.node_versions import require_new_nodes
+from manager.backup.schedule import check_destination
 from manager.backup.volumes import restore_plan, restore_requests, restore_rights, selection
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.storages import Storages
-from manager.backup.schedule import check_destination
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
+from shoal.model.api.volume_backup_records import AppRestore
 from shoal.model.api.volume_backups import (
     BackupRequest,
     BackupSource,
@@ -27,9 +27,7 @@ from shoal.model.api.volume_backups import (
     VolumeSelection,
 )
 from shoal.model.changes import Group
-from shoal.model.errors import FailedPrecondition, PermissionDenied, Unimplemented
-from shoal.model.api.volume_backup_records import AppRestore
-
+from shoal.model.errors import PermissionDenied, Unimplemented
 
 
 class VolumeBackupHandlers:
@@ -45,7 +43,9 @@ class VolumeBackupHandlers:
     def _storages(self) -> Storages:
         if self._backend.backups is None:
             raise Unimplemented("this manager has no access to backups")
-        return Storages(self._memory, self._operations.sealer, self._backend.backups.open_volumes)
+        return Storages(
+            self._memory, self._operations.sealer, self._backend.backups.open_volumes
+        )
 
     @handles(shoal_routes.VOLUME_BACKUPS_STATUS, shoal_routes.APP_BACKUP_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
@@ -66,7 +66,9 @@ class VolumeBackupHandlers:
 
     @handles(shoal_routes.VOLUME_BACKUPS_OFF)
     async def deselect(self, call: Call) -> web.StreamResponse:
-        await self._write(lambda: Group(selection.deselecting(self._memory), "volumes left out"))
+        await self._write(
+            lambda: Group(selection.deselecting(self._memory), "volumes left out")
+        )
         return call.empty()
 
     @handles(shoal_routes.APP_BACKUP_CREATE)
@@ -75,7 +77,9 @@ class VolumeBackupHandlers:
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, app)
         await self._check_leader()
-        await self._write(lambda: selection.request_backup(self._memory, app, request, self._now()))
+        await self._write(
+            lambda: selection.request_backup(self._memory, app, request, self._now())
+        )
         return await self.status(call)
 
     @handles(shoal_routes.APP_BACKUP_LIST)
@@ -101,7 +105,9 @@ class VolumeBackupHandlers:
         if (relayed := await self._relay(call, request)) is not None:
             return relayed
         planned = await self._plan(app, request)
-        return call.json(restore_plan.describe(self._memory, app, request, planned, self._now()))
+        return call.json(
+            restore_plan.describe(self._memory, app, request, planned, self._now())
+        )
 
     @handles(shoal_routes.APP_RESTORE)
     async def restore(self, call: Call) -> web.StreamResponse:
@@ -121,7 +127,9 @@ class VolumeBackupHandlers:
         for app in filter(None, (call.parts["app"], request.from_app)):
             selection.check_app_name(app)
             if not caller_sees(app):
-                raise PermissionDenied("a restore into another app needs the rights to both apps")
+                raise PermissionDenied(
+                    "a restore into another app needs the rights to both apps"
+                )
         if request.source is not None:
             if caller_is_limited():
                 raise PermissionDenied("naming a storage needs the role admin, not deployer")
@@ -149,7 +157,9 @@ class VolumeBackupHandlers:
     @handles(shoal_routes.APP_RESTORE_CANCEL)
     async def cancel(self, call: Call) -> web.StreamResponse:
         app = call.parts["app"]
-        await self._write(lambda: restore_requests.cancel_restore(self._memory, app, self._now()))
+        await self._write(
+            lambda: restore_requests.cancel_restore(self._memory, app, self._now())
+        )
         return call.empty()
 
     async def _relay(

@@ -10,7 +10,13 @@ from manager.backup.volumes.selection import deselecting, requesting_all
 from manager.orchestration.orchestrator.cron_jobs import why_no_schedule
 from manager.store.encryption import Sealer
 from manager.view import View
-from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials, Destination, ScheduleRequest
+from shoal.model.backup import (
+    SCHEDULED,
+    BackupSchedule,
+    Credentials,
+    Destination,
+    ScheduleRequest,
+)
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument, NotFound
 

@@ -18,17 +18,17 @@ from manager.backup.volumes.status import (
     record_of,
     schedule_of,
 )
-from shoal.model.formats.wording import utc_text
 from manager.view import View
-from shoal.model.backup import MANUAL, SCHEDULED
-from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, Unavailable
-from shoal.model.shoal_labels import abandoned_hosts
 from shoal.model.api.volume_backup_records import (
     FinishedBackup,
     VolumeBackupRecord,
     VolumeOrigin,
     VolumeSchedule,
 )
+from shoal.model.backup import MANUAL, SCHEDULED
+from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+from shoal.model.formats.wording import utc_text
+from shoal.model.shoal_labels import abandoned_hosts
 
 _log = structlog.get_logger(__name__)
 
@@ -128,7 +128,9 @@ class BackupJob:
     async def _back_up(self, repository: Repository, begun: VolumeBackupRecord) -> None:
         tools, volume, began_at = self._tools, self._volume, self._now()
         origin = await tools.node_volumes.origin(volume.node_id, volume.hostname, volume.volume)
-        is_same_storage = begun.last is not None and begun.last.storage == self._schedule.storage
+        is_same_storage = (
+            begun.last is not None and begun.last.storage == self._schedule.storage
+        )
         is_known = (is_same_storage or begun.is_restored) and _continues(
             tools.memory, volume, begun.origin, origin
         )
@@ -194,7 +196,9 @@ class BackupJob:
             await self._store(warning=warning, unverified_since=since)
         else:
             turn = record.verifications + 1
-            await self._store(verified_at=self._now(), verifications=turn, damage="", unverified_since=None)
+            await self._store(
+                verified_at=self._now(), verifications=turn, damage="", unverified_since=None
+            )
 
     async def _thin(self, repository: Repository, *, is_urgent: bool = False) -> None:
         record, now = self._record, self._now()

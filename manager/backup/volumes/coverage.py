@@ -127,7 +127,9 @@ def _uses(view: View, service: Service) -> Iterator[_Use]:
 
     def use(slot: int, mount: Mount, volume: str, node_id: NodeID, hostname: str) -> _Use:
         node = node_of_copy(view, node_id, hostname)
-        if node is not None and (node.id == node_id or volume in report_of(view, node.id).local):
+        if node is not None and (
+            node.id == node_id or volume in report_of(view, node.id).local
+        ):
             node_id, hostname = node.id, name_of(node)  # the host may have rejoined
         name = volume if mount.source else anonymous_name(spec.name, mount.target)
         place, skip = mount_name(spec, mount.target), _is_excluded(spec, mount, name)

@@ -9,13 +9,13 @@ from msgspec import Struct
 from manager.backup.volumes.node_jobs import NodeJobs
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.storages import Storages
+from manager.control.store_writer import StoreWriter
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import ClusterError, Unavailable, first_of
 from shoal.model.objects import KeyedObject
-from manager.control.store_writer import StoreWriter
 
 _log = structlog.get_logger(__name__)
 

@@ -5,9 +5,8 @@ leader runs the job again, with the services still stopped if they had been.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
-from collections.abc import AsyncIterator
 from datetime import timedelta
 
 from msgspec.structs import replace
@@ -27,13 +26,13 @@ from manager.backup.volumes.status import app_command, record_of
 from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
+from shoal.model.api.volume_backup_records import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.api.volume_backup_records import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.volumes.snapshot_content import SnapshotContent
 
 DEPLOY_WAIT = timedelta(hours=24)
@@ -62,7 +61,9 @@ class RestoreJob:
             error = f"{failure_text(failure).rstrip('.')}. {self._aftermath()}"
         now = self._tools.clock.now()
         state = RestoreState.FAILED if error else RestoreState.DONE
-        await self._write(self._holds.releasing, state=state, error=error, updated_at=now, sealed=b"")
+        await self._write(
+            self._holds.releasing, state=state, error=error, updated_at=now, sealed=b""
+        )
 
     def _aftermath(self) -> str:
         restore = self._restore
@@ -135,7 +136,9 @@ class RestoreJob:
 
     def _services(self) -> list[str]:
         volumes = self._restore.volumes
-        return sorted({s.spec.name for v in volumes for s in services_using(self._view, v.volume)})
+        return sorted(
+            {s.spec.name for v in volumes for s in services_using(self._view, v.volume)}
+        )
 
     async def _wait_for_deploy(self) -> None:
         """Create the volumes that are held, so that the first tasks wait on their nodes."""
@@ -180,7 +183,12 @@ class RestoreJob:
             labels[APP_LABEL] = self._restore.app
         staged = await stack.enter_async_context(
             self._tools.node_jobs.stage_restore(
-                volume.node_id, volume.volume, repository, snapshot.id, snapshot.tags, labels=labels
+                volume.node_id,
+                volume.volume,
+                repository,
+                snapshot.id,
+                snapshot.tags,
+                labels=labels,
             )
         )
         for warning in staged.warnings:
@@ -221,7 +229,9 @@ class RestoreJob:
             async with tools.storages.open(own) as repositories:
                 for volume in filled:
                     await self._step(f"Backing up the present data of {volume.name}")
-                    tags = snapshot_tags(self._target(volume), tools.cluster_id, run, BEFORE_RESTORE)
+                    tags = snapshot_tags(
+                        self._target(volume), tools.cluster_id, run, BEFORE_RESTORE
+                    )
                     repository = await repositories.open_or_create(volume.name)
                     await tools.node_jobs.back_up(
                         volume.node_id, volume.volume, repository, tags, as_files=True

@@ -1,7 +1,7 @@
 """Chooses the snapshots of a restore, and says what it would do. Pure."""
 
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 
 from msgspec import Struct
 
@@ -16,13 +16,12 @@ from manager.backup.volumes.restore_targets import (
 )
 from manager.backup.volumes.selection import choose_names
 from manager.backup.volumes.status import app_command
-from shoal.model.formats.wording import utc_text
 from manager.view import View
+from shoal.model.api.volume_backup_records import RestoredVolume
 from shoal.model.api.volume_backups import PlannedVolume, RestorePlan, RestoreRequest
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
-from shoal.model.formats.wording import ago, first_names
-from shoal.model.api.volume_backup_records import RestoredVolume
+from shoal.model.formats.wording import ago, first_names, utc_text
 
 DUMP = "dump"
 _Pair = tuple[Saved, AppVolume]
@@ -105,7 +104,9 @@ def _snapshots(source: str, request: RestoreRequest, saved: Sequence[Saved]) -> 
 def _of_last_volumes(chosen: Sequence[Saved]) -> Iterator[Saved]:
     """Leave out volumes that another one has since replaced at the same mount point."""
     for entry in chosen:
-        same = (e for e in chosen if entry.mount and (e.mount, e.copy) == (entry.mount, entry.copy))
+        same = (
+            e for e in chosen if entry.mount and (e.mount, e.copy) == (entry.mount, entry.copy)
+        )
         if all(other.taken_at <= entry.taken_at for other in same):
             yield entry
 
@@ -188,7 +189,9 @@ def describe(
             for volume in volumes
         ),
         services=tuple(services),
-        effects=tuple(f"{text[0].upper()}{text[1:]}." for text in (*effects, *restoration.omissions)),
+        effects=tuple(
+            f"{text[0].upper()}{text[1:]}." for text in (*effects, *restoration.omissions)
+        ),
     )
 
 

@@ -2,16 +2,16 @@
 
 from collections.abc import Iterable, Iterator
 
+from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.restore_targets import services_using
 from manager.control.store_writer import StoreWriter
 from manager.view import View
+from shoal.common.engine_http.callers import caller_sees
 from shoal.model.access.privileges import refuse
+from shoal.model.api.volume_backup_records import RestoredVolume
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.errors import PermissionDenied
-from shoal.common.engine_http.callers import caller_sees
-from manager.backup.volumes.node_volumes import NodeVolumes
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.api.volume_backup_records import RestoredVolume
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 
@@ -25,7 +25,9 @@ def specs_using(view: View, volume: str) -> Iterator[ServiceSpec]:
             yield spec
 
 
-async def check_unprivileged(view: View, volumes: Iterable[RestoredVolume], writer: StoreWriter) -> None:
+async def check_unprivileged(
+    view: View, volumes: Iterable[RestoredVolume], writer: StoreWriter
+) -> None:
     for volume in volumes:
         for spec in list(specs_using(view, volume.volume)):
             subject = f"volume {volume.name} is for service {spec.name}, which has"

@@ -15,8 +15,12 @@ from manager.backup.volumes.coverage import (
 )
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.orchestration.scheduler.volume_advice import is_lost
-from shoal.model.formats.wording import utc_text
 from manager.view import View
+from shoal.model.api.volume_backup_records import (
+    FinishedBackup,
+    VolumeBackupRecord,
+    VolumeSchedule,
+)
 from shoal.model.api.volume_backups import (
     BackupState,
     VolumeBackup,
@@ -25,11 +29,7 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
-from shoal.model.api.volume_backup_records import (
-    FinishedBackup,
-    VolumeBackupRecord,
-    VolumeSchedule,
-)
+from shoal.model.formats.wording import utc_text
 
 SETTLE = timedelta(minutes=5)
 """The delay before a new or restored volume is backed up, so that its service can start."""
@@ -170,7 +170,11 @@ def _judge(
 def backup_status(view: View, now: datetime, app: str = "") -> VolumeBackupStatus:
     """Return the status of one app's volumes, or of all."""
     volumes = volumes_of_app(view, app) if app else all_volumes(view)
-    services = view.services_of_app(app) if app else [s for s in view.services() if not is_one_off(s.spec.labels)]
+    services = (
+        view.services_of_app(app)
+        if app
+        else [s for s in view.services() if not is_one_off(s.spec.labels)]
+    )
     status = VolumeBackupStatus(
         now=now,
         volumes=tuple(volume_status(view, volume, now) for volume in volumes),

@@ -86,7 +86,9 @@ class Storages:
         for name, error in errors.items():
             if name in needed or not found:
                 raise error
-        return [entry for name in sorted(found) for entry in saved_of_app(app, name, found[name])]
+        return [
+            entry for name in sorted(found) for entry in saved_of_app(app, name, found[name])
+        ]
 
 
 async def _read(

@@ -57,7 +57,8 @@ class Tracker:
         lasting = {
             cause
             for cause, alert in firing.items()
-            if alert.kind not in (*_OF_HOSTS, ProblemKind.BACKUP_FAILED) and suffering.intersection(alert.services)
+            if alert.kind not in (*_OF_HOSTS, ProblemKind.BACKUP_FAILED)
+            and suffering.intersection(alert.services)
         }
         changed = (self.problems.keys() ^ firing.keys()) - lasting
         self._changed_at = {

@@ -35,7 +35,9 @@ def bring_back(view: View, node: Node) -> Action:
     return Action(label=f"Power on {name_of(node)}, or restart Shoal there", command=command)
 
 
-def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble], now: datetime) -> Problem:
+def lost_host(
+    view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble], now: datetime
+) -> Problem:
     """Return the problem for a lost node, including the services that it affects."""
     name = name_of(node)
     risk = quorum.sentence if node.manager is not None else ""

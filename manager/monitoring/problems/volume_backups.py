@@ -16,16 +16,15 @@ from manager.backup.volumes.status import (
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.scheduler.volume_advice import is_lost
-from shoal.model.formats.wording import utc_text
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
+from shoal.model.api.volume_backup_records import AppRestore
 from shoal.model.api.volume_backups import BackupState, VolumeBackup
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import BackupSchedule
-from shoal.model.formats.wording import ago
+from shoal.model.formats.wording import ago, utc_text
 from shoal.model.shoal_labels import BACKUP_EXCLUDE
-from shoal.model.api.volume_backup_records import AppRestore
 
 _TITLES = {
     BackupState.FAILED: "The backup of {} has failed",
@@ -68,7 +67,9 @@ def _subject(names: Sequence[str]) -> str:
     return f"volume{'s' * (len(names) > 1)} {listed(names)}"
 
 
-def _missing(identity: str, volumes: Sequence[VolumeBackup], state: str, *rest: Action) -> Problem:
+def _missing(
+    identity: str, volumes: Sequence[VolumeBackup], state: str, *rest: Action
+) -> Problem:
     names = _names(volumes)
     return Problem(
         id=identity,

@@ -150,7 +150,9 @@ async def _print_unreported(client: Client, status: AlertsStatus, *, has_table: 
     active = {alert.cause for alert in status.alerts if alert.resolved_at is None}
     problems = await client.get(PROBLEMS.path(), list[Problem])
     rows = [
-        (problem.severity, problem.title) for problem in problems if problem.id not in active and problem.kind not in NEVER_ALERTED
+        (problem.severity, problem.title)
+        for problem in problems
+        if problem.id not in active and problem.kind not in NEVER_ALERTED
     ]
     if rows:
         why = "yet" if status.channels else "because there is no channel"

@@ -5,7 +5,6 @@ import argparse
 import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_name
-from shoal.model.formats.wording import ago
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -14,6 +13,7 @@ from shoal.common.clock import SystemClock
 from shoal.model.api.apps import HistoryEntry
 from shoal.model.api.shoal_routes import APP_HISTORY
 from shoal.model.apps.records import Commit
+from shoal.model.formats.wording import ago
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -6,7 +6,6 @@ import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.listings import addresses, print_services
-from shoal.model.formats.wording import ago
 from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -15,6 +14,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus
 from shoal.model.api.shoal_routes import APP_LIST
+from shoal.model.formats.wording import ago
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

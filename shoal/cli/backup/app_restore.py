@@ -3,7 +3,6 @@
 import argparse
 import asyncio
 import sys
-from datetime import UTC
 from shlex import join
 
 from msgspec.structs import replace
@@ -99,7 +98,9 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     source = await named_app(client, arguments)
     app, request = arguments.into or source, replace(arguments.request, from_app=source)
     with needing_new_manager(client):
-        plan = await client.call("POST", APP_RESTORE_PLAN.path(app=app), RestorePlan, body=request)
+        plan = await client.call(
+            "POST", APP_RESTORE_PLAN.path(app=app), RestorePlan, body=request
+        )
     lines = [f"Restore of {app}{_up_to(request)}:", *(f"- {text}" for text in plan.effects)]
     if arguments.yes or arguments.dry_run or not has_terminal():
         print(*map(printable, lines), sep="\n", flush=True)

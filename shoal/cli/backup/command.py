@@ -8,9 +8,8 @@ from collections.abc import AsyncIterator
 import msgspec
 
 from shoal.cli.backup import files, volume_schedule
-from shoal.cli.backup.volume_status import check_volumes, failing, print_status
-from shoal.model.api.volume_backups import VolumeBackupStatus
 from shoal.cli.backup.restore import describe
+from shoal.cli.backup.volume_status import check_volumes, failing, print_status
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.model.api.shoal_routes import (
@@ -21,6 +20,7 @@ from shoal.model.api.shoal_routes import (
     BACKUP_UNSCHEDULE,
     BACKUP_VERIFY,
 )
+from shoal.model.api.volume_backups import VolumeBackupStatus
 from shoal.model.backup import (
     BackupStatus,
     Credentials,
@@ -62,7 +62,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     files.add_file_arguments(commands["create"])
     files.add_file_arguments(commands["verify"])
     schedule = commands["schedule"]
-    schedule.add_argument("cron", nargs="?", metavar="WHEN", help="such as '0 3 * * *' (UTC) or @hourly")
+    schedule.add_argument(
+        "cron", nargs="?", metavar="WHEN", help="such as '0 3 * * *' (UTC) or @hourly"
+    )
     schedule.add_argument(
         "--to",
         metavar="PLACE",
@@ -154,7 +156,9 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
 async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
     destination, credentials = files.access_to(arguments.to, arguments)
     spec = ScheduleSpec(
-        cron=arguments.cron.strip(), destination=destination, keep=_KEEP if arguments.keep is None else arguments.keep
+        cron=arguments.cron.strip(),
+        destination=destination,
+        keep=_KEEP if arguments.keep is None else arguments.keep,
     )
     request = ScheduleRequest(spec=spec, credentials=credentials)
     selection = await volume_schedule.selection(client, arguments)

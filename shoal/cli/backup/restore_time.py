@@ -36,7 +36,9 @@ def parse_time(text: str, now: datetime) -> datetime:
         start, length = _span(found, now)
         is_future, end = start > now, start + length - timedelta(microseconds=1)
     except (ValueError, OverflowError) as error:
-        raise InvalidArgument(f"--at: {text[:_MAX_LENGTH]!r} is not a time: {_FORMS}") from error
+        raise InvalidArgument(
+            f"--at: {text[:_MAX_LENGTH]!r} is not a time: {_FORMS}"
+        ) from error
     if is_future:
         raise InvalidArgument(f"--at: {start:%Y-%m-%d %H:%M:%S %Z} is in the future")
     return min(end, now.astimezone(end.tzinfo))

@@ -170,17 +170,31 @@ BACKUP_RESTORE = Route("POST", "/shoal/v1/restore", ADMIN, audit="backup restore
 HOST_STATE = Route("GET", "/shoal/v1/host/assignments", ADMIN)
 
 # Scheduled backups of volumes, and restoring an app
-VOLUME_BACKUPS_STATUS = Route("GET", "/shoal/v1/backup/volumes", ADMIN, stream=True, feature="backups")
+VOLUME_BACKUPS_STATUS = Route(
+    "GET", "/shoal/v1/backup/volumes", ADMIN, stream=True, feature="backups"
+)
 VOLUME_BACKUPS_SELECT = Route("PUT", "/shoal/v1/backup/volumes", ADMIN, feature="backups")
 VOLUME_BACKUPS_OFF = Route("DELETE", "/shoal/v1/backup/volumes", ADMIN, feature="backups")
-APP_BACKUP_STATUS = Route("GET", "/shoal/v1/apps/{app}/backups/status", DEPLOYER, stream=True, feature="backups")
-APP_BACKUP_LIST = Route("GET", "/shoal/v1/apps/{app}/backups", DEPLOYER, stream=True, feature="backups")
-APP_BACKUP_SEARCH = Route("POST", "/shoal/v1/apps/{app}/backups/search", ADMIN, stream=True, feature="backups")
+APP_BACKUP_STATUS = Route(
+    "GET", "/shoal/v1/apps/{app}/backups/status", DEPLOYER, stream=True, feature="backups"
+)
+APP_BACKUP_LIST = Route(
+    "GET", "/shoal/v1/apps/{app}/backups", DEPLOYER, stream=True, feature="backups"
+)
+APP_BACKUP_SEARCH = Route(
+    "POST", "/shoal/v1/apps/{app}/backups/search", ADMIN, stream=True, feature="backups"
+)
 APP_BACKUP_CREATE = Route("POST", "/shoal/v1/apps/{app}/backups", DEPLOYER, feature="backups")
-APP_RESTORE_PLAN = Route("POST", "/shoal/v1/apps/{app}/restore/plan", DEPLOYER, stream=True, feature="backups")
+APP_RESTORE_PLAN = Route(
+    "POST", "/shoal/v1/apps/{app}/restore/plan", DEPLOYER, stream=True, feature="backups"
+)
 APP_RESTORE = Route("POST", "/shoal/v1/apps/{app}/restore", DEPLOYER, feature="backups")
-APP_RESTORE_STATUS = Route("GET", "/shoal/v1/apps/{app}/restore", DEPLOYER, stream=True, feature="backups")
-APP_RESTORE_CANCEL = Route("DELETE", "/shoal/v1/apps/{app}/restore", DEPLOYER, feature="backups")
+APP_RESTORE_STATUS = Route(
+    "GET", "/shoal/v1/apps/{app}/restore", DEPLOYER, stream=True, feature="backups"
+)
+APP_RESTORE_CANCEL = Route(
+    "DELETE", "/shoal/v1/apps/{app}/restore", DEPLOYER, feature="backups"
+)
 
 # Backups and moves of volumes; `?name=` selects the volume, and `&node=` another node
 VOLUME_STATUS = Route("GET", "/shoal/v1/volume", ADMIN, stream=True)
