@@ -74,7 +74,11 @@ def _renewal_info(m: ManagerParts, c: Context) -> Reconcile:
 
 
 def _has_volume_backups(view: View) -> bool:
-    return any(map(view.all_keyed, (VolumeSchedule, VolumeBackupRecord, AppRestore)))
+    return bool(
+        view.all_keyed(VolumeSchedule)
+        or view.all_keyed(VolumeBackupRecord)
+        or view.all_keyed(AppRestore)
+    )
 
 
 def _volume_backups(m: ManagerParts, c: Context) -> Reconcile:

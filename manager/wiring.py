@@ -7,11 +7,11 @@ the real one and adds the gRPC and join servers.
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from manager.agents.connector import AgentConnector
-from manager.backup.backups import OpenVolumes
 from manager.backup.scheduled_backups import Save
 from manager.ca.authorities import Authorities
 from manager.control.attachments import Attachments
@@ -61,6 +61,9 @@ from shoal.common.pki.identity import CurrentIdentity, IdentityStore
 from shoal.model.errors import Internal
 from shoal.model.ids import NodeID
 
+if TYPE_CHECKING:
+    from manager.backup.volumes.storages import OpenVolumes
+
 CONTROL_LOOP_RESTARTS = RestartPolicy(give_up_after=5)
 """A leader whose control loop keeps failing resigns: another manager may do better."""
 
@@ -100,7 +103,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     is_listening: TimedProbe
     is_host_up: Probe
     save_backup: Save
-    open_volume_backups: OpenVolumes
+    open_volume_backups: "OpenVolumes"
     deliver_alert: Deliver
     alert_copy: Callable[[], LocalCopy]
     challenge_check: ChallengeCheck

@@ -1,4 +1,4 @@
-"""Scheduled volume backups and restores of apps: HTTP handlers over `manager.backup.volumes`."""
+"""Volume backups and restores of apps: HTTP handlers over `manager.backup.volumes`."""
 
 from collections.abc import Callable
 from functools import partial

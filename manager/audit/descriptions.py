@@ -90,13 +90,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | DeployerSidecar()
             ):
                 continue
-            case VolumeBackupRecord():
-                name = after.id.split("/")[2]
-                yield Description("app", "backup", after.app, f"volume {name}")
-            case AppRestore():
-                yield _of_restore(after)
-            case LastBackup():
-                yield Description("backup", "create", "")
+            case LastBackup() | VolumeBackupRecord() | AppRestore():
+                yield _of_backup(after)
             case VolumeHold():
                 if not isinstance(change, Update):  # renewals would flood the log
                     action = "hold" if isinstance(change, Create) else "release"
@@ -184,11 +179,15 @@ def _public_values(stored: StoredObject) -> dict[str, str]:
     return values
 
 
-def _of_restore(restore: AppRestore) -> Description:
-    if restore.has_ended:
-        return Description("app", "cancel restore", restore.app)
-    volumes = (f"{v.name} from {v.repository} {v.snapshot[:8]}" for v in restore.volumes)
-    return Description("app", "restore", restore.app, ", ".join(volumes))
+def _of_backup(record: LastBackup | VolumeBackupRecord | AppRestore) -> Description:
+    if isinstance(record, LastBackup):
+        return Description("backup", "create", "")
+    if isinstance(record, VolumeBackupRecord):
+        return Description("app", "backup", record.app, f"volume {record.id.split('/')[2]}")
+    if record.has_ended:
+        return Description("app", "cancel restore", record.app)
+    volumes = (f"{v.name} from {v.repository} {v.snapshot[:8]}" for v in record.volumes)
+    return Description("app", "restore", record.app, ", ".join(volumes))
 
 
 def _of_app(

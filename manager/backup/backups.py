@@ -1,6 +1,6 @@
 """A running manager's backup operations. Their code is imported on first use."""
 
-from collections.abc import AsyncIterable, AsyncIterator, Callable
+from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import AbstractAsyncContextManager
 from datetime import datetime
 from pathlib import Path
@@ -18,9 +18,6 @@ from shoal.model.ids import ClusterID
 
 if TYPE_CHECKING:
     from manager.backup.volumes.repositories import Repositories
-
-OpenVolumes = Callable[[BackupSource, str], "AbstractAsyncContextManager[Repositories]"]
-"""Opens a storage of volume backups; it must have the given mark, unless that is empty."""
 
 
 class Backups:

@@ -34,6 +34,8 @@ from shoal.model.volumes.locations import VolumeClaim
 FIRST_COPY = "1"
 _OF_NODE = "@"
 _MAX_NAME = 200
+_Place = tuple[int, Mount, str, NodeID, str]
+"""A slot, its mount, the name of the volume, and the ID and name of its node."""
 
 
 class AppVolume(Struct, frozen=True, kw_only=True):
@@ -124,37 +126,50 @@ def _copies(app: str, by_node: Sequence[Sequence[_Use]]) -> Iterator[AppVolume]:
 
 def _uses(view: View, service: Service) -> Iterator[_Use]:
     spec = service.spec
-
-    def use(slot: int, mount: Mount, volume: str, node_id: NodeID, hostname: str) -> _Use:
-        node = node_of_copy(view, node_id, hostname)
-        if node is not None and (
-            node.id == node_id or volume in report_of(view, node.id).local
-        ):
-            node_id, hostname = node.id, name_of(node)  # the host may have rejoined
+    for slot, mount, volume, node_id, hostname in (
+        *_anonymous_places(view, service),
+        *(_named_places(view, service) if volume_mounts(spec) else ()),
+    ):
         name = volume if mount.source else anonymous_name(spec.name, mount.target)
         place, skip = mount_name(spec, mount.target), _is_excluded(spec, mount, name)
-        return _Use(slot, spec.name, place, name, volume, node_id, hostname, skip)
+        use = _Use(slot, spec.name, place, name, volume, node_id, hostname, skip)
+        node = node_of_copy(view, node_id, hostname)  # the host may have rejoined
+        if node and (node.id == node_id or volume in report_of(view, node.id).local):
+            use = use._replace(node_id=node.id, hostname=name_of(node))
+        yield use
 
+
+def _anonymous_places(view: View, service: Service) -> Iterator[_Place]:
     if (adopted := adopted_volumes(view, service)) is not None:
         for path, volume in adopted.names.items():
-            mount = Mount(type="volume", target=path)
-            yield use(1, mount, volume, adopted.node_id, adopted.hostname)
+            yield (
+                1,
+                Mount(type="volume", target=path),
+                volume,
+                adopted.node_id,
+                adopted.hostname,
+            )
+
+
+def _named_places(view: View, service: Service) -> Iterator[_Place]:
+    spec, is_shared, tasks = (
+        service.spec,
+        shared_plugins(view),
+        view.tasks_of_service(service.id),
+    )
     mounts = {mount.source: mount for mount in reversed(volume_mounts(spec))}
-    if not mounts:
-        return
-    is_shared, tasks = shared_plugins(view), view.tasks_of_service(service.id)
     slots = {task.slot for task in tasks if task.wanted}
     for claim in view.all_keyed(VolumeClaim, spec.name):
         source = volumes_of_slot(service, claim.slot, is_shared).get(claim.volume)
         if source and not is_named_by_node(claim.volume) and (claim.slot in slots or not slots):
-            yield use(claim.slot, mounts[source], claim.volume, claim.node_id, claim.hostname)
+            yield claim.slot, mounts[source], claim.volume, claim.node_id, claim.hostname
     for source in local_volumes(spec, is_shared):
         for task in tasks if is_global(spec) or ".Node." in source else ():
             node = view.node(task.node_id) if task.node_id is not None else None
             if node is not None and (task.wanted or not slots):
                 volume = expand(source, context_of(task, node))
                 if volume in report_of(view, node.id).local:
-                    yield use(0, mounts[source], volume, node.id, name_of(node))
+                    yield 0, mounts[source], volume, node.id, name_of(node)
 
 
 def anonymous_name(service: str, path: str) -> str:

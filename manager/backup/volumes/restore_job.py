@@ -78,7 +78,7 @@ class RestoreJob:
         return f"Some volumes may be restored, and others not: {advice}"
 
     async def _write(
-        self, others: Callable[[], Iterator[Change]] = lambda: iter(()), **fields: object
+        self, others: Callable[[], Iterator[Change]] = lambda: iter(()), /, **fields: object
     ) -> None:
         """Change the record, together with `others`. Stop the job if it was cancelled."""
 

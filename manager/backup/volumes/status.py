@@ -116,7 +116,7 @@ def due_at(schedule: Schedule, record: VolumeBackupRecord, now: datetime) -> dat
         return now
     due = next_run(schedule.cluster.spec.cron, since) or since + timedelta(days=365)
     if record.error and not record.is_paused:
-        pause = min(_FIRST_RETRY * 2 ** min(record.failures - 1, 10), _LONGEST_RETRY)
+        pause = min(_FIRST_RETRY * (1 << min(max(record.failures - 1, 0), 10)), _LONGEST_RETRY)
         return min(due, since + pause)
     if record.is_restored or (record.last is None and not record.is_paused):
         return min(due, since + SETTLE)

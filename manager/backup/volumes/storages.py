@@ -1,12 +1,11 @@
 """Opens the storage of volume backups, and reads an app's snapshots from it."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 import msgspec
 
-from manager.backup.backups import OpenVolumes
 from manager.backup.volumes.catalog import Saved, saved_of_app
 from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.restore_targets import targets_of
@@ -17,6 +16,9 @@ from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
 from shoal.model.errors import ClusterError, FailedPrecondition, first_of
+
+OpenVolumes = Callable[[BackupSource, str], AbstractAsyncContextManager[Repositories]]
+"""Opens a storage of volume backups; it must have the given mark, unless that is empty."""
 
 _READ_AT_ONCE = 3
 

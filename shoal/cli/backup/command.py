@@ -35,7 +35,7 @@ _COMMANDS = {
     "verify": "restore a backup into a temporary store and compare it",
     "schedule": "schedule regular backups on the leader, and take the first one now",
     "now": "run the scheduled backup now",
-    "status": "show the last backups of the cluster and of each volume; fails if one is overdue",
+    "status": "show the last backup of the cluster and of each volume; fails if overdue",
     "off": "remove the schedule; existing backups are kept",
 }
 _POLL_SECONDS = 0.2

@@ -26,19 +26,16 @@ def parse_time(text: str, now: datetime) -> datetime:
 
     A time without a zone is local, and one without a day is the most recent such time.
     """
-    words = " ".join(text.split())
+    if len(words := " ".join(text.split())) > _MAX_LENGTH:
+        raise InvalidArgument(f"--at: a time has at most {_MAX_LENGTH} characters: {_FORMS}")
     try:
-        if len(words) > _MAX_LENGTH:
-            raise ValueError("too long")
         found = _TIME.fullmatch(words)
         if found is None or not (found["day"] or found["hour"]):
             return (now - _duration(words.lower())).astimezone()
         start, length = _span(found, now)
         is_future, end = start > now, start + length - timedelta(microseconds=1)
     except (ValueError, OverflowError) as error:
-        raise InvalidArgument(
-            f"--at: {text[:_MAX_LENGTH]!r} is not a time: {_FORMS}"
-        ) from error
+        raise InvalidArgument(f"--at: {words!r} is not a time: {_FORMS}") from error
     if is_future:
         raise InvalidArgument(f"--at: {start:%Y-%m-%d %H:%M:%S %Z} is in the future")
     return min(end, now.astimezone(end.tzinfo))
