@@ -40,7 +40,6 @@ from manager.wiring import Host, ManagerParts
 from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
-from shoal.model.api.volume_backup_records import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backup import BackupSchedule
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
@@ -48,6 +47,7 @@ from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.releases import ClusterFormat
+from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 

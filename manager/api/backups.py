@@ -13,11 +13,11 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.volume_backup_records import VolumeSchedule
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import MANUAL, Credentials, LastBackup, ScheduleRequest
 from shoal.model.changes import Group
 from shoal.model.errors import Unimplemented
+from shoal.model.volume_backups import VolumeSchedule
 
 
 class BackupHandlers:

@@ -19,7 +19,6 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.volume_backup_records import AppRestore
 from shoal.model.api.volume_backups import (
     BackupRequest,
     BackupSource,
@@ -28,6 +27,7 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.changes import Group
 from shoal.model.errors import PermissionDenied, Unimplemented
+from shoal.model.volume_backups import AppRestore
 
 
 class VolumeBackupHandlers:

@@ -19,7 +19,6 @@ from shoal.model.access.records import (
     User,
 )
 from shoal.model.alerts import AlertSilence
-from shoal.model.api.volume_backup_records import AppRestore, VolumeBackupRecord
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
@@ -48,6 +47,7 @@ from shoal.model.objects import (
 )
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
+from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})
 _DEPLOY_ENDS = {VersionState.DEPLOYED: "finish", VersionState.FAILED: "fail"}

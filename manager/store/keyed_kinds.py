@@ -12,7 +12,6 @@ from shoal.model.access.records import (
     User,
 )
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
-from shoal.model.api.volume_backup_records import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
@@ -39,6 +38,7 @@ from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.releases import ClusterFormat
 from shoal.model.sidecars import NamespaceOwners
+from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     HostMountVolume,

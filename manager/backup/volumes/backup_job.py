@@ -19,16 +19,16 @@ from manager.backup.volumes.status import (
     schedule_of,
 )
 from manager.view import View
-from shoal.model.api.volume_backup_records import (
+from shoal.model.backup import MANUAL, SCHEDULED
+from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+from shoal.model.formats.wording import utc_text
+from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.volume_backups import (
     FinishedBackup,
     VolumeBackupRecord,
     VolumeOrigin,
     VolumeSchedule,
 )
-from shoal.model.backup import MANUAL, SCHEDULED
-from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
-from shoal.model.formats.wording import utc_text
-from shoal.model.shoal_labels import abandoned_hosts
 
 _log = structlog.get_logger(__name__)
 

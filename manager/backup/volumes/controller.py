@@ -16,10 +16,10 @@ from manager.controller_runner import Jobs
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
-from shoal.model.api.volume_backup_records import AppRestore, VolumeBackupRecord
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.states import TaskState
+from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 
 AT_ONCE, AT_ONCE_ON_A_NODE = 4, 2
 START_WAIT = timedelta(minutes=5)

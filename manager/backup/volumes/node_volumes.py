@@ -11,11 +11,11 @@ from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
 from shoal.model.api.shoal_routes import VOLUME_STATUS
-from shoal.model.api.volume_backup_records import VolumeOrigin
 from shoal.model.api.volume_transfer import VolumeUse
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.ids import NodeID
+from shoal.model.volume_backups import VolumeOrigin
 
 T = TypeVar("T")
 

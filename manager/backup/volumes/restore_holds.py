@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from manager.backup import volume_moves
 from manager.backup.volumes.job_tools import JobTools
 from manager.control.wait_until import wait_until
-from shoal.model.api.volume_backup_records import AppRestore
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.volume_backups import AppRestore
 
 _RENEW_EVERY = HOLD_TIME / 4
 _PATIENCE = timedelta(minutes=2)

@@ -26,13 +26,13 @@ from manager.backup.volumes.status import app_command, record_of
 from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
-from shoal.model.api.volume_backup_records import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.stack_labels import APP_LABEL
+from shoal.model.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.volumes.snapshot_content import SnapshotContent
 
 DEPLOY_WAIT = timedelta(hours=24)

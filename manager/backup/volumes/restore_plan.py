@@ -17,11 +17,11 @@ from manager.backup.volumes.restore_targets import (
 from manager.backup.volumes.selection import choose_names
 from manager.backup.volumes.status import app_command
 from manager.view import View
-from shoal.model.api.volume_backup_records import RestoredVolume
 from shoal.model.api.volume_backups import PlannedVolume, RestorePlan, RestoreRequest
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import ago, first_names, utc_text
+from shoal.model.volume_backups import RestoredVolume
 
 DUMP = "dump"
 _Pair = tuple[Saved, AppVolume]

@@ -11,11 +11,11 @@ from manager.backup.volumes.restore_plan import Restoration
 from manager.control.operations import Operations
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.api.volume_backup_records import AppRestore
 from shoal.model.api.volume_backups import RestoreRequest, RestoreState, RestoreStatus
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import Conflict, NotFound
+from shoal.model.volume_backups import AppRestore
 
 
 def check_idle(view: View, app: str) -> None:

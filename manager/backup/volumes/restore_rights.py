@@ -8,10 +8,10 @@ from manager.control.store_writer import StoreWriter
 from manager.view import View
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.access.privileges import refuse
-from shoal.model.api.volume_backup_records import RestoredVolume
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.errors import PermissionDenied
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volume_backups import RestoredVolume
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 

@@ -15,11 +15,11 @@ from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
 from manager.sidecars import linked_services
 from manager.view import View, adopted_volumes
-from shoal.model.api.volume_backup_records import RestoredVolume
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
 from shoal.model.states import NodeRole
+from shoal.model.volume_backups import RestoredVolume
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 from shoal.model.volumes.locations import VolumeClaim
 

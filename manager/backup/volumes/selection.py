@@ -10,16 +10,16 @@ from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import record_of, schedule_of
 from manager.view import View
 from shoal.model.api.repositories import check_retention
-from shoal.model.api.volume_backup_records import (
-    BackupOrder,
-    VolumeBackupRecord,
-    VolumeSchedule,
-)
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection, is_same_volume
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
+from shoal.model.volume_backups import (
+    BackupOrder,
+    VolumeBackupRecord,
+    VolumeSchedule,
+)
 
 MAX_APPS = 1000
 _APP = re.compile(r"\w[\w.-]{0,199}")

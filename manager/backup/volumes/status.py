@@ -16,11 +16,6 @@ from manager.backup.volumes.coverage import (
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.view import View
-from shoal.model.api.volume_backup_records import (
-    FinishedBackup,
-    VolumeBackupRecord,
-    VolumeSchedule,
-)
 from shoal.model.api.volume_backups import (
     BackupState,
     VolumeBackup,
@@ -30,6 +25,11 @@ from shoal.model.api.volume_backups import (
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
 from shoal.model.formats.wording import utc_text
+from shoal.model.volume_backups import (
+    FinishedBackup,
+    VolumeBackupRecord,
+    VolumeSchedule,
+)
 
 SETTLE = timedelta(minutes=5)
 """The delay before a new or restored volume is backed up, so that its service can start."""

@@ -19,12 +19,12 @@ from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
-from shoal.model.api.volume_backup_records import AppRestore
 from shoal.model.api.volume_backups import BackupState, VolumeBackup
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import BackupSchedule
 from shoal.model.formats.wording import ago, utc_text
 from shoal.model.shoal_labels import BACKUP_EXCLUDE
+from shoal.model.volume_backups import AppRestore
 
 _TITLES = {
     BackupState.FAILED: "The backup of {} has failed",
