@@ -26,7 +26,7 @@ own_and_drop_root() {
     [ "$(id -u)" = 0 ] || return 0
     mkdir -p $OWN
     chown -R 999:999 $OWN
-    exec start-stop-daemon -S -c 999:999 -d . -n none -a "$0" -- "$@"
+    exec start-stop-daemon -S -c 999:999 -n none -a "$0" -- "$@"
 }
 """
 _POSTGRES = r"""
