@@ -23,8 +23,8 @@ from manager.apps.planner import DeployPlan, ObjectStep, Planner
 from manager.apps.project_binds import ProjectBinds
 from manager.apps.risks import deploy_risks
 from manager.apps.rollout import Rollout
+from manager.apps.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.settings.planning import SettingsPlan
-from manager.apps.settings.source import Applied, DeployedProject, ServiceSource
 from manager.apps.settings.stored import read_settings
 from manager.apps.start_checks import StartChecks
 from manager.apps.stop_notices import stop_notices
@@ -214,7 +214,7 @@ class Deployer:
         if target.is_edit and target.change is None:
             await records.record_edits([step.spec_change for step in plan.services])
 
-    def _next_write(self, target: Target, copy: View, plan: DeployPlan) -> tuple[Group, bool]:
+    def _next_write(self, target: Target, copy: Tables, plan: DeployPlan) -> tuple[Group, bool]:
         """Return the next transaction (empty if the plan is stale) and whether it is last."""
         if _state_of(self._memory, target) != _state_of(copy, target) or any(
             self._memory.find(change.object.id) != copy.find(change.object.id)

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from manager.apps.bind_mounts import seeds_of
 from manager.apps.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.apps.external_volumes import named_volumes
+from manager.apps.service_source import ServiceSource
 from manager.apps.service_specs import named, with_network_names
-from manager.apps.settings.source import ServiceSource
 from manager.apps.shared_seeds import reseeded_services, without_deleted_seeds
 from manager.apps.versions import current_specs, stored_versions
 from manager.control.lookup import visible_networks

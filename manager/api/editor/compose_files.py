@@ -16,18 +16,21 @@ from manager.api.apps import roll_out
 from manager.api.backend import Backend
 from manager.api.editor.verdicts import VerdictHandlers, timeout_of
 from manager.apps.deployer import Deployer
-from manager.apps.editing.editor import Edit, Editor, base_of
+from manager.apps.editing.editor import Edit, Editor, EditorSettings, base_of
 from manager.apps.editing.masked_specs import has_driver_options, masked_spec
 from manager.apps.editing.preview import difference, ingress_notices, preview
 from manager.apps.editing.service_versions import kept_spec, spec_versions
+from manager.apps.editing.value_masks import ValueMasks
 from manager.apps.image_pinning import ImagePinner
 from manager.apps.service_specs import named
+from manager.apps.settings.editor_settings import editor_settings, value_masks
+from manager.apps.settings.overlay import restored_spec, with_settings
 from manager.apps.stored_compose_files import KeptFiles
 from manager.apps.target import Target
 from manager.apps.versions import missing_app, stored_versions
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service
-from manager.store.tables import tables_of
+from manager.store.tables import Tables, tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
@@ -36,8 +39,8 @@ from shoal.model.api.apps import DeployRequest, RollbackRequest
 from shoal.model.api.problems import Request
 from shoal.model.api.services import Preview, Source
 from shoal.model.apps.compose_files import WrittenProject, app_owner, service_owner
+from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.compose.compose_text import compose_text
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.formats.numbers import parse_integer
@@ -86,13 +89,14 @@ class SourceHandlers:
         kept = self._files.read(app_owner(app))
         if kept is None or _is_hidden(kept):
             specs = named(self._view, map(_visible, versions[-1].services.values()))
-            return Source(text=await asyncio.to_thread(compose_text, specs), notices=notices)
+            return Source(text=await self._text(app, specs), notices=notices)
+        settings = await self._settings(await self._copy(), app, kept)
         first, others = kept.merged[0], dict(kept.texts)
         return Source(
             text=others.pop(first, ""),
             name=first,
             others=others,
-            variables=kept.variables,
+            variables=settings.shown_variables(kept),
             notices=notices,
         )
 
@@ -167,7 +171,11 @@ class SourceHandlers:
         (spec,) = named(
             self._view, [_visible(kept_spec(self._view, service, call.parts["number"]))]
         )
-        return call.json(await self._preview_spec(service, spec))
+        spec, notices = await asyncio.to_thread(
+            restored_spec, await self._copy(), self._operations.sealer, spec
+        )
+        shown = await self._preview_spec(service, spec)
+        return call.json(replace(shown, notices=(*notices, *shown.notices)))
 
     @handles(shoal_routes.APP_PREVIEW_VERSION)
     async def preview_rollback(self, call: Call) -> web.StreamResponse:
@@ -175,9 +183,11 @@ class SourceHandlers:
         running = self._view.services_of_app(target.app.name)
         today = named(self._view, [_visible(service.spec) for service in running])
         plan = await self._deployer.dry_run(target)
-        lines = await asyncio.to_thread(
-            difference, today, named(self._view, map(_visible, _specs(target)))
-        )
+        copy = await self._copy()
+        overlay = await asyncio.to_thread(with_settings, copy, self._operations.sealer, target)
+        restored = named(self._view, map(_visible, _specs(overlay.target)))
+        masks = await self._masks(target.app.name)
+        lines = await asyncio.to_thread(difference, today, restored, masks)
         changes = tuple(change for change in plan.changes if change.action != "keep")
         app = quote(target.app.name, safe="")
         rollback = shoal_routes.APP_ROLLBACK.path(app=app)
@@ -211,18 +221,45 @@ class SourceHandlers:
     async def _editor(self, call: Call, *, generated: bool) -> Editor:
         """Return an editor for an app's or service's Compose files."""
         services, app = await self._services(call), call.parts.get("app", "")
-        today = await asyncio.to_thread(tables_of, self._view.objects())
-        if not app and not generated and (outer := app_of(services[0].spec.labels)):
+        today, outer = await self._copy(), app_of(services[0].spec.labels)
+        if not app and not generated and outer:
             kept, members = self._files.read(app_owner(outer)), today.services_of_app(outer)
             if kept and members and not _is_hidden(kept):
+                settings = await self._settings(today, outer, kept)
                 editor = await asyncio.to_thread(
-                    Editor, today, _visible_services(members), outer, kept
+                    Editor, today, _visible_services(members), outer, kept, settings=settings
                 )
                 if editor.has_written(services[0]):
                     return editor
         kept = self._files.read(app_owner(app) if app else service_owner(services[0].id))
         generated = generated or _is_hidden(kept)
-        return await asyncio.to_thread(Editor, today, services, app, kept, generated=generated)
+        settings = await self._settings(today, outer, None if generated else kept)
+        return await asyncio.to_thread(
+            Editor, today, services, app, kept, generated=generated, settings=settings
+        )
+
+    async def _copy(self) -> Tables:
+        return await asyncio.to_thread(tables_of, self._view.objects())
+
+    async def _settings(
+        self, copy: Tables, app: str, kept: WrittenProject | None
+    ) -> EditorSettings:
+        if not app:
+            return EditorSettings()
+        return await asyncio.to_thread(
+            editor_settings, copy, self._operations.sealer, app, kept
+        )
+
+    async def _masks(self, app: str) -> ValueMasks:
+        if self._view.keyed(AppSettings, app) is None:
+            return ValueMasks()
+        return await asyncio.to_thread(
+            value_masks, await self._copy(), self._operations.sealer, app
+        )
+
+    async def _text(self, app: str, specs: Sequence[ServiceSpec]) -> str:
+        """Generate a Compose file, in which stored variables are references."""
+        return await asyncio.to_thread((await self._masks(app)).text, specs)
 
     async def _source(self, call: Call) -> web.StreamResponse:
         return call.json((await self._editor(call, generated=call.flag("generated"))).source())
@@ -232,7 +269,8 @@ class SourceHandlers:
     ) -> web.StreamResponse:
         is_removed = "app" in call.parts and not self._view.services_of_app(call.parts["app"])
         base = base_of([] if is_removed else await self._services(call), None)
-        text = await asyncio.to_thread(compose_text, named(self._view, map(_visible, specs)))
+        app = call.parts.get("app") or app_of(specs[0].labels)
+        text = await self._text(app, named(self._view, map(_visible, specs)))
         return call.json(Source(text=text, base=base))
 
     async def _edited(self, call: Call, source: Source) -> tuple[Editor, Edit]:
@@ -242,9 +280,9 @@ class SourceHandlers:
         return editor, replace(edit, target=await self._pinned(target, editor.services))
 
     async def _preview_spec(self, service: Service, spec: ServiceSpec) -> Preview:
-        today = await asyncio.to_thread(tables_of, self._view.objects())
+        today, masks = await self._copy(), await self._masks(app_of(service.spec.labels))
         now, ids = self._backend.clock.now(), self._operations.ids
-        return await asyncio.to_thread(preview, today, service, spec, now, ids)
+        return await asyncio.to_thread(preview, today, service, spec, now, ids, masks)
 
     async def _pinned(self, target: Target, services: Sequence[Service]) -> Target:
         """Pin new images to digests. Like Docker's CLI, only warn if one is missing."""

@@ -10,7 +10,7 @@ from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.verdicts import VerdictHandlers
 from manager.apps.deployer import Deployer, UnconfirmedRisks
-from manager.apps.settings.applying import SettingsRollout
+from manager.apps.settings_rollout import SettingsRollout
 from manager.apps.target import StoreChange
 from shoal.common.engine_http.call import Call
 from shoal.model.api.app_settings import SettingsChange

@@ -13,17 +13,21 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.editing.drift import Drift, Place, drift_of
-from manager.apps.editing.edits import Converted, converted, edit_target
+from manager.apps.editing.edits import Converted, edit_target
 from manager.apps.editing.preview import difference, text_difference
-from manager.apps.folder_sources import deployed_sources, with_relative_sources
+from manager.apps.editing.stored_project import read_project
+from manager.apps.editing.value_masks import ValueMasks, with_references
+from manager.apps.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.service_specs import named
 from manager.apps.target import Target
 from manager.view import View
-from shoal.common.compose.without_folder import KeptReader, spelled_out_secrets
+from shoal.common.compose.without_folder import spelled_out_secrets
+from shoal.common.engine_http.masking import MASKED
 from shoal.model.api.services import Source
 from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.settings import ProjectVariables
 from shoal.model.apps.versions import short_name
-from shoal.model.compose.compose_text import compose_text
+from shoal.model.compose.interpolation import referenced_names
 from shoal.model.compose.text_changes import with_value
 from shoal.model.compose.yaml_documents import parse_documents
 from shoal.model.errors import Conflict, InvalidArgument
@@ -43,6 +47,35 @@ class Edit(msgspec.Struct, frozen=True):
     target: Target
     difference: tuple[str, ...]
     to_keep: WrittenProject | None
+
+
+class EditorSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """The app's settings, as far as they concern its files.
+
+    Attributes:
+        applied: the current settings, with which the files are read.
+        running: the sources of the running services.
+        behind: by service, the outdated values that it still has.
+        places: where services differ from the files because of settings.
+    """
+
+    variables: ProjectVariables = ProjectVariables()
+    applied: Applied = Applied()
+    running: Mapping[str, ServiceSource] = {}
+    behind: Mapping[str, Mapping[str, str | None]] = {}
+    places: frozenset[Place] = frozenset()
+    masks: ValueMasks = ValueMasks()
+
+    def shown_variables(self, project: WrittenProject) -> dict[str, str]:
+        """Return the project's variables, masking stored ones and those built from them."""
+        hidden = {*self.applied.values, *self.variables.stored}
+        for name, template in self.variables.derived.items():
+            if referenced_names(template) & hidden:
+                hidden.add(name)
+        return {
+            name: MASKED if name in hidden else value
+            for name, value in project.variables.items()
+        }
 
 
 class _Reading(msgspec.Struct, frozen=True):
@@ -68,10 +101,12 @@ class Editor:
         kept: WrittenProject | None,
         *,
         generated: bool = False,
+        settings: EditorSettings | None = None,
     ) -> None:
         self.app = app
         self.services = services
         self._view = view
+        self._settings = settings or EditorSettings()
         self._stored = named(view, (service.spec for service in services))
         self._has_files = kept is not None
         self._written: _Reading | None = None
@@ -87,7 +122,7 @@ class Editor:
             self._written.project
             if self._written
             else WrittenProject(
-                merged=(_NEW_FILE,), texts={_NEW_FILE: compose_text(self._stored)}
+                merged=(_NEW_FILE,), texts={_NEW_FILE: self._settings.masks.text(self._stored)}
             )
         )
 
@@ -102,7 +137,7 @@ class Editor:
             base=self.base,
             name=first if self._written else "",
             others=others,
-            variables=self._shown.variables,
+            variables=self._settings.shown_variables(self._shown),
             notices=self._notices,
         )
 
@@ -114,20 +149,23 @@ class Editor:
         after = self._read(replace(self._shown, texts=self._texts(source)))
         if unset := after.unset - before.unset:
             raise InvalidArgument(
-                f"the variable {min(unset)} has no value here: write the value itself, or $$"
-                " for a dollar sign"
+                f"the variable {min(unset)} has no value here: store it for the app first, or"
+                " write the value itself, or $$ for a dollar sign"
             )
         if not self.app:
             _check_single(after.files.document, short_name(self._stored[0]))
         target = edit_target(self._view, before.files, after.files)
         specs = {spec.name: spec for spec in self._stored if spec.name not in target.removed}
         specs |= {name: service.spec for name, service in target.app.services.items()}
+        masks = self._settings.masks
         lines = text_difference(before.project.texts, after.project.texts)
-        if self._drift and (effect := difference(self._stored, specs.values())):
+        if self._drift and (effect := difference(self._stored, specs.values(), masks)):
             lines += ("@@ Effect on running services", *effect)
         is_own = self._written or not (
-            self._has_files or after.project.texts[_NEW_FILE] == compose_text(specs.values())
+            self._has_files or after.project.texts[_NEW_FILE] == masks.text(specs.values())
         )
+        if is_own and self.app:
+            target = replace(target, sources=self._sources(after))
         if not is_own or after.project == before.project:
             return Edit(target, lines, None)
         after.project.encoded()  # raises if it is too large to store
@@ -150,26 +188,45 @@ class Editor:
         return texts
 
     def _read(self, project: WrittenProject) -> _Reading:
-        reader = KeptReader(project)
-        written, directory = reader.document(), project.directory
-        sources = deployed_sources(written, directory, self._stored)
-        document = with_relative_sources(written, directory, sources)
-        files = converted(document, project.stand_ins, self._stored)
-        # Strip line numbers, which an edit shifts.
-        warnings = (warning.partition(": ")[2] for warning in reader.warnings)
-        app = replace(files.app, notices=(*warnings, *files.app.notices))
-        return _Reading(project, replace(files, app=app), reader.interpolator.unset)
+        variables, applied = self._settings.variables, self._settings.applied
+        files, reader = read_project(project, variables, applied, self._stored)
+        return _Reading(project, files, reader.interpolator.unset)
+
+    def _sources(self, edited: _Reading) -> dict[str, ServiceSource]:
+        """Return the sources of the files' services; pending values stay pending."""
+        settings, found = self._settings, {}
+        project = DeployedProject(edited.project, settings.variables)
+        for service in edited.files.app.services.values():
+            name = service.spec.name
+            own = settings.running.get(name, ServiceSource(applied=settings.applied)).applied
+            applied = replace(
+                own,
+                values={**settings.applied.values, **settings.behind.get(name, {})},
+                inherited=settings.applied.inherited,
+            )
+            found[name] = ServiceSource(project, applied)
+        return found
+
+    def _drift_of(self, files: Converted) -> Drift:
+        """Return the drift, except what the app's settings cause."""
+        return {
+            place: values
+            for place, values in drift_of(self._view, files).items()
+            if not any(place[:end] in self._settings.places for end in range(len(place) + 1))
+        }
 
     def _catch_up(self, reading: _Reading) -> _Reading:
         """Write each drifted value into the files, unless that has side effects."""
-        found = left = drift_of(self._view, reading.files)
+        found = left = self._drift_of(reading.files)
         size = sum(map(len, reading.project.texts.values()))
         for place in list(found)[: _CATCH_UP_CHARACTERS // size]:
             try:
-                tried = self._read(_with_values(reading.project, left.get(place, {})))
+                tried = self._read(
+                    _with_values(reading.project, left.get(place, {}), self._settings.masks)
+                )
             except InvalidArgument:
                 continue  # a notice reports this key
-            rest = drift_of(self._view, tried.files)
+            rest = self._drift_of(tried.files)
             if rest.keys() < left.keys() and tried.files.refusals == reading.files.refusals:
                 reading, left = tried, rest
         self._drift = left
@@ -193,7 +250,9 @@ def _listed(places: Iterable[Place]) -> str:
     return first_names(sorted(".".join(place[1:]) for place in places), _NAMED_PLACES)
 
 
-def _with_values(project: WrittenProject, values: Mapping[Place, object]) -> WrittenProject:
+def _with_values(
+    project: WrittenProject, values: Mapping[Place, object], masks: ValueMasks
+) -> WrittenProject:
     """Write each value into the Compose file that best matches its key path."""
     texts = dict(project.texts)
     for place, value in values.items():
@@ -203,7 +262,9 @@ def _with_values(project: WrittenProject, values: Mapping[Place, object]) -> Wri
             for document in parse_documents(text, name)
         ]
         file = max(depths)[-1]
-        texts[file] = with_value(texts[file], place, value)
+        texts[file] = with_references(
+            with_value(texts[file], place, masks.masked(place, value))
+        )
     return replace(project, texts=texts)
 
 

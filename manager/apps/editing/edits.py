@@ -24,7 +24,7 @@ from manager.apps.service_specs import (
     with_update_defaults,
     without_platforms,
 )
-from manager.apps.settings.spec_entries import with_current_payloads
+from manager.apps.spec_entries import with_current_payloads
 from manager.apps.target import Target, references_of, with_services
 from manager.control.spec_defaults import canonical_service
 from manager.view import View

@@ -7,6 +7,7 @@ from difflib import unified_diff
 import msgspec
 
 from manager.apps.dry_run import service_forecast
+from manager.apps.editing.value_masks import ValueMasks
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.service_risks import service_risks
 from manager.apps.service_specs import named, resolved
@@ -19,7 +20,6 @@ from shoal.model.api.services import Preview
 from shoal.model.api.shoal_routes import SERVICE_VERIFY
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
-from shoal.model.compose.compose_text import compose_text
 from shoal.model.defaults import image_registry
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import IdSource
@@ -30,9 +30,11 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.spec_errors import plain_sentence
 
 
-def difference(old: Iterable[ServiceSpec], new: Iterable[ServiceSpec]) -> tuple[str, ...]:
+def difference(
+    old: Iterable[ServiceSpec], new: Iterable[ServiceSpec], masks: ValueMasks
+) -> tuple[str, ...]:
     """Return the diff of the Compose files generated from the specs."""
-    return text_difference({"": compose_text(old)}, {"": compose_text(new)})
+    return text_difference({"": masks.text(old)}, {"": masks.text(new)})
 
 
 def text_difference(old: Mapping[str, str], new: Mapping[str, str]) -> tuple[str, ...]:
@@ -50,7 +52,12 @@ def _hunks(old: str, new: str) -> list[str]:
 
 
 def preview(
-    today: Tables, before: Service, spec: ServiceSpec, now: datetime, ids: IdSource
+    today: Tables,
+    before: Service,
+    spec: ServiceSpec,
+    now: datetime,
+    ids: IdSource,
+    masks: ValueMasks,
 ) -> Preview:
     """Validate and simulate the spec on a copy of the cluster state."""
     try:
@@ -65,7 +72,7 @@ def preview(
     step = ServiceStep(action=Action.UPDATE, spec=after.spec, before=before)
     path = f"/services/{before.id}/update?version={before.version}"
     return Preview(
-        difference=difference(named(today, [before.spec]), named(today, [after.spec])),
+        difference=difference(named(today, [before.spec]), named(today, [after.spec]), masks),
         changes=service_forecast(today, [step], [Update(after)], now, ids),
         notices=tuple(_login_notices(before, after.spec)),
         requests=(Request(path=path, body=msgspec.to_builtins(after.spec)),),

@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterator, Mapping
 from msgspec import Struct
 
 from manager.apps.readiness import IN_PROGRESS, PAUSED, update_state
-from manager.apps.settings.source import ServiceSource
+from manager.apps.service_source import ServiceSource
 from manager.apps.settings.source_history import SourceHistory
-from manager.apps.settings.spec_entries import container_of, entry_for, environment_of
 from manager.apps.settings.stored import Entry, current_secrets, present, read_settings
 from manager.apps.settings.uses import UseFinder
+from manager.apps.spec_entries import container_of, entry_for, environment_of
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.api.app_settings import Setting, SettingsList

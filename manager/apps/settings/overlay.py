@@ -1,20 +1,19 @@
 """Lays an app's current settings over the target of every deploy, edit and rollback."""
 
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import TypeVar
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from manager.apps.readiness import IN_PROGRESS, update_state
+from manager.apps.service_source import ServiceSource
 from manager.apps.service_specs import named
 from manager.apps.settings.refresh import Refreshed, Refresher
-from manager.apps.settings.rollbacks import KeptSettings, check_secrets_exist
-from manager.apps.settings.source import ServiceSource
+from manager.apps.settings.rollbacks import KeptSettings
 from manager.apps.settings.source_history import SourceHistory, Sources
-from manager.apps.settings.spec_entries import container_of
-from manager.apps.settings.stored import Settings, current_secrets, present, read_settings
+from manager.apps.settings.stored import Settings, present, read_settings
+from manager.apps.spec_entries import container_of
 from manager.apps.target import Target, with_running_services
 from manager.apps.versions import kept_versions
 from manager.store.encryption import Sealer
@@ -22,7 +21,6 @@ from manager.view import View
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
-from shoal.model.errors import InvalidArgument
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
@@ -56,6 +54,21 @@ def with_settings(view: View, sealer: Sealer, target: Target) -> Overlay:
     return replace(overlay, target=target)
 
 
+def restored_spec(
+    view: View, sealer: Sealer, spec: ServiceSpec
+) -> tuple[ServiceSpec, list[str]]:
+    """Return one service's earlier spec with the current settings, and the differences."""
+    app = app_of(spec.labels)
+    if (settings := read_settings(view, sealer, app)) == Settings():
+        return spec, []
+    history = SourceHistory(view, sealer, app)
+    running, source = history.running(), history.of(spec)
+    refresher = Refresher(view, app, settings, running)
+    kept = KeptSettings(view, refresher, running, "that version")
+    result = refresher.refresh(spec, source, [spec], is_old=True)
+    return kept.applied_to(spec, source, result), list(kept.notices())
+
+
 def _with_variables_and_secrets(view: View, sealer: Sealer, target: Target) -> Overlay:
     app = target.app
     history, settings = (
@@ -83,17 +96,10 @@ def _with_variables_and_secrets(view: View, sealer: Sealer, target: Target) -> O
         for name in sorted(frozenset().union(*(result.unset for result in results.values())))
     ]
     if target.restores:
-        kept, current = (
-            KeptSettings(refresher, target.restores),
-            _current(view, refresher, running),
-        )
+        kept = KeptSettings(view, refresher, running, f"version {target.restores}")
         for spec in specs:
-            name = spec.name
-            safe = kept.applied_to(spec, sources[name], results[name], current.get(name))
-            check_secrets_exist(
-                safe, settings, current_secrets(view, app.name), target.restores
-            )
-            results[name] = replace(results[name], spec=safe)
+            safe = kept.applied_to(spec, sources[spec.name], results[spec.name])
+            results[spec.name] = replace(results[spec.name], spec=safe)
         notices += kept.notices()
     return Overlay(
         target=_with_results(target, results, notices),
@@ -116,17 +122,6 @@ def _old_sources(view: View, history: SourceHistory, target: Target) -> Sources:
         if version.number == target.restores
         for name, spec in version.services.items()
     }
-
-
-def _current(view: View, refresher: Refresher, running: Sources) -> dict[str, Refreshed]:
-    """Return the running services as they would be with the current settings."""
-    services = filter(None, map(view.service_named, running))
-    specs = named(view, (service.spec for service in services))
-    found = {spec.name: Refreshed(spec=spec, source=running[spec.name]) for spec in specs}
-    for spec in specs:
-        with suppress(InvalidArgument):  # files that no longer load must not block a rollback
-            found[spec.name] = refresher.refresh(spec, running[spec.name], specs)
-    return found
 
 
 def _with_results(

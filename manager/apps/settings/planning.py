@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Self
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -39,8 +38,8 @@ class SettingsPlan(Struct, frozen=True):
     @classmethod
     async def of(
         cls, view: Tables, operations: Operations, ask: AskAgent, target: Target
-    ) -> Self:
-        def build() -> Self:
+    ) -> "SettingsPlan":
+        def build() -> "SettingsPlan":
             changes = tuple(target.change(view)) if target.change is not None else ()
             after = Draft(view) if changes else view
             if isinstance(after, Draft):
@@ -56,7 +55,7 @@ class SettingsPlan(Struct, frozen=True):
     def target(self) -> Target:
         return self.overlay.target
 
-    async def _with_pinned_images(self, ask: AskAgent) -> Self:
+    async def _with_pinned_images(self, ask: AskAgent) -> "SettingsPlan":
         target, app, sealer = self.target, self.target.app, self.operations.sealer
         new = {name: app.services[name] for name in self.overlay.new_images}
         running = filter(None, map(self.view.service_named, new))

@@ -11,9 +11,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.editing.edits import Converted, edited_spec
-from manager.apps.settings.reading import read_project
-from manager.apps.settings.source import Applied, ServiceSource
-from manager.apps.settings.spec_entries import (
+from manager.apps.editing.stored_project import read_project
+from manager.apps.service_source import Applied, ServiceSource
+from manager.apps.settings.stored import Settings, current_secrets, present
+from manager.apps.settings.uses import UseFinder, Uses
+from manager.apps.spec_entries import (
     container_of,
     entry_for,
     environment_of,
@@ -21,8 +23,6 @@ from manager.apps.settings.spec_entries import (
     with_current_payloads,
     with_entries,
 )
-from manager.apps.settings.stored import Settings, current_secrets, present
-from manager.apps.settings.uses import UseFinder, Uses
 from manager.apps.target import references_of
 from manager.view import View
 from shoal.model.apps.compose_files import NOT_KEPT
@@ -119,7 +119,7 @@ class Refresher:
         changed = self.changed_names(old, new, uses)
         has_new_secrets = uses.secrets.keys() & (new.applied.secrets - old.applied.secrets)
         dropped = old.applied.named_values.keys() - new.applied.named_values.keys()
-        result, written = Refreshed(spec=spec, source=new), {}
+        result, written = Refreshed(spec=spec, source=new), dict[str, str]()
         if (changed or has_new_secrets or dropped) and uses != Uses(at_deploy=uses.at_deploy):
             try:
                 result, written = self._from_files(result, old, peers, changed)

@@ -1,11 +1,15 @@
 """Keeps a rollback from reviving values that an old version has written out, and lists them."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from contextlib import suppress
 
+from manager.apps.service_source import ServiceSource
+from manager.apps.service_specs import named
 from manager.apps.settings.refresh import Refreshed, Refresher
-from manager.apps.settings.source import ServiceSource
-from manager.apps.settings.spec_entries import container_of, environment_of, with_entries
-from manager.apps.settings.stored import Settings
+from manager.apps.settings.source_history import Sources
+from manager.apps.settings.stored import current_secrets
+from manager.apps.spec_entries import container_of, environment_of, with_entries
+from manager.view import View
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.errors import InvalidArgument
@@ -15,18 +19,22 @@ from shoal.model.spec.service import ServiceSpec
 class KeptSettings:
     """Collects how the current settings differ from those of the version to restore."""
 
-    def __init__(self, refresher: Refresher, version: int) -> None:
+    def __init__(
+        self, view: View, refresher: Refresher, running: Sources, version: str
+    ) -> None:
+        """`version` is its name in messages."""
+        self._view = view
+        self._running = _current(view, refresher, running)
         self._refresher = refresher
         self._settings = refresher.settings
         self._version = version
         self._differences: set[tuple[str, str]] = set()
         self._unreached: list[str] = []
 
-    def applied_to(
-        self, spec: ServiceSpec, old: ServiceSource, new: Refreshed, running: Refreshed | None
-    ) -> ServiceSpec:
+    def applied_to(self, spec: ServiceSpec, old: ServiceSource, new: Refreshed) -> ServiceSpec:
         """Return `new.spec`, in which no entry has a value that a setting has replaced."""
-        uses = self._refresher.finder.of(old, spec)
+        self._check_secrets_exist(new.spec)
+        uses, running = self._refresher.finder.of(old, spec), self._running.get(spec.name)
         names = self._refresher.changed_names(old, new.source, uses)
         own, wanted = old.applied.named_values, new.source.applied.named_values
         names |= {name for name in {*own, *wanted} if own.get(name) != wanted.get(name)}
@@ -41,15 +49,27 @@ class KeptSettings:
         }
         names.update(*(tied[key] for key in replaced))
         if running is not None:
-            named = self._refresher.finder.of(running.source, running.spec).other
+            others = self._refresher.finder.of(running.source, running.spec).other
             self._unreached += [
-                f"version {self._version} of service {short_name(spec)} does not use"
+                f"{self._version} of service {short_name(spec)} does not use"
                 f" ${{{name}}}, and so runs with what its own Compose file says"
-                for name in sorted(named & self._settings.values.keys() - uses.names)
+                for name in sorted(others & self._settings.values.keys() - uses.names)
             ]
         self._differences |= {("variable", name) for name in names}
         self._differences |= {("secret", key) for key in self._other_secrets(spec, new.spec)}
         return with_entries(new.spec, replaced)
+
+    def _check_secrets_exist(self, spec: ServiceSpec) -> None:
+        """Refuse a spec that needs a removed secret, whose old content is still stored."""
+        app = app_of(spec.labels)
+        used = {reference.secret_name for reference in container_of(spec).secrets}
+        missing = used - current_secrets(self._view, app).keys()
+        for key in self._settings.secrets:
+            if secret_name(app, key) in missing:
+                raise InvalidArgument(
+                    f"service {short_name(spec)} of {self._version} needs the secret {key},"
+                    f" which was removed: set it again with `shoal secret set {key}`"
+                )
 
     def _tied_entries(
         self, spec: ServiceSpec, running: Refreshed | None
@@ -89,20 +109,18 @@ class KeptSettings:
         ]
         if words:
             yield (
-                "a rollback keeps the current variables and secrets. These differ from version"
+                "a rollback keeps the current variables and secrets. These differ from"
                 f" {self._version}: {', '.join(words)}"
             )
         yield from self._unreached
 
 
-def check_secrets_exist(
-    spec: ServiceSpec, settings: Settings, existing: Mapping[str, object], version: int
-) -> None:
-    """Refuse a version that needs a removed secret, whose old content is still stored."""
-    used = {reference.secret_name for reference in container_of(spec).secrets}
-    for key in settings.secrets:
-        if secret_name(app_of(spec.labels), key) in used - existing.keys():
-            raise InvalidArgument(
-                f"service {short_name(spec)} of version {version} needs the secret {key}, which"
-                f" was removed: set it again with `shoal secret set {key}`"
-            )
+def _current(view: View, refresher: Refresher, running: Sources) -> dict[str, Refreshed]:
+    """Return the running services as they would be with the current settings."""
+    services = filter(None, map(view.service_named, running))
+    specs = named(view, (service.spec for service in services))
+    found = {spec.name: Refreshed(spec=spec, source=running[spec.name]) for spec in specs}
+    for spec in specs:
+        with suppress(InvalidArgument):  # files that no longer load must not block a rollback
+            found[spec.name] = refresher.refresh(spec, running[spec.name], specs)
+    return found

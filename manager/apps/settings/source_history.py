@@ -1,14 +1,14 @@
 """Stores the sources of each version's services, and finds those of a given spec."""
 
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import datetime
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.apps.settings.source import Applied, DeployedProject, ServiceSource
+from manager.apps.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.stored_compose_files import read_files
 from manager.apps.versions import current_specs, stored_versions
 from manager.store.encryption import Sealer
@@ -52,8 +52,8 @@ class SourceHistory:
             name: self.of(spec) for name, spec in current_specs(self._view, self._app).items()
         }
 
-    def all(self) -> list[Sources]:
-        return [self._sources(number) for number in self._numbers()]
+    def newest_first(self) -> Iterator[Sources]:
+        return map(self._sources, reversed(self._numbers()))
 
     def of(self, spec: ServiceSpec, version: int = 0) -> ServiceSource:
         """Return the source of a spec that runs now, or that the given version has.

@@ -12,8 +12,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.apps.settings.reading import FOLDER_KEYS, FOLDER_SECTIONS, SettingsReader
-from manager.apps.settings.source import DeployedProject, ServiceSource
+from manager.apps.editing.stored_project import FOLDER_KEYS, FOLDER_SECTIONS, SettingsReader
+from manager.apps.service_source import DeployedProject, ServiceSource
 from shoal.common.compose.file_reader import FileReader
 from shoal.common.compose.without_folder import definitions
 from shoal.model.apps.names import service_key

@@ -5,9 +5,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from manager.apps.deployer import Deployer
-from manager.apps.settings.applying import SettingsRollout
 from manager.apps.settings.requests import SettingsRequests
-from manager.apps.settings.spec_entries import container_of, environment_of
+from manager.apps.settings_rollout import SettingsRollout
+from manager.apps.spec_entries import container_of, environment_of
 from manager.apps.stored_compose_files import KeptFiles
 from manager.control.secrets_and_configs import secret_bytes
 from shoal.cli.apps.project_folder import ProjectFolder

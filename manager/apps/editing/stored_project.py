@@ -10,7 +10,7 @@ from typing_extensions import override
 
 from manager.apps.editing.edits import Converted, converted
 from manager.apps.folder_sources import deployed_sources, with_relative_sources
-from manager.apps.settings.source import Applied
+from manager.apps.service_source import Applied
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.compose.without_folder import KeptReader
 from shoal.model.apps.compose_files import WrittenProject
@@ -103,9 +103,9 @@ def read_project(
 ) -> tuple[Converted, SettingsReader]:
     """Convert stored files for the given services, whose networks must be named."""
     reader = SettingsReader(written, variables, applied.values)
-    document = with_stored_secrets(reader.document(), app_of(specs[0].labels), applied.secrets)
-    sources = deployed_sources(document, written.directory, specs)
-    document = with_relative_sources(document, written.directory, sources)
+    loaded = with_stored_secrets(reader.document(), app_of(specs[0].labels), applied.secrets)
+    sources = deployed_sources(loaded, written.directory, specs)
+    document = with_relative_sources(loaded, written.directory, sources)
     files = converted(document, written.stand_ins, specs)
     # Strip line numbers, which an edit shifts.
     warnings = (warning.partition(": ")[2] for warning in reader.warnings)

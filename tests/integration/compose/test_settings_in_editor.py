@@ -1,0 +1,103 @@
+"""The editor and its previews: they show no stored value, and an edit loses none."""
+
+from msgspec.structs import replace
+
+from manager.apps.editing.editor import Editor
+from manager.apps.service_specs import named
+from manager.apps.settings.editor_settings import editor_settings
+from manager.apps.settings.overlay import restored_spec
+from manager.apps.stored_compose_files import KeptFiles
+from manager.apps.versions import stored_versions
+from shoal.model.apps.compose_files import app_owner
+from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.unit.manager.apps.app_cluster import APP
+
+SHOP = """\
+services:
+  web:
+    image: web:1
+    environment:
+      URL: postgres://app:${PASSWORD}@db/shop
+      DSN: ${DSN}
+    secrets: [key]
+  cache:
+    image: cache:1
+    command: serve --requirepass ${PASSWORD}
+"""
+OLD = {".env": "PASSWORD=hush-old\nDSN=db://${PASSWORD}\n"}
+
+
+async def deployed(app: SettingsApp) -> None:
+    await app.set_secret(key=b"hush-key")
+    await app.deploy(SHOP, OLD)
+    await app.set(PASSWORD="hush-new$")
+    await app.set("web", TOKEN="hush-{{token")
+    await app.set_secret("cache", other=b"hush-other")
+
+
+def editor_of(app: SettingsApp, *, generated: bool = False) -> Editor:
+    view, kept = app.cluster.memory, KeptFiles(app.operations, app.clock).read(app_owner(APP))
+    settings = editor_settings(view, app.operations.sealer, APP, None if generated else kept)
+    services = list(view.services_of_app(APP))
+    return Editor(view, services, APP, kept, generated=generated, settings=settings)
+
+
+async def edit(app: SettingsApp, old: str, new: str, *, generated: bool = False) -> None:
+    editor = editor_of(app, generated=generated)
+    source = editor.source()
+    assert old in source.text
+    change = editor.edit(replace(source, text=source.text.replace(old, new)))
+    assert "hush" not in repr((source, change.difference))
+    assert (await app.cluster.roll_out(change.target, 0)).succeeded
+    if change.to_keep:
+        await KeptFiles(app.operations, app.clock).keep(app_owner(APP), change.to_keep)
+
+
+@with_app
+async def test_editor_shows_files_as_written_and_edit_keeps_settings(app: SettingsApp):
+    await deployed(app)
+    source = editor_of(app).source()
+    assert (source.text, source.notices) == (SHOP, ())
+    before = app.env("web")
+    await app.set(NEW="hush-1")
+    await edit(app, "      DSN:", "      COPY: ${NEW:?}\n      DSN:")
+    assert app.env("web") == before | {"COPY": "hush-1"}
+    await app.set(NEW="hush-2")
+    assert app.env("web") == before | {"COPY": "hush-2"}
+    assert app.secrets("cache") == {"other": b"hush-other"}
+
+
+@with_app
+async def test_edit_applies_a_pending_value_and_leaves_other_services_pending(app: SettingsApp):
+    await deployed(app)
+    await app.set(PASSWORD="hush-third", no_deploy=True)
+    assert editor_of(app).source().text == SHOP
+    await edit(app, "web:1", "web:2")
+    assert app.env("web")["DSN"] == "db://hush-third"
+    assert (await app.listed())["PASSWORD"].pending == ("cache",)
+
+
+@with_app
+async def test_generated_file_has_references_and_can_be_edited(app: SettingsApp):
+    await deployed(app)
+    assert "TOKEN: ${TOKEN}" in editor_of(app, generated=True).source().text
+    await edit(app, "@db/shop", "@db/other", generated=True)
+    assert app.env("web")["URL"] == "postgres://app:hush-new$@db/other"
+
+
+@with_app
+async def test_file_that_catches_up_with_a_rollback_gets_references(app: SettingsApp):
+    await deployed(app)
+    await app.deploy(SHOP.replace("@db/shop", "@db/two"), OLD)
+    await app.rollback()
+    assert editor_of(app).source().text == SHOP
+
+
+@with_app
+async def test_earlier_spec_of_one_service_gets_the_current_values(app: SettingsApp):
+    await deployed(app)
+    view = app.cluster.memory
+    old = stored_versions(view, APP)[0].services["shop_cache"]
+    spec, notices = restored_spec(view, app.operations.sealer, named(view, [old])[0])
+    assert spec.task_template.container_spec.args[-1] == "hush-new$"
+    assert notices[0].endswith("that version: variable PASSWORD, secret other")
