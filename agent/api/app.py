@@ -29,7 +29,6 @@ from agent.api.remote_containers import ContainerRouter
 from agent.api.start_check import StartCheckHandlers
 from agent.api.system import HostInfo, SystemHandlers
 from agent.api.volume_archives import VolumeArchiveHandlers
-from agent.api.volume_jobs import VolumeJobHandlers
 from agent.api.volumes import VolumeHandlers
 from agent.build.builder.cache_usage import BuildCacheUsage
 from agent.engine.engine import Engine
@@ -37,6 +36,7 @@ from agent.images.new_image import ImageMaker
 from agent.images.read_access import ReadAccess
 from agent.images.store import ImageStore
 from agent.volumes.backups.tunnels import RepositoryTunnels
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
 from shoal.common.engine_http.router import Router
 
@@ -79,10 +79,20 @@ def build(
         HostPathHandlers(engine.plugins),
         StartCheckHandlers(engine.plugins),
         tunnels,
-        VolumeJobHandlers(engine, images, gateway.node_images, tunnels),
         NotImplementedHandlers(),
     )
     router.bind_lazily("builder", builds.load)
+    router.bind_lazily("volume jobs", partial(_load_jobs, engine, images, gateway, tunnels))
     VolumeArchiveHandlers(engine, gateway).add_routes(router)
     cluster.add_routes(router, gateway)
     return router
+
+
+async def _load_jobs(
+    engine: Engine, images: ImageStore, gateway: ClusterGateway, tunnels: RepositoryTunnels
+) -> tuple[object, ...]:
+    await import_in_thread("agent.api.volume_jobs")
+    from agent.api.volume_jobs import VolumeJobHandlers
+    from agent.engine.backups.jobs import VolumeJobs
+
+    return (VolumeJobHandlers(VolumeJobs(engine, images, gateway.node_images, tunnels)),)

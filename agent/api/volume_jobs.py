@@ -1,18 +1,13 @@
 """Handles a manager's requests to back up or restore a volume with restic."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
 
-from agent.engine.engine import Engine
-from agent.engine.task_images import ImagePuller
-from agent.images.store import ImageStore
-from agent.volumes.backups.tunnels import RepositoryTunnels
-from shoal.common.aio.late_imports import import_in_thread
+from agent.engine.backups.jobs import VolumeJobs
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
@@ -20,9 +15,6 @@ from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
 from shoal.model.errors import ClusterError, first_of
 from shoal.model.volumes.jobs import HEARTBEAT_SECONDS, BackupJob, JobEvent, RestoreJob
-
-if TYPE_CHECKING:
-    from agent.engine.backups.jobs import VolumeJobs
 
 _log = structlog.get_logger(__name__)
 
@@ -48,47 +40,36 @@ class _Events:
 
 
 class VolumeJobHandlers:
-    """Handlers over `agent.engine.backups`. `images` returns how tasks get their images."""
+    """Handlers over `agent.engine.backups`."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        store: ImageStore,
-        images: Callable[[], ImagePuller],
-        tunnels: RepositoryTunnels,
-    ) -> None:
-        self._parts = engine, store, images, tunnels
-        self._loaded: VolumeJobs | None = None
+    def __init__(self, jobs: VolumeJobs) -> None:
+        self._jobs = jobs
 
     @handles(shoal_routes.JOB_BACK_UP)
     async def back_up(self, call: Call) -> web.StreamResponse:
-        job, jobs = await call.body(BackupJob), await self._jobs()
+        job = await call.body(BackupJob)
         events = _Events(await call.stream("application/json"))
         async with _reporting(events, job.volume):
-            done = await jobs.back_up(job, events.report)
+            done = await self._jobs.back_up(job, events.report)
             await events.stream.json(JobEvent(backed_up=done))
         return events.stream.response
 
     @handles(shoal_routes.JOB_STAGE)
     async def stage(self, call: Call) -> web.StreamResponse:
-        job, jobs = await call.body(RestoreJob), await self._jobs()
+        job = await call.body(RestoreJob)
         events = _Events(await call.stream("application/json"))
-        async with _reporting(events, job.volume), jobs.stage(job, events.report) as staged:
+        async with (
+            _reporting(events, job.volume),
+            self._jobs.stage(job, events.report) as staged,
+        ):
             await events.stream.json(JobEvent(staged=staged))
             await asyncio.Event().wait()  # until the manager disconnects
         return events.stream.response
 
     @handles(shoal_routes.JOB_SWAP)
     async def swap(self, call: Call) -> web.StreamResponse:
-        await (await self._jobs()).swap(call.parts["id"])
+        await self._jobs.swap(call.parts["id"])
         return call.empty()
-
-    async def _jobs(self) -> "VolumeJobs":
-        await import_in_thread("agent.engine.backups.jobs")
-        from agent.engine.backups.jobs import VolumeJobs
-
-        self._loaded = self._loaded or VolumeJobs(*self._parts)
-        return self._loaded
 
 
 @asynccontextmanager

@@ -237,9 +237,19 @@ HEALTH_TRIAL = Route("GET", "/shoal/health-trial/{id}", ADMIN, stream=True)
 REPOSITORY_TUNNEL = Route(
     "POST", "/shoal/repository-tunnel/{id}", ADMIN, stream=True, hijacks=True, audit=None
 )
-JOB_BACK_UP = Route("POST", "/shoal/volume-jobs/backup", ADMIN, stream=True, audit=None)
-JOB_STAGE = Route("POST", "/shoal/volume-jobs/stage", ADMIN, stream=True, audit=None)
-JOB_SWAP = Route("POST", "/shoal/volume-jobs/staged/{id}/swap", ADMIN, audit="volume restore")
+JOB_BACK_UP = Route(
+    "POST", "/shoal/volume-jobs/backup", ADMIN, stream=True, audit=None, feature="volume jobs"
+)
+JOB_STAGE = Route(
+    "POST", "/shoal/volume-jobs/stage", ADMIN, stream=True, audit=None, feature="volume jobs"
+)
+JOB_SWAP = Route(
+    "POST",
+    "/shoal/volume-jobs/staged/{id}/swap",
+    ADMIN,
+    audit="volume restore",
+    feature="volume jobs",
+)
 IMAGE_ALLOW = Route("GET", "/shoal/images/allow", ADMIN)
 IMAGE_ALLOW_RELAY = Route("GET", "/shoal/images/relay", ADMIN)
 IMAGE_LAYERS = Route("GET", "/shoal/images/layers", ADMIN)
