@@ -76,11 +76,13 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
         "manager.api.editor.service_changes",
         "manager.api.editor.compose_files",
         "manager.api.editor.domains",
+        "manager.api.editor.new_apps",
         "manager.api.editor.settings_changes",
         "manager.api.editor.verdicts",
     )
     from manager.api.editor.compose_files import SourceHandlers
     from manager.api.editor.domains import DomainHandlers
+    from manager.api.editor.new_apps import NewAppHandlers
     from manager.api.editor.service_changes import ChangeHandlers
     from manager.api.editor.settings_changes import SettingsChangeHandlers
     from manager.api.editor.verdicts import VerdictHandlers
@@ -91,6 +93,7 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
         SourceHandlers(backend),
         VerdictHandlers(backend),
         DomainHandlers(backend),
+        NewAppHandlers(backend),
     )
 
 

@@ -51,6 +51,7 @@ from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps import DeployRequest, Plan, RollbackRequest
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.compose_files import app_owner
+from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
@@ -293,6 +294,7 @@ def _state_of(view: View, target: Target) -> tuple[object, ...]:
         addresses,
         placement,
         view.keyed(AppSettings, app.name),
+        view.keyed(AppDomains, app.name),
         sorted(
             (kept.number, kept.version) for kept in view.all_keyed(VersionSources, app.name)
         ),

@@ -48,9 +48,13 @@ class SettingsRollout:
         self._options = options
         self._rollout: Rollout | None = None
         self._is_changed = False
+        self._removed_domains: frozenset[str] = frozenset()
 
-    async def begin(self, change: StoreChange) -> None:
+    async def begin(
+        self, change: StoreChange, removed_domains: frozenset[str] = frozenset()
+    ) -> None:
         """Write the change, in one transaction with the version that it causes."""
+        self._removed_domains = removed_domains
 
         def checked(view: View) -> list[Change]:
             changes = list(change(view))
@@ -73,7 +77,9 @@ class SettingsRollout:
             return list(change(view))
 
         target = settings_target(self._app, self._source, after_deploys)
-        target = replace(target, confirmed=self._options.confirmed)
+        target = replace(
+            target, confirmed=self._options.confirmed, removed_domains=self._removed_domains
+        )
         self._rollout = await self._deployer.begin(target, self._options.timeout)
 
     def _check_no_deploy(self, view: View) -> None:
@@ -90,8 +96,11 @@ class SettingsRollout:
                     " when that has ended. If it was interrupted, deploy again"
                 )
 
-    async def run(self, send: Send, verify: Verify | None = None) -> None:
-        """Send the rollout's events, and the verdict last."""
+    async def run(self, send: Send, verify: Verify | None = None, checked: str = "") -> None:
+        """Send the rollout's events, and the verdict last.
+
+        The service `checked` is verified even if nothing changes.
+        """
         while (rollout := self._rollout) is not None and rollout.names:
             verdict = await _without_verdict(rollout, send)
             if verdict.succeeded:
@@ -103,6 +112,10 @@ class SettingsRollout:
                 return await self._reporter(send)(DeployEvent(verdict=verdict))
         for notice in self._rollout.notices if self._rollout is not None else ():
             await send(DeployEvent(notice=notice))
+        if verify is not None and checked:
+            return await verify(
+                send, replace(self._verdict_without_rollout(), changed=False), [checked]
+            )
         return await send(DeployEvent(verdict=self._verdict_without_rollout()))
 
     async def _join_newer_change(self, number: int) -> bool:

@@ -68,6 +68,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         confirmed: the warnings of risky changes that the user has accepted.
         sources: by service, the files and values that its spec was just made from.
         change: of the app's settings. It is written with the version, whose `source` is given.
+        removed_domains: the domains that `change` removes.
         settings_notices: what the app's settings do to this target.
         reseeded: unselected services that only get the new seed of a shared volume.
     """
@@ -91,6 +92,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     sources: Mapping[str, ServiceSource] = msgspec.field(default_factory=dict)
     change: StoreChange | None = None
     source: str = ""
+    removed_domains: frozenset[str] = frozenset()
     settings_notices: tuple[str, ...] = ()
     reseeded: frozenset[str] = frozenset()
 

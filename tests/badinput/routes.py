@@ -208,6 +208,8 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     shoal_routes.APP_SCALE: Example(body={"Replicas": {"web": 1}}),
     shoal_routes.APP_RUN: Example(body={"Service": "web", "Command": ["id"], "Detach": True}),
     shoal_routes.APP_PREVIEW: _SOURCE,
+    shoal_routes.APP_NEW_PREVIEW: Example(body={"Text": "services: {a: {image: a}}"}),
+    shoal_routes.DOMAIN_CHANGE: Example(body={"Add": ["a.test"], "Remove": ["b.test"]}),
     shoal_routes.APP_EDIT: _SOURCE,
     shoal_routes.SERVICE_PREVIEW: _SOURCE,
     shoal_routes.SERVICE_SAVE_SOURCE: _SOURCE,

@@ -123,9 +123,13 @@ def test_sign_in_link_of_another_manager_works_once_and_opens_streams(site: Site
                 origin=f"https://{DASHBOARD}",
             ) as stream,
         ):
+            connection = stream.get_extra_info("socket")
             await stream.send_json({"token": json.loads(session)["token"], "path": "/nodes"})
             assert (await stream.receive_json())["status"] == 200
-            return json.loads(b"".join([message.data async for message in stream]))
+            body = b"".join([message.data async for message in stream])
+        while connection.fileno() >= 0:  # noqa: ASYNC110 - aiohttp does not await TLS's shutdown
+            await asyncio.sleep(0.05)
+        return json.loads(body)
 
     assert len(asyncio.run(nodes())) == 3
 
@@ -158,6 +162,45 @@ def test_single_sign_on_returns_to_the_domain(site: Site) -> None:
         query = URL(site.ask(callback)[1].partition("#")[2]).query
         status, session = site.log_in(ticket=started["ticket"], **query)
     assert (status, json.loads(session)["role"]) == (200, "viewer")
+
+
+def test_new_app_gets_and_loses_a_domain_with_a_trusted_certificate(site: Site) -> None:
+    token = json.loads(site.log_in(code=site.code())[1])["token"]
+    signed_in = f"-HAuthorization: Bearer {token}"
+    new, body = f"https://{DASHBOARD}/api/shoal/v1/apps/shop/new", {"Image": "demo/web:1"}
+    preview = json.loads(site.ask(f"{new}/preview", body, signed_in)[1])
+    assert ("service", "create") in [(one["Kind"], one["Action"]) for one in preview["Changes"]]
+    events = site.ask(new, body, signed_in, "-m300")[1].splitlines()
+    assert json.loads(events[-1])["Verdict"]["Succeeded"], events
+
+    refusal = site.shoal("domain", "add", "-a", "shop", DASHBOARD, status=1)
+    assert "belongs to the dashboard" in refusal
+    assert "does not resolve yet" in site.shoal(
+        "domain", "add", "-a", "shop", f"https://{SHOP}/"
+    )
+    eventually(
+        lambda: site.ask(f"https://{SHOP}"), lambda got: "demo/web" in got[1], seconds=180
+    )
+    (row,) = json.loads(site.shoal("domain", "ls", "-a", "shop", "--json"))
+    assert (row["Source"], row["Certificate"]["Source"]) == ("domain add", "acme")
+    site.shoal("domain", "rm", "-a", "shop", SHOP)
+    eventually(lambda: site.ask(f"http://{SHOP}")[0], lambda got: got == 404)
+    assert [row.split()[-1] for row in site.shoal("history", "shop").splitlines()[1:]] == [
+        f"root@{site.edge}"
+    ] * 3
+
+
+def test_containers_of_docker_run_are_listed_without_tasks(site: Site) -> None:
+    site.cluster.docker(
+        site.first, "run", "-d", "--name=own", "-p127.0.0.1:81:80", "demo/web:1"
+    )
+    path = "/shoal/v1/containers"
+    found = eventually(
+        lambda: site.cluster.call(site.edge, path), lambda got: got and not got["Notices"]
+    )
+    assert [(one["Name"], one["NodeName"], one["Ports"]) for one in found["Containers"]] == [
+        ("own", site.first, ["127.0.0.1:81->80/tcp"])
+    ]
 
 
 def test_dashboard_outlives_its_first_manager(site: Site) -> None:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
+from manager.api.editor.settings_rollout import SettingsRollouts
 from manager.apps.domains import listing
 from manager.apps.node_versions import require_new_nodes
 from manager.apps.versions import missing_app
@@ -15,7 +16,7 @@ from manager.ingress.status import ingress_status
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.domains import DashboardDomainRequest, DomainStatus
+from shoal.model.api.domains import DashboardDomainRequest, DomainChange, DomainStatus
 from shoal.model.errors import FailedPrecondition
 
 
@@ -25,6 +26,12 @@ class DomainHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._view = backend.operations.memory
+        self._rollouts = SettingsRollouts(backend)
+
+    @handles(shoal_routes.DOMAIN_CHANGE)
+    async def change(self, call: Call) -> web.StreamResponse:
+        request = await call.body(DomainChange)
+        return await self._rollouts.apply_domains(call, call.parts["app"], request)
 
     @handles(shoal_routes.DOMAIN_LIST)
     async def of_app(self, call: Call) -> web.StreamResponse:

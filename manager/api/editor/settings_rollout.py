@@ -8,13 +8,19 @@ from aiohttp import web
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
-from manager.api.editor.verdicts import VerdictHandlers
+from manager.api.editor.verdicts import VerdictHandlers, check_email
 from manager.apps.deployer import Deployer, UnconfirmedRisks
+from manager.apps.editing.domain_edit import domain_change
+from manager.apps.rollout import Send
 from manager.apps.settings_rollout import SettingsRollout
 from manager.apps.target import StoreChange
 from shoal.common.engine_http.call import Call
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent
+from shoal.model.api.domains import DomainChange
+
+_ROUTE_SECONDS = 30
+"""How long a new domain may take to respond; its service is running already."""
 
 
 class SettingsRollouts:
@@ -37,25 +43,58 @@ class SettingsRollouts:
         when_stored: Callable[[], Awaitable[None]] | None = None,
     ) -> web.StreamResponse:
         """Roll out a change as a version of `source`, even if the client leaves."""
-        backend = self._backend
-        rollout = SettingsRollout(
-            backend.operations, backend.clock, self._deployer, app, source, options
-        )
+        rollout = self._rollout(app, source, options)
         try:
             await rollout.begin(change)
         except UnconfirmedRisks as error:
-            stream = await call.stream("application/json")
-            await stream.json(DeployEvent(unconfirmed=error.risks))
-            return stream.response
+            return await _ask_to_confirm(call, error)
         if when_stored is not None:
             await when_stored()
-        stream = await call.stream("application/json")
-
-        async def send(event: DeployEvent) -> None:
-            with suppress(ConnectionError):
-                await stream.json(event)
-
-        for notice in notices:
-            await send(DeployEvent(notice=notice))
+        response, send = await lasting_stream(call, notices)
         await rollout.run(send, partial(self._verdicts.send_verified, timeout=options.timeout))
-        return stream.response
+        return response
+
+    async def apply_domains(
+        self, call: Call, app: str, request: DomainChange
+    ) -> web.StreamResponse:
+        """Like `apply`. Added domains are verified, which turns the ingress on if need be."""
+        check_email(request.email)
+        edit = await domain_change(self._backend.operations, self._backend.clock, app, request)
+        options = SettingsChange(timeout=request.timeout, confirmed=request.confirmed)
+        rollout = self._rollout(app, "shoal domain", options)
+        try:
+            await rollout.begin(edit.change, edit.removed)
+        except UnconfirmedRisks as error:
+            return await _ask_to_confirm(call, error)
+        response, send = await lasting_stream(call)
+        seconds = request.timeout or _ROUTE_SECONDS
+        verify = partial(self._verdicts.send_verified, timeout=seconds, email=request.email)
+        await rollout.run(send, verify, edit.service)
+        return response
+
+    def _rollout(self, app: str, source: str, options: SettingsChange) -> SettingsRollout:
+        backend = self._backend
+        return SettingsRollout(
+            backend.operations, backend.clock, self._deployer, app, source, options
+        )
+
+
+async def lasting_stream(
+    call: Call, notices: Iterable[str] = ()
+) -> tuple[web.StreamResponse, Send]:
+    """Start a response with these notices. Sending to it never fails, so the work goes on."""
+    stream = await call.stream("application/json")
+
+    async def send(event: DeployEvent) -> None:
+        with suppress(ConnectionError):
+            await stream.json(event)
+
+    for notice in notices:
+        await send(DeployEvent(notice=notice))
+    return stream.response, send
+
+
+async def _ask_to_confirm(call: Call, error: UnconfirmedRisks) -> web.StreamResponse:
+    stream = await call.stream("application/json")
+    await stream.json(DeployEvent(unconfirmed=error.risks))
+    return stream.response

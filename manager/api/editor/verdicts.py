@@ -23,6 +23,7 @@ from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.deploy_checks.verification import unanswered_services, verify
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import (
@@ -33,8 +34,10 @@ from shoal.model.api.apps import (
     ServiceFailure,
     Verdict,
 )
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound, PermissionDenied
+from shoal.model.ingress.api import IngressSpec
 from shoal.model.objects import Service, Task
+from shoal.model.validate.ingress import check_ingress
 
 _LOOK_SECONDS, _REST_SECONDS = 0.5, 0.05
 
@@ -46,6 +49,15 @@ def timeout_of(call: Call) -> int:
             f"timeout: must be 0 to {MAX_TIMEOUT} seconds, not {seconds}", field="timeout"
         )
     return seconds
+
+
+def check_email(email: str) -> None:
+    """Refuse an address for Let's Encrypt before a change is made that cannot use it."""
+    check_ingress(IngressSpec(email=email))
+    if email and caller_is_limited():
+        raise PermissionDenied(
+            "only an admin can give the email address for certificates: leave it out"
+        )
 
 
 class VerdictHandlers:
@@ -81,13 +93,18 @@ class VerdictHandlers:
         return stream.response
 
     async def send_verified(
-        self, send: Send, verdict: Verdict, names: Collection[str], timeout: int
+        self,
+        send: Send,
+        verdict: Verdict,
+        names: Collection[str],
+        timeout: int,
+        email: str = "",
     ) -> None:
         """Verify the named services (default: all); send progress and the verdict."""
         await _send_events(
             send,
             verdict,
-            lambda display: verify(self._cluster, verdict, display, timeout, names),
+            lambda display: verify(self._cluster, verdict, display, timeout, names, email),
         )
 
     def _verdict_of(self, service: Service) -> Verdict:

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.domains.overlay import added_domains, with_routes
+from manager.apps.domains.overlay import added_domains
 from manager.ingress.port_conflicts import web_ports
 from manager.view import View
 from shoal.model.apps.domains import AddedDomain, AppDomains, label_routes, own_routes
@@ -106,15 +106,6 @@ def record_changes(
     return (
         Update(replace(record, domains=domains, updated_at=now)) if domains else Delete(record),
     )
-
-
-def without_flag_domains(spec: ServiceSpec, names: Collection[str]) -> ServiceSpec:
-    """Remove domains of `shoal deploy --domain`, which only the service's labels hold."""
-    own = own_routes(spec.labels)
-    if not is_on(spec.labels, DOMAIN_FROM_FLAG) or all(r.name not in names for r in own):
-        return spec
-    added = [route for route in label_routes(spec.labels) if route not in own]
-    return with_routes(spec, [route for route in own if route.name not in names], added)
 
 
 def _is_new(specs: Collection[ServiceSpec], domain: AddedDomain) -> bool:

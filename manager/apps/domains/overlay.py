@@ -1,6 +1,6 @@
 """Gives the services of a deploy, edit or rollback the app's current domains. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -33,9 +33,10 @@ def added_domains(view: View, app: str) -> tuple[AddedDomain, ...]:
 def with_domains(view: View, target: Target) -> Target:
     """Apply the added domains. A rollback also keeps those of `--domain`. Idempotent."""
     domains = added_domains(view, target.app.name)
-    services, notices = {}, list(target.app.notices)
+    services, notices = {}, list(target.settings_notices)
     for name, service in target.app.services.items():
-        spec, present = service.spec, view.service_named(name)
+        spec = _without_flag_domains(service.spec, target.removed_domains)
+        present = view.service_named(name)
         if target.restores and present is not None:
             spec = _with_present_flag(spec, present.spec)
         added = [domain for domain in domains if domain.service == short_name(spec)]
@@ -46,10 +47,11 @@ def with_domains(view: View, target: Target) -> Target:
         elif present is not None:
             notices += _takeover_notices(present.spec, service.spec, spec)
         services[name] = replace(service, spec=spec)
-    return replace(target, app=replace(target.app, services=services, notices=tuple(notices)))
+    app = replace(target.app, services=services)
+    return replace(target, app=app, settings_notices=tuple(notices))
 
 
-def with_routes(
+def _with_routes(
     spec: ServiceSpec, own: Sequence[DomainRoute], added: Sequence[DomainRoute]
 ) -> ServiceSpec:
     """Return the spec with these domains, and without labels that no domain needs."""
@@ -64,6 +66,15 @@ def with_routes(
         *(() if own or added else (DOMAIN_LABEL, TLS_PORT_LABEL)),
     ]
     return replace(spec, labels={k: v for k, v in labels.items() if k not in unused})
+
+
+def _without_flag_domains(spec: ServiceSpec, names: Collection[str]) -> ServiceSpec:
+    """Remove domains of `shoal deploy --domain`, which only the service's labels hold."""
+    own = own_routes(spec.labels)
+    if not is_on(spec.labels, DOMAIN_FROM_FLAG) or all(r.name not in names for r in own):
+        return spec
+    added = [route for route in label_routes(spec.labels) if route not in own]
+    return _with_routes(spec, [route for route in own if route.name not in names], added)
 
 
 def _with_present_flag(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
@@ -83,7 +94,7 @@ def _with_present_flag(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
         labels[DOMAIN_FROM_FLAG] = "true"
     if own and DOMAIN_PORT_FROM_FILE in present.labels:
         labels[DOMAIN_PORT_FROM_FILE] = str(own[0].port)
-    return _without_web_ports(with_routes(replace(spec, labels=labels), own, added))
+    return _without_web_ports(_with_routes(replace(spec, labels=labels), own, added))
 
 
 def _with_added(service: AppService, domains: Sequence[AddedDomain]) -> ServiceSpec:
@@ -94,7 +105,7 @@ def _with_added(service: AppService, domains: Sequence[AddedDomain]) -> ServiceS
         for domain in domains
         if all(route.name != domain.name for route in own)
     ]
-    return _without_web_ports(with_routes(spec, own, added))
+    return _without_web_ports(_with_routes(spec, own, added))
 
 
 def _port(service: AppService, own: Sequence[DomainRoute], domain: AddedDomain) -> int:

@@ -12,7 +12,7 @@ from msgspec import Struct
 from typing_extensions import override
 
 from shoal.common.compose.defaults import used_resources, with_defaults
-from shoal.common.compose.without_folder import KeptReader, spelled_out_secrets
+from shoal.common.compose.without_folder import KeptReader, definitions, spelled_out_secrets
 from shoal.model.api.new_apps import NewApp
 from shoal.model.apps.compose_files import MAX_BYTES, NOT_KEPT, WrittenProject
 from shoal.model.compose.compose_text import document_text
@@ -79,7 +79,7 @@ def read_pasted(
     services = {name: with_defaults(service) for name, service in loaded["services"].items()}
     document = loaded | {"name": app, "services": services}
     document |= {kind: used_resources(document, kind) for kind in RESOURCE_KINDS}
-    if refusals := list(_needs_of_folder(document)):
+    if refusals := [*_needs_of_folder(document), *_needs_of_home(reader)]:
         raise InvalidArgument.listing(refusals)
     unbuilt = [name for name, service in services.items() if service.pop("build", None)]
     return PastedProject(
@@ -174,3 +174,16 @@ def _needs_of_folder(document: Mapping[str, Any]) -> Iterator[str]:
     for key, config in document["configs"].items():
         if str(config.get("content", "")).endswith(NOT_KEPT):
             yield f"configs.{key}.file: it is not here: write it as `content`, {_OR_DEPLOY}"
+
+
+def _needs_of_home(reader: KeptReader) -> Iterator[str]:
+    """Yield a refusal for each bind from `~`, which would be the manager's home directory."""
+    for document in reader.documents(Path(_DIRECTORY, _FILE)):
+        for name, service in definitions(document.content, "services").items():
+            for mount in service.get("volumes") or ():
+                source = mount.get("source") if isinstance(mount, dict) else mount
+                if str(source).startswith("~"):
+                    yield (
+                        f"services.{name}.volumes: there is no home directory for ~ here: use a"
+                        " named volume, or an absolute path on the nodes"
+                    )

@@ -6,6 +6,7 @@ from typing import TypeVar
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from manager.apps.domains.overlay import with_domains
 from manager.apps.readiness import IN_PROGRESS, update_state
 from manager.apps.service_source import ServiceSource
 from manager.apps.service_specs import named
@@ -48,7 +49,7 @@ def with_settings(view: View, sealer: Sealer, target: Target) -> Overlay:
     if target.change is not None:
         target = with_running_services(view, target)
     overlay = _with_variables_and_secrets(view, sealer, target)
-    target = overlay.target
+    target = with_domains(view, overlay.target)
     if target.change is not None:
         target = _without_unchanged(view, target)
     return replace(overlay, target=target)

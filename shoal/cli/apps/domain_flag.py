@@ -17,10 +17,10 @@ from shoal.model.api.apps import HistoryEntry
 from shoal.model.api.shoal_routes import APP_HISTORY
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import VersionState
-from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
+from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY, with_flag_domain
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.ingress.domain_label import DOMAIN_LABEL, parse_routes
-from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, flag_domains
+from shoal.model.ingress.domain_label import parse_routes
+from shoal.model.shoal_labels import flag_domains
 
 _NONE = "none"
 
@@ -110,14 +110,7 @@ async def remembered_domains(client: Client, project: Project) -> dict[str, str]
 def with_domains(project: Project, domains: Mapping[str, str]) -> Project:
     """Override the domains in the Compose file. A service with "" keeps those of the file."""
     services = {
-        name: _with_domain(service, domains[name]) if domains.get(name) else service
+        name: with_flag_domain(service, domains[name]) if domains.get(name) else service
         for name, service in project.services.items()
     }
     return replace(project, document=project.document | {"services": services})
-
-
-def _with_domain(service: Mapping[str, Any], domain: str) -> dict[str, Any]:
-    deploy = service.get("deploy") or {}
-    labels = {**(deploy.get("labels") or {}), DOMAIN_FROM_FLAG: "true"}
-    labels.pop(DOMAIN_LABEL, None)
-    return {**service, WIRE_DOMAIN_KEY: domain, "deploy": {**deploy, "labels": labels}}

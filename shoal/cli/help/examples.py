@@ -35,6 +35,10 @@ shoal env unset LOG_LEVEL
 shoal secret set db_password
 shoal secret set tls_key --file key.pem
 shoal secret ls
+shoal domain add shop.example.com --email you@example.com
+shoal domain add example.com/api:8080 --service api
+shoal domain ls
+shoal domain rm shop.example.com
 shoal volume backup shop_data data.backup
 shoal volume restore shop_data data.backup
 shoal volume move shop_data --to node2
@@ -56,6 +60,7 @@ shoal node rm d
 shoal ingress on --email you@example.com
 shoal ingress status
 shoal dashboard
+shoal dashboard --domain shoal.example.com --email you@example.com
 shoal access add alice --role viewer
 shoal access ls
 shoal alerts add ntfy https://ntfy.example.com/ops

@@ -8,7 +8,6 @@ import msgspec
 
 from shoal.cli.apps.app_selection import selected_app
 from shoal.cli.apps.display import say
-from shoal.cli.apps.listings import ago
 from shoal.cli.apps.rollout import add_rollout_arguments
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_with_client
@@ -28,7 +27,7 @@ from shoal.model.api.shoal_routes import SETTINGS_REVEAL
 from shoal.model.apps.settings import check_variable_name
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.text_encoding import decode_text
-from shoal.model.formats.wording import did_you_mean
+from shoal.model.formats.wording import ago, did_you_mean
 
 _HIDDEN = "********"
 _TO_SERVICE = "also put them into this service's environment, even if it does not name them"

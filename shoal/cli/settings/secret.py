@@ -8,7 +8,6 @@ import msgspec
 
 from shoal.cli.apps.app_selection import selected_app
 from shoal.cli.apps.display import say
-from shoal.cli.apps.listings import ago
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_with_client
 from shoal.cli.settings.changes import (
@@ -26,6 +25,7 @@ from shoal.model.api.app_settings import SecretsChange
 from shoal.model.apps.settings import check_secret_key
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
+from shoal.model.formats.wording import ago
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

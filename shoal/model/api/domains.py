@@ -82,6 +82,7 @@ class DomainChange(FullJSON, frozen=True, kw_only=True):
         add: each `DOMAIN[/PATH][:CONTAINER_PORT]`, or a URL.
         service: gets the added domains; if empty, the app's web service.
         email: turns on Let's Encrypt and accepts its terms; for admins.
+        timeout, confirmed: as in `DeployRequest`.
     """
 
     add: tuple[str, ...] = ()
@@ -89,6 +90,7 @@ class DomainChange(FullJSON, frozen=True, kw_only=True):
     service: str = ""
     email: str = ""
     timeout: int = 0
+    confirmed: tuple[str, ...] | None = None
 
 
 class DashboardDomainRequest(FullJSON, frozen=True, kw_only=True):

@@ -17,7 +17,8 @@ class NewApp(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         port: the container's port, with `image`. Without a domain it is published.
-        domain: for the image, or for the file's web service. May be a pasted URL.
+        domain: for the image, or for the file's `service`, by default its web service. May be
+            a pasted URL.
         email: turns on Let's Encrypt and accepts its terms; for admins.
         username: with `password`, the login for the registry of the images.
     """
@@ -26,6 +27,7 @@ class NewApp(FullJSON, frozen=True, kw_only=True):
     image: str = ""
     port: int = 0
     domain: str = ""
+    service: str = ""
     email: str = ""
     username: str = ""
     password: str = ""

@@ -59,14 +59,14 @@ APP_VERIFY = Route(
 )
 
 # New apps without a project folder
-APP_NEW_PREVIEW = Route("POST", "/shoal/v1/apps/{app}/new/preview", DEPLOYER)
-APP_NEW = Route("POST", "/shoal/v1/apps/{app}/new", DEPLOYER, stream=True)
+APP_NEW_PREVIEW = Route("POST", "/shoal/v1/apps/{app}/new/preview", DEPLOYER, feature="editor")
+APP_NEW = Route("POST", "/shoal/v1/apps/{app}/new", DEPLOYER, feature="editor")
 
 # Domains
 DOMAIN_LIST = Route(
     "GET", "/shoal/v1/apps/{app}/domains", VIEWER, stream=True, feature="editor"
 )
-DOMAIN_CHANGE = Route("POST", "/shoal/v1/apps/{app}/domains", DEPLOYER, stream=True)
+DOMAIN_CHANGE = Route("POST", "/shoal/v1/apps/{app}/domains", DEPLOYER, feature="editor")
 DASHBOARD_DOMAIN = Route(
     "GET", "/shoal/v1/dashboard/domain", ADMIN, stream=True, feature="editor"
 )

@@ -4,9 +4,12 @@ A loaded document always uses the older spelling, because 0.2 managers accept no
 file is converted before files are merged, so either spelling overrides the other.
 """
 
+from collections.abc import Mapping
 from typing import Any
 
 from shoal.model.compose.key_paths import KeyPath
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.shoal_labels import DOMAIN_FROM_FLAG
 
 DOMAIN_KEY = "x-shoal-domain"
 WIRE_DOMAIN_KEY = "x-shoal-host"
@@ -34,3 +37,11 @@ def wire_path(path: KeyPath) -> KeyPath:
     if path[0] == "services" and path[2:] == (DOMAIN_KEY,):
         return (*path[:2], WIRE_DOMAIN_KEY)
     return path
+
+
+def with_flag_domain(service: Mapping[str, Any], domain: str) -> dict[str, Any]:
+    """Return a service whose domains are replaced, as by `shoal deploy --domain`."""
+    deploy = service.get("deploy") or {}
+    labels = {**(deploy.get("labels") or {}), DOMAIN_FROM_FLAG: "true"}
+    labels.pop(DOMAIN_LABEL, None)
+    return {**service, WIRE_DOMAIN_KEY: domain, "deploy": {**deploy, "labels": labels}}

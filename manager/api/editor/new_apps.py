@@ -1,0 +1,103 @@
+"""New apps without a project folder: HTTP handlers over `manager.apps.editing.new_app`."""
+
+import asyncio
+from functools import partial
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.agents import agent_http
+from manager.api.backend import Backend
+from manager.api.editor.settings_rollout import lasting_stream
+from manager.api.editor.verdicts import VerdictHandlers, check_email
+from manager.apps.deployer import Deployer
+from manager.apps.editing.new_app import deploy_request
+from manager.apps.editing.pasted_project import PastedProject, read_pasted
+from manager.apps.editing.preview import ingress_notices
+from manager.apps.settings.stored import read_settings
+from manager.apps.stored_compose_files import KeptFiles
+from manager.apps.target import Target
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.apps import DeployEvent
+from shoal.model.api.new_apps import NewApp, NewAppPreview
+from shoal.model.apps.compose_files import app_owner
+from shoal.model.errors import ClusterError, Conflict
+
+
+class NewAppHandlers:
+    """Previews and creates an app from a pasted Compose file or an image."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._operations = backend.operations
+        self._view = backend.operations.memory
+        self._files = KeptFiles(backend.operations, backend.clock)
+        self._verdicts = VerdictHandlers(backend)
+        ask_agent = partial(agent_http.get, backend.agents)
+        self._deployer = Deployer(backend.operations, backend.clock, ask_agent)
+
+    @handles(shoal_routes.APP_NEW_PREVIEW)
+    async def preview(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(NewApp)
+        project = await self._project(app, request)
+        shown = NewAppPreview(
+            text=project.text,
+            missing_variables=project.missing_variables,
+            missing_secrets=project.missing_secrets,
+        )
+        if project.missing_variables or project.missing_secrets:
+            return call.json(shown)
+        target = await self._target(app, project, request)
+        plan = await self._deployer.dry_run(target)
+        specs = [service.spec for service in target.app.services.values()]
+        notices = (*plan.notices, *ingress_notices(self._view, specs))
+        return call.json(
+            replace(shown, changes=plan.changes, notices=notices, risks=plan.risks)
+        )
+
+    @handles(shoal_routes.APP_NEW)
+    async def create(self, call: Call) -> web.StreamResponse:
+        """Deploy the app, even if the client leaves."""
+        app, request = call.parts["app"], await call.body(NewApp)
+        project = await self._project(app, request)
+        target = await self._target(app, project, request)
+        self._check_unused(app)  # finding the images took time
+        rollout, notices = (
+            await self._deployer.begin(target, request.timeout),
+            target.app.notices,
+        )
+        try:
+            await self._files.keep(app_owner(app), project.written)
+        except ClusterError as error:  # the deploy has started and must continue
+            notices += (f"the dashboard will not show the original Compose file: {error}",)
+        response, send = await lasting_stream(call, notices)
+
+        async def verify(event: DeployEvent) -> None:
+            if (verdict := event.verdict) is None or not verdict.succeeded:
+                return await send(event)
+            return await self._verdicts.send_verified(
+                send, verdict, (), request.timeout, request.email
+            )
+
+        await rollout.run(verify)
+        return response
+
+    async def _project(self, app: str, request: NewApp) -> PastedProject:
+        check_email(request.email)
+        await self._operations.barrier.wait()
+        self._check_unused(app)
+        settings = read_settings(self._view, self._operations.sealer, app)
+        return await asyncio.to_thread(
+            read_pasted, app, request, settings.values, settings.secret_names
+        )
+
+    async def _target(self, app: str, project: PastedProject, request: NewApp) -> Target:
+        deploy = await asyncio.to_thread(deploy_request, app, project, request)
+        target = await self._deployer.project(app, deploy)
+        notices = (*project.notices, *target.app.notices)
+        return replace(target, app=replace(target.app, notices=notices))
+
+    def _check_unused(self, app: str) -> None:
+        if self._view.services_of_app(app):
+            raise Conflict(f"app {app} exists already: choose another name, or edit that app")

@@ -1,0 +1,104 @@
+"""`shoal domain`: adds, removes and lists the domains of an app."""
+
+import argparse
+
+import msgspec
+
+from shoal.cli.apps.app_selection import add_app_argument, selected_app
+from shoal.cli.apps.display import open_display, say
+from shoal.cli.apps.report import report
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
+from shoal.cli.apps.targets import app_status, service_of
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.old_managers import needing_new_manager
+from shoal.cli.domains.listing import print_domains
+from shoal.cli.subcommands import add_subcommands
+from shoal.model.api.apps import Verdict
+from shoal.model.api.domains import DomainChange, DomainList
+from shoal.model.api.shoal_routes import DOMAIN_CHANGE, DOMAIN_LIST
+from shoal.model.ingress.domain_label import parse_pasted_route
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    commands = add_subcommands(parser)
+    add = commands.add_parser("add", help="serve the app at a domain")
+    add.set_defaults(action=_add)
+    add.add_argument(
+        "domains", nargs="+", metavar="DOMAIN", help="DOMAIN[/PATH][:CONTAINER_PORT], or a URL"
+    )
+    add.add_argument("-s", "--service", default="", help="default: the app's web service")
+    add.add_argument(
+        "--email", default="", help="get certificates from Let's Encrypt and accept its terms"
+    )
+    remove = commands.add_parser("rm", help="stop serving the app at a domain")
+    remove.set_defaults(action=_remove)
+    remove.add_argument("domains", nargs="+", metavar="DOMAIN")
+    listing = commands.add_parser("ls", help="list domains, their DNS check and certificate")
+    listing.set_defaults(action=_list)
+    listing.add_argument("--json", action="store_true", help="print JSON")
+    for command in (add, remove):
+        add_rollout_arguments(command)
+    for command in (parser, add, remove, listing):
+        add_app_argument(command)
+        add_connection_arguments(command)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, arguments.action)
+
+
+async def _list(client: Client, arguments: argparse.Namespace) -> int:
+    app = await selected_app(client, arguments)
+    domains = (await _domains(client, app)).domains
+    if arguments.json:
+        print(msgspec.json.encode(domains).decode())
+    elif domains:
+        print_domains(domains)
+    else:
+        say(f"{app} has no domain. Add one with `shoal domain add DOMAIN`.")
+    return 0
+
+
+async def _add(client: Client, arguments: argparse.Namespace) -> int:
+    app, service = await selected_app(client, arguments), arguments.service
+    if service:
+        known = [found.name for found in (await app_status(client, app)).services]
+        service = service_of(app, service, known)
+    change = DomainChange(
+        add=tuple(arguments.domains),
+        service=service,
+        email=arguments.email,
+        timeout=arguments.timeout,
+    )
+    if status := await _send(client, app, change, arguments):
+        return status
+    names = {parse_pasted_route(text).name for text in change.add}
+    print()
+    print_domains([row for row in (await _domains(client, app)).domains if row.name in names])
+    return 0
+
+
+async def _remove(client: Client, arguments: argparse.Namespace) -> int:
+    change = DomainChange(remove=tuple(arguments.domains), timeout=arguments.timeout)
+    return await _send(client, await selected_app(client, arguments), change, arguments)
+
+
+async def _send(
+    client: Client, app: str, change: DomainChange, arguments: argparse.Namespace
+) -> int:
+    rollout = RolloutClient(client, app, yes=arguments.yes)
+
+    async def work() -> Verdict:
+        with (
+            needing_new_manager(client),
+            open_display(f"Updating {app}", arguments.progress) as display,
+        ):
+            return await rollout.follow(DOMAIN_CHANGE, change, display)
+
+    return await report(rollout, work())
+
+
+async def _domains(client: Client, app: str) -> DomainList:
+    with needing_new_manager(client):
+        return await client.get(DOMAIN_LIST.path(app=app), DomainList)
