@@ -2,6 +2,7 @@
 
 import argparse
 import re
+import sys
 from collections.abc import Iterator, Sequence
 
 from shoal.cli.apps.app_selection import add_app_argument
@@ -37,12 +38,15 @@ def run(arguments: argparse.Namespace) -> int:
 
 async def _open(client: Client, arguments: argparse.Namespace) -> int:
     name = await qualified_name(client, arguments, arguments.target)
-    url = next(urls_of((await find_target(client, name)).services), None)
+    services = (await find_target(client, name)).services
+    url = next(urls_of(services), None)
     if url is None:
         raise FailedPrecondition(
             f"{name} has no URL: it has no domain that the ingress serves, and publishes no web"
             " port. Add a domain with `shoal domain add DOMAIN`"
         )
+    if all(service.state == "stopped" for service in services):
+        print(f"{name} is stopped: start it with `shoal app start {name}`", file=sys.stderr)
     print(printable(url), flush=True)
     if not arguments.no_open:
         open_in_browser(url)

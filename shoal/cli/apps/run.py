@@ -22,7 +22,6 @@ from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument
 
 _QUIET_SECONDS = 3.0
 """A start that takes longer says what it is waiting for."""
-_CANNOT_EXECUTE = (126, 127)
 _NO_DETACH_KEYS = {"detachKeys": "ctrl-@,ctrl-^,ctrl-_,ctrl-@"}
 """Nobody types these. Docker's default would hold back Ctrl-P, which shells use."""
 
@@ -83,7 +82,7 @@ async def _run(client: Client, arguments: argparse.Namespace) -> int:
             if is_cut_off:
                 print("shoal: lost the command's output; waiting for its end", file=sys.stderr)
     event = ending.result()
-    if event.exit_code in _CANNOT_EXECUTE and not event.message.startswith("task: "):
+    if event.exit_code and not event.message.startswith("task: non-zero exit"):  # it never ran
         print(f"shoal: {printable(event.message)}", file=sys.stderr)
     return event.exit_code or int(is_cut_off)
 
