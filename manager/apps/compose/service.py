@@ -112,6 +112,18 @@ def convert_service(
             mode=deploy["endpoint_mode"].choice("vip", "dnsrr"), ports=tuple(ports.public)
         ),
     )
+    _note_deploy_section(deploy, spec)
+    return ConvertedService(
+        spec,
+        mounts.configs,
+        isolated,
+        len(ports),
+        tuple(mounts.binds),
+        domain_ports(service, ports),
+    )
+
+
+def _note_deploy_section(deploy: Element, spec: ServiceSpec) -> None:
     if (
         has_fixed_address(spec)
         and spec.update_config
@@ -122,14 +134,6 @@ def convert_service(
         )
     for warning in task_warnings(spec.task_template):
         deploy["placement"].notice(warning.partition(": ")[2])
-    return ConvertedService(
-        spec,
-        mounts.configs,
-        isolated,
-        len(ports),
-        tuple(mounts.binds),
-        domain_ports(service, ports),
-    )
 
 
 def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:

@@ -130,7 +130,7 @@ class DashboardRequest(Struct, frozen=True, kw_only=True):
     user: str = ""
     port: int | None = None
     address: str = ""
-    for_domain: bool = False
+    for_domain: bool = field(default=False, name="ForDomain")
 
 
 class Invitation(Struct, frozen=True, kw_only=True):
@@ -144,4 +144,4 @@ class Invitation(Struct, frozen=True, kw_only=True):
     fingerprint: str
     addresses: tuple[str, ...]
     port: int
-    domain: str = ""
+    domain: str = field(default="", name="Domain")
