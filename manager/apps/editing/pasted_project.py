@@ -76,7 +76,7 @@ def read_pasted(
         if missing := {*reader.interpolator.unset, *_required_variables(reader, values)}:
             return PastedProject(written=written, missing_variables=tuple(sorted(missing)))
         raise
-    services = {name: with_defaults(service) for name, service in loaded["services"].items()}
+    services = {name: _with_networks(service) for name, service in loaded["services"].items()}
     document = loaded | {"name": app, "services": services}
     document |= {kind: used_resources(document, kind) for kind in RESOURCE_KINDS}
     if refusals := [*_needs_of_folder(document), *_needs_of_home(reader)]:
@@ -92,6 +92,11 @@ def read_pasted(
         missing_variables=tuple(sorted(reader.interpolator.unset)),
         missing_secrets=tuple(sorted(_own_secrets(document) - set(secrets))),
     )
+
+
+def _with_networks(service: Mapping[str, Any]) -> dict[str, Any]:
+    """Add the default network, which the editor's reader leaves out."""
+    return with_defaults({k: v for k, v in service.items() if k != "networks" or v is not None})
 
 
 def _text_of(request: NewApp) -> str:

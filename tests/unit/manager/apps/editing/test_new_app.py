@@ -23,6 +23,7 @@ services:
     ports: ["80:${PORT:?give a port}"]
     secrets: [key, undeclared]
   db: {image: db, volumes: ["data:/data"]}
+  probe: {image: probe, network_mode: host}
 volumes: {data: {}}
 secrets: {key: {file: ./key.txt}}
 """
