@@ -5,7 +5,7 @@ import asyncio
 import shlex
 import sys
 from collections.abc import AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any
 
 from shoal.cli.apps.app_selection import add_app_argument
@@ -118,13 +118,14 @@ async def _until_created(events: AsyncIterator[RunEvent]) -> RunEvent:
 
 async def _until_ended(events: AsyncIterator[RunEvent], has_started: asyncio.Event) -> RunEvent:
     """Return the event that has the exit code."""
-    async for event in events:
-        if event.has_started:
-            has_started.set()
-        if event.error:
-            raise FailedPrecondition(event.error)
-        if event.exit_code is not None:
-            return event
+    with suppress(Unavailable):
+        async for event in events:
+            if event.has_started:
+                has_started.set()
+            if event.error:
+                raise FailedPrecondition(event.error)
+            if event.exit_code is not None:
+                return event
     raise Unavailable(
         "the manager has stopped responding, so the command's result is unknown; if it still"
         " runs, it is stopped within two minutes"
