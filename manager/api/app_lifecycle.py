@@ -1,6 +1,5 @@
 """HTTP handlers that stop, start, restart and scale apps, and run their one-off tasks."""
 
-from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 
@@ -8,13 +7,13 @@ from aiohttp import web
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
+from manager.api.editor.settings_rollout import lasting_stream
 from manager.apps.deployer import Deployer, UnconfirmedRisks, patience_of
 from manager.apps.lifecycle.runs import Runs
 from manager.apps.lifecycle.scale import scale_target
 from manager.apps.lifecycle.start import Start
 from manager.apps.lifecycle.stop import Stop
 from manager.apps.node_versions import require_new_managers
-from manager.apps.rollout import Send
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -58,10 +57,10 @@ class LifecycleHandlers:
         try:
             rollout = await deployer.begin(target, request.timeout)
         except UnconfirmedRisks as error:
-            response, send = await _events(call)
+            response, send = await lasting_stream(call)
             await send(DeployEvent(unconfirmed=error.risks))
             return response
-        response, send = await _events(call)
+        response, send = await lasting_stream(call)
         await rollout.run(send)
         return response
 
@@ -91,17 +90,6 @@ class LifecycleHandlers:
 
 async def _run(call: Call, work: Start | Stop) -> web.StreamResponse:
     await work.check()
-    response, send = await _events(call)
+    response, send = await lasting_stream(call)
     await work.run(send)
     return response
-
-
-async def _events(call: Call) -> tuple[web.StreamResponse, Send]:
-    """Start a stream of events whose work continues if the client disconnects."""
-    stream = await call.stream("application/json")
-
-    async def send(event: DeployEvent) -> None:
-        with suppress(ConnectionError):
-            await stream.json(event)
-
-    return stream.response, send

@@ -93,7 +93,7 @@ def test_run_has_data_secrets_and_network_and_returns_the_exit_status(shoal):
     script += "; echo $COLOR $SIZE >&2; exit 7"
     done = shoal.run("run", "-e", "SIZE=2", "db", "sh", "-c", script, stdin=b"rows,", status=7)
     assert done.stdout == b"rows,open sesame"
-    assert done.stderr.endswith(b"blue 2\n")
+    assert done.stderr == b"blue 2\n"
     assert "nothing" in shoal("run", "daily_web", "nothing", status=127)
     assert "a second time on volume daily_data" in shoal("run", "db", status=1)
     eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])
@@ -139,12 +139,16 @@ def test_scaled_app_stops_and_starts_with_its_replicas_and_data(shoal):
     status = json.loads(shoal("status", "--app", APP, "--json"))
     assert [service["State"] for service in status["Apps"][0]["Services"]] == ["stopped"] * 2
     assert not [problem for problem in status["Problems"] if problem["Services"]]
-    assert shoal.run("run", "db", "cat", "/data/file").stdout == b"kept\n"
+    assert "stopped until `shoal app start daily`" in shoal(
+        "env", "set", "A=1", "--service", "db"
+    )
+    assert shoal.run("run", "db", "sh", "-c", "cat /data/file; echo $A").stdout == b"kept\n1\n"
+    assert not shoal.cluster.containers_of("daily_db")
 
     assert "Started daily" in shoal("app", "start")
     assert "Restarted daily/web" in shoal("app", "restart", "daily_web")
     assert shoal.cluster.running("m1", "daily_web") == 2
-    assert [entry["Version"] for entry in json.loads(shoal("history", "--json"))] == [1, 2]
+    assert [entry["Version"] for entry in json.loads(shoal("history", "--json"))] == [1, 2, 3]
     assert shoal("open", "--no-open").strip().endswith(":8391")
 
 

@@ -31,5 +31,6 @@ def scale_target(view: View, app: str, request: ScaleRequest) -> Target:
         app=AppSpec(name=app, services=services),
         is_edit=True,
         keeps_order=True,
+        source="shoal scale",
         confirmed=request.confirmed,
     )

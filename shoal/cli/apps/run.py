@@ -3,9 +3,10 @@
 import argparse
 import asyncio
 import shlex
+import shutil
 import sys
-from collections.abc import AsyncIterator
-from contextlib import aclosing, suppress
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import aclosing, contextmanager, suppress
 from typing import Any
 
 from shoal.cli.apps.app_selection import add_app_argument
@@ -104,16 +105,34 @@ def _entrypoint(text: str | None) -> tuple[str, ...]:
 
 async def _until_created(events: AsyncIterator[RunEvent]) -> RunEvent:
     """Return the first event that has a container."""
-    quiet_until, said = monotonic() + _QUIET_SECONDS, ""
-    async for event in events:
-        if event.error:
-            raise FailedPrecondition(f"the task cannot start: {event.error}")
-        if event.container_id:
-            return event
-        if monotonic() > quiet_until and event.message != said:
-            said = event.message
-            print(printable(f"{event.node or 'scheduler'}: {said}"), file=sys.stderr)
+    quiet_until = monotonic() + _QUIET_SECONDS
+    with _status_line() as show:
+        async for event in events:
+            if event.error:
+                raise FailedPrecondition(f"the task cannot start: {event.error}")
+            if event.container_id:
+                return event
+            if monotonic() > quiet_until:
+                show(f"{event.node}: {event.message}" if event.node else event.message)
     raise Unavailable("the manager has stopped responding; the command was not run")
+
+
+@contextmanager
+def _status_line() -> Iterator[Callable[[str], None]]:
+    """Show one changing line on a terminal, and erase it. A pipe gets only the output."""
+    is_shown = False
+
+    def show(text: str) -> None:
+        nonlocal is_shown
+        if sys.stderr.isatty():
+            is_shown, width = True, shutil.get_terminal_size().columns - 1
+            print(f"\r\x1b[K{printable(text)[:width]}", end="", file=sys.stderr, flush=True)
+
+    try:
+        yield show
+    finally:
+        if is_shown:
+            show("")
 
 
 async def _until_ended(events: AsyncIterator[RunEvent], has_started: asyncio.Event) -> RunEvent:

@@ -33,6 +33,7 @@ _VARYING = {
     r"^[a-z]{12}(?=  )": "ID",
     r"\b\d+ keys\b": "KEYS",
     r"^(\S+) on [mw]\d:": r"\1 on NODE:",
+    r"(volume \S+) on [mw]\d with": r"\1 on NODE with",
     r"\b(10|172)\.\d+\.\d+\.\d+\b": "IP",
 }
 _TASK = re.compile(r"\b[a-z][\w-]*\.[mw]?\d+\b")

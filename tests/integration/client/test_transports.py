@@ -1,6 +1,8 @@
 """The client against the real API server, over a Unix socket, TLS and a real sshd."""
 
 import asyncio
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from pathlib import Path
@@ -166,3 +168,14 @@ async def test_version_mismatch_error_includes_install_hint(
     async with aclosing(Client("there", str(api))) as client:
         with pytest.raises(FailedPrecondition, match=sentence):
             await check_version(client)
+
+
+@needs_sshd
+def test_doctor_runs_on_the_named_host(sshd: str, tmp_path: Path) -> None:
+    write_program(tmp_path / "host" / "shoal", 'echo "checked with $*"; exit 1')
+    words = ("doctor", "-H", sshd, "--quiet", "--state", "/my state")
+    done = subprocess.run([sys.executable, "-m", "shoal.cli", *words], capture_output=True)
+    assert (done.returncode, done.stdout) == (
+        1,
+        b"checked with doctor --quiet --state=/my state\n",
+    ), done.stderr

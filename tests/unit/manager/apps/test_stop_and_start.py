@@ -229,6 +229,7 @@ async def test_scale_keeps_tasks_and_the_order_and_survives_a_deploy(cluster):
     first = cluster.running("web")
     assert (await scale(cluster, web=3)).succeeded
     assert first < cluster.running("web")
+    assert stored_versions(cluster.memory, APP)[-1].source == "shoal scale"
     assert stored_versions(cluster.memory, APP)[-1].depends_on == {
         "shop_web": {"shop_db": "service_healthy"}
     }
