@@ -110,6 +110,7 @@ class RestoredVolume(Struct, frozen=True, kw_only=True):
     hostname: str
     lost_node: NodeID | None = None
     lost_hostname: str = ""
+    is_done: bool = False
 
 
 class AppRestore(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -122,7 +123,7 @@ class AppRestore(KeyedObject, frozen=True, kw_only=True, gc=False):
         destination: the storage to read, if it is not the schedule's.
         sealed: the `Credentials` of `destination`, until the restore ends.
         has_stopped: the services were stopped, and stay so when a new leader continues.
-        is_swapped: all volumes have the restored data.
+        has_begun_swapping: some `pending` volumes may have the restored data already.
         undo: the ID of the backup of the replaced data.
     """
 
@@ -138,10 +139,13 @@ class AppRestore(KeyedObject, frozen=True, kw_only=True, gc=False):
     sealed: bytes = b""
     has_stopped: bool = False
     has_begun_swapping: bool = False
-    is_swapped: bool = False
     steps: tuple[str, ...] = ()
     error: str = ""
     undo: str = ""
+
+    @property
+    def pending(self) -> list[RestoredVolume]:
+        return [volume for volume in self.volumes if not volume.is_done]
 
     @property
     def has_ended(self) -> bool:

@@ -13,7 +13,6 @@ from manager.backup.volumes.repository import Repository, RepositoryDamaged
 from manager.backup.volumes.repository_retention import expired
 from manager.backup.volumes.status import (
     Schedule,
-    app_command,
     due_at,
     record_of,
     schedule_of,
@@ -132,7 +131,7 @@ class BackupJob:
             begun.last is not None and begun.last.storage == self._schedule.storage
         )
         is_known = (is_same_storage or begun.is_restored) and _continues(
-            tools.memory, volume, begun.origin, origin
+            tools.memory, volume, begun, origin
         )
         if not is_known and not (begun.order and begun.order.fresh):
             await self._check_displaces_nothing(repository, origin)
@@ -173,13 +172,8 @@ class BackupJob:
         is_own = newest.cluster == self._tools.cluster_id
         if is_own and origin.created_at <= newest.taken_at:
             return
-        raise _Paused(
-            f"its backups, the last of {utc_text(newest.taken_at)}, are of"
-            f" {'an earlier volume' if is_own else 'another cluster'}. To get that data back:"
-            f" {app_command('restore', volume.app, ('--volume', volume.name))}; to back up the"
-            " present data, and let the old backups expire:"
-            f" {app_command('backup', volume.app, ('--volume', volume.name, '--fresh'))}"
-        )
+        whose = "an earlier volume" if is_own else "another cluster"
+        raise _Paused(f"its backups up to {utc_text(newest.taken_at)} are of {whose}")
 
     async def _verify(self, repository: Repository) -> None:
         record = self._record
@@ -212,13 +206,15 @@ class BackupJob:
 
 
 def _continues(
-    view: View, volume: AppVolume, before: VolumeOrigin | None, origin: VolumeOrigin
+    view: View, volume: AppVolume, record: VolumeBackupRecord, origin: VolumeOrigin
 ) -> bool:
-    """Whether a volume has the data of `before`: it is the same, or was moved with its data."""
-    if before is None or before.volume != origin.volume:
+    """Whether a volume is that of the record, or was moved here with its data."""
+    if (before := record.origin) is None or before.volume != origin.volume:
         return False
     if before.node_id == origin.node_id:
         return before.created_at == origin.created_at
+    if record.last is None:  # it was restored to a node that its service does not use
+        return False
     services = filter(None, map(view.service_named, volume.services))
     abandoned = {host for service in services for host in abandoned_hosts(service.spec.labels)}
     return abandoned.isdisjoint((before.node_id.lower(), before.hostname.lower()))

@@ -1,42 +1,55 @@
 """Keeps the services of a restore stopped, and then moves them to the restored volumes."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import timedelta
 
 from msgspec.structs import replace
 
 from manager.backup import volume_moves
 from manager.backup.volumes.job_tools import JobTools
+from manager.backup.volumes.restore_plan import DUMP
 from manager.control.wait_until import wait_until
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.volume_backups import AppRestore
+from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 _RENEW_EVERY = HOLD_TIME / 4
 _PATIENCE = timedelta(minutes=2)
 
 
-def holds_of(restore: AppRestore) -> dict[str, tuple[HoldRequest, NodeID | None]]:
-    """Return, by name, a hold for each target node and lost node, and that lost node."""
-    groups: dict[tuple[NodeID, NodeID | None], list[str]] = {}
+def holds_of(
+    restore: AppRestore, volumes: Sequence[RestoredVolume]
+) -> dict[str, tuple[HoldRequest, NodeID | None]]:
+    """Return the holds for some volumes of a restore by name, each with its lost node.
+
+    A dump has a hold of its own, because it may have to wait for its service.
+    """
+    groups: dict[object, list[RestoredVolume]] = {}
     for volume in restore.volumes:
-        groups.setdefault((volume.node_id, volume.lost_node), []).append(volume.volume)
+        own = volume.name if volume.method == DUMP and volume.name == volume.volume else ""
+        groups.setdefault((volume.node_id, volume.lost_node, own), []).append(volume)
     return {
-        f"{restore.run}-{number}": (HoldRequest(volumes=tuple(names), target=node), lost)
-        for number, ((node, lost), names) in enumerate(groups.items())
+        f"{restore.run}-{number}": (
+            HoldRequest(volumes=tuple(v.volume for v in group), target=group[0].node_id),
+            group[0].lost_node,
+        )
+        for number, group in enumerate(groups.values())
+        if group[0] in volumes
     }
 
 
 class RestoreHolds:
-    """The holds of one restore. Their names are fixed, so a new leader takes them over."""
+    """The holds on some volumes of a restore. Their names are fixed, so a new leader takes them over."""
 
-    def __init__(self, tools: JobTools, restore: AppRestore) -> None:
+    def __init__(
+        self, tools: JobTools, restore: AppRestore, volumes: Sequence[RestoredVolume]
+    ) -> None:
         self._tools = tools
         self._view = tools.memory
-        self._wanted = holds_of(restore)
+        self._wanted = holds_of(restore, volumes)
 
     def _stored(self) -> list[VolumeHold]:
         return [hold for name in self._wanted if (hold := self._view.keyed(VolumeHold, name))]

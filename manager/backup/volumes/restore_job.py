@@ -5,9 +5,10 @@ leader runs the job again, with the services still stopped if they had been.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack
 from datetime import timedelta
+from itertools import chain
 
 from msgspec.structs import replace
 
@@ -18,11 +19,11 @@ from manager.backup.volumes.job_tools import JobTools, failure_text
 from manager.backup.volumes.node_jobs import StagedRestore
 from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.restore_holds import RestoreHolds
-from manager.backup.volumes.restore_plan import undeployed
+from manager.backup.volumes.restore_plan import aftermath, undeployed
 from manager.backup.volumes.restore_rights import check_unprivileged
 from manager.backup.volumes.restore_targets import services_using, targets_of
 from manager.backup.volumes.selection import storing
-from manager.backup.volumes.status import app_command, record_of
+from manager.backup.volumes.status import record_of
 from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
@@ -49,33 +50,25 @@ class RestoreJob:
         self._tools = tools
         self._view = tools.memory
         self._restore = restore
-        self._holds = RestoreHolds(tools, restore)
+        self._all_holds = RestoreHolds(tools, restore, restore.volumes)
 
     async def run(self) -> None:
         error = ""
         try:
-            if not self._restore.is_swapped:
-                await self._replace_volumes()
+            async with asyncio.TaskGroup() as group:
+                renewing = group.create_task(self._all_holds.keep_renewing(), name="holds")
+                await self._replace_all()
+                renewing.cancel()
             await self._wait_for_services()
         except Exception as failure:  # noqa: BLE001 - stored for the user
-            error = f"{failure_text(failure).rstrip('.')}. {self._aftermath()}"
-        now = self._tools.clock.now()
-        state = RestoreState.FAILED if error else RestoreState.DONE
+            error = f"{failure_text(failure).rstrip('.')}. {aftermath(self._restore)}"
         await self._write(
-            self._holds.releasing, state=state, error=error, updated_at=now, sealed=b""
+            self._all_holds.releasing,
+            state=RestoreState.FAILED if error else RestoreState.DONE,
+            error=error,
+            updated_at=self._tools.clock.now(),
+            sealed=b"",
         )
-
-    def _aftermath(self) -> str:
-        restore = self._restore
-        if restore.is_swapped:
-            return "The data is restored."
-        if not restore.has_begun_swapping:
-            return "No volume was changed."
-        advice = "run the restore again"
-        if restore.undo:
-            undo = app_command("restore", restore.app, ("--backup", restore.undo))
-            advice += f", or return to the earlier data: {undo}"
-        return f"Some volumes may be restored, and others not: {advice}"
 
     async def _write(
         self, others: Callable[[], Iterator[Change]] = lambda: iter(()), /, **fields: object
@@ -100,75 +93,78 @@ class RestoreJob:
         credentials = self._tools.storages.unsealed(self._restore.sealed, self._restore.id)
         return BackupSource(destination=destination, credentials=credentials)
 
-    async def _replace_volumes(self) -> None:
-        volumes = self._restore.volumes
-        async with AsyncExitStack() as stack:
-            if is_held := self._restore.has_stopped or bool(undeployed(self._view, volumes)):
-                await stack.enter_async_context(self._held())
-                await self._wait_for_deploy()
-            await self._check_rights()
-            source = await stack.enter_async_context(self._tools.storages.open(self._source()))
+    async def _replace_all(self) -> None:
+        """Replace all volumes together; before the first deploy, each dump when it can be."""
+        view, restore = self._view, self._restore
+        if restore.has_stopped or undeployed(view, restore.pending):
+            await RestoreHolds(self._tools, restore, restore.pending).acquire()
+        while pending := self._restore.pending:
+            waiting = undeployed(view, pending)
+            if ready := [volume for volume in pending if volume not in waiting]:
+                await self._write(state=RestoreState.RUNNING)
+                await self._replace(ready)
+            else:
+                await self._wait_for_deploy(waiting)
+
+    async def _replace(self, volumes: Sequence[RestoredVolume]) -> None:
+        tools, holds = self._tools, RestoreHolds(self._tools, self._restore, volumes)
+        await self._check_still_wanted(volumes)
+        async with tools.storages.open(self._source()) as source, AsyncExitStack() as stack:
             staged = [await self._stage(stack, source, volume) for volume in volumes]
-            self._check_still_wanted()
-            if not is_held:
-                await stack.enter_async_context(self._held())
-            await self._holds.wait_until_stopped()
-            await self._save_present_data()
-            await self._check_rights()
-            self._check_still_wanted()
+            await self._check_still_wanted(volumes)
+            if names := self._services(volumes):
+                await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)
+            await holds.acquire()
+            await holds.wait_until_stopped()
+            await self._save_present_data(volumes)
+            await self._check_still_wanted(volumes)
             await self._step("Replacing the volumes' data", has_begun_swapping=True)
             origins = {}
             for volume, ready in zip(volumes, staged, strict=True):
-                self._holds.check()
+                holds.check()
                 await ready.swap()
-                origins[volume] = await self._tools.node_volumes.origin(*_place(volume))
-            await self._write(lambda: self._finishing(origins), is_swapped=True)
+                origins[volume] = await tools.node_volumes.origin(*_place(volume))
+            done = (
+                replace(v, is_done=True) if v in volumes else v for v in self._restore.volumes
+            )
+            await self._write(
+                lambda: chain(holds.finishing(), self._recording(origins)),
+                volumes=tuple(done),
+                has_begun_swapping=False,
+            )
 
-    @asynccontextmanager
-    async def _held(self) -> AsyncIterator[None]:
-        await self._holds.acquire()
-        async with asyncio.TaskGroup() as group:
-            renewing = group.create_task(self._holds.keep_renewing(), name="restore holds")
-            if names := self._services():
-                await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)
-            yield
-            renewing.cancel()
+    def _services(self, volumes: Sequence[RestoredVolume]) -> list[str]:
+        users = (services_using(self._view, volume.volume) for volume in volumes)
+        return sorted({service.spec.name for service in chain.from_iterable(users)})
 
-    def _services(self) -> list[str]:
-        volumes = self._restore.volumes
-        return sorted(
-            {s.spec.name for v in volumes for s in services_using(self._view, v.volume)}
-        )
-
-    async def _wait_for_deploy(self) -> None:
-        """Create the volumes that are held, so that the first tasks wait on their nodes."""
+    async def _wait_for_deploy(self, volumes: Sequence[RestoredVolume]) -> None:
+        """Create the held volumes, so that their first tasks wait on the right nodes."""
         restore, view = self._restore, self._view
-        if not undeployed(view, restore.volumes):
-            await self._write(state=RestoreState.RUNNING)
-            return
-        for volume in restore.volumes:
+        for volume in volumes:
             await self._tools.node_volumes.create(*_place(volume), {APP_LABEL: restore.app})
-        await wait_until(
-            view,
-            lambda: all(v.volume in report_of(view, v.node_id).local for v in restore.volumes),
-            _REPORT_SECONDS,
-        )
+        await self._wait_for_reports()
         await self._step(
             f"Waiting for the first deploy of {restore.app}, because only its database can load"
             " a dump. Its services will start with the restored data",
             state=RestoreState.WAITING,
-            has_stopped=True,
         )
-        left = restore.created_at + DEPLOY_WAIT - self._tools.clock.now()
+        left = (restore.created_at + DEPLOY_WAIT - self._tools.clock.now()).total_seconds()
         if not await wait_until(
-            view, lambda: not undeployed(view, restore.volumes), max(left.total_seconds(), 0)
+            view, lambda: undeployed(view, volumes) != volumes, max(left, 0)
         ):
-            raise FailedPrecondition(f"app {restore.app} was not deployed within a day")
-        await self._write(state=RestoreState.RUNNING)
+            raise FailedPrecondition(
+                f"no service mounted volume {volumes[0].name} within a day"
+            )
 
-    async def _check_rights(self) -> None:
-        if self._restore.by_deployer:
-            await check_unprivileged(self._view, self._restore.volumes, self._tools.writer)
+    async def _wait_for_reports(self) -> None:
+        """Wait until the scheduler knows the volumes; else it may start with empty ones."""
+        view, volumes = self._view, self._restore.volumes
+
+        def are_reported() -> bool:
+            return not any(report_of(view, v.node_id).lacks(v.volume) for v in volumes)
+
+        if not await wait_until(view, are_reported, _REPORT_SECONDS):
+            raise Unavailable(f"node {volumes[0].hostname} does not report its volumes")
 
     async def _stage(
         self, stack: AsyncExitStack, source: Repositories, volume: RestoredVolume
@@ -195,10 +191,12 @@ class RestoreJob:
             await self._step(f"Warning: {warning}")
         return staged
 
-    def _check_still_wanted(self) -> None:
-        """Refuse if a lost node is back with newer data, or a volume has moved meanwhile."""
+    async def _check_still_wanted(self, volumes: Sequence[RestoredVolume]) -> None:
+        """Refuse if a lost node is back with newer data, or a volume's use has changed."""
+        if self._restore.by_deployer:
+            await check_unprivileged(self._view, volumes, self._tools.writer)
         present = {t.key: t for t in targets_of(self._view, self._restore.app)}
-        for volume in self._restore.volumes:
+        for volume in volumes:
             if volume.lost_node is not None and not is_lost(self._view.node(volume.lost_node)):
                 raise FailedPrecondition(
                     f"node {volume.lost_hostname} is back with its own volume {volume.name}"
@@ -218,9 +216,9 @@ class RestoreJob:
             hostname=volume.hostname,
         )
 
-    async def _save_present_data(self) -> None:
+    async def _save_present_data(self, volumes: Sequence[RestoredVolume]) -> None:
         tools, run = self._tools, run_id(self._tools.clock.now(), BEFORE_RESTORE)
-        volumes = () if self._restore.skip_backup else self._restore.volumes
+        volumes = () if self._restore.skip_backup else volumes
         filled = [v for v in volumes if (await tools.node_volumes.use(*_place(v))).has_files]
         if not filled:
             return
@@ -241,11 +239,10 @@ class RestoreJob:
                 f"the present data could not be backed up (--no-backup skips that, and loses"
                 f" the data): {error}"
             ) from error
-        if not (self._restore.undo and self._restore.has_begun_swapping):
+        if not (self._restore.undo and self._restore.has_begun_swapping):  # else it is older
             await self._write(undo=run)
 
-    def _finishing(self, origins: Mapping[RestoredVolume, VolumeOrigin]) -> Iterator[Change]:
-        yield from self._holds.finishing()
+    def _recording(self, origins: Mapping[RestoredVolume, VolumeOrigin]) -> Iterator[Change]:
         now = self._tools.clock.now()
         for volume, origin in origins.items():
             record = record_of(self._view, self._target(volume).key, now)
@@ -253,7 +250,9 @@ class RestoreJob:
             yield storing(self._view, replace(record, error="", failures=0, is_paused=False))
 
     async def _wait_for_services(self) -> None:
-        if not (names := self._services()):
+        if not (names := self._services(self._restore.volumes)):
+            if not self._view.services_of_app(self._restore.app):
+                await self._wait_for_reports()
             return
         await self._step(f"Starting {first_names(names, 10)}")
         began = self._tools.clock.now()

@@ -15,13 +15,18 @@ from manager.backup.volumes.restore_targets import (
     targets_of,
 )
 from manager.backup.volumes.selection import choose_names
-from manager.backup.volumes.status import app_command
+from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View
-from shoal.model.api.volume_backups import PlannedVolume, RestorePlan, RestoreRequest
+from shoal.model.api.volume_backups import (
+    PlannedVolume,
+    RestorePlan,
+    RestoreRequest,
+    app_command,
+)
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import ago, first_names, utc_text
-from shoal.model.volume_backups import RestoredVolume
+from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 DUMP = "dump"
 _Pair = tuple[Saved, AppVolume]
@@ -60,7 +65,8 @@ def plan_restore(
         pairs, targets = [pair for pair in pairs if pair[1] in lost], lost
     pairs = [pair for pair in pairs if pair[1].can_move or pair[1] not in lost]
     if not request.volumes:
-        left = (t for t in targets if all(t != target for _, target in pairs))
+        paired = {target for _, target in pairs}
+        left = (t for t in targets if t not in paired and (t in lost or not t.is_excluded))
         omissions += (_not_restored(target, is_lost=target in lost) for target in left)
     if not pairs:
         raise FailedPrecondition(f"there is nothing to restore: {'; '.join(omissions)}")
@@ -160,12 +166,12 @@ def describe(
 ) -> RestorePlan:
     volumes = restoration.volumes
     services = sorted({s.spec.name for v in volumes for s in services_using(view, v.volume)})
-    effects = [_effect(volume, now) for volume in volumes]
-    if any(volume.lost_node is None for volume in volumes):
+    effects = [_effect(view, volume, now) for volume in volumes]
+    if any(_exists(view, volume) for volume in volumes):
         effects.append(
             "the present data is not backed up, and is lost for good"
             if request.skip_backup
-            else "the present data, if any, is backed up first, so that you can return to it"
+            else "the present data is backed up first, so that you can return to it"
         )
     if services:
         effects.append(f"these services stop meanwhile: {first_names(services, 10)}")
@@ -195,7 +201,13 @@ def describe(
     )
 
 
-def _effect(volume: RestoredVolume, now: datetime) -> str:
+def _exists(view: View, volume: RestoredVolume) -> bool:
+    """Whether the volume may be on its node; reports leave out anonymous ones."""
+    is_in_use = volume.lost_node is None and bool(services_using(view, volume.volume))
+    return is_in_use or not report_of(view, volume.node_id).lacks(volume.volume)
+
+
+def _effect(view: View, volume: RestoredVolume, now: datetime) -> str:
     taken_at = volume.taken_at
     other = "" if volume.repository == volume.name else f" of {volume.repository}"
     backup = f"the backup{other} of {utc_text(taken_at)} ({ago(taken_at, now)})"
@@ -204,5 +216,20 @@ def _effect(volume: RestoredVolume, now: datetime) -> str:
             f"volume {volume.name} moves to {volume.hostname} with {backup}. Later changes are"
             f" only on {volume.lost_hostname}, whose copy is not used again if it returns"
         )
+    if not _exists(view, volume):
+        return f"volume {volume.name} is created on {volume.hostname} from {backup}"
     lost = "All its present data is" if other else "All later changes are"
     return f"volume {volume.name} on {volume.hostname} is replaced by {backup}. {lost} lost"
+
+
+def aftermath(restore: AppRestore) -> str:
+    """Say what a restore that ends early has changed."""
+    if not restore.pending:
+        return "The data is restored."
+    if not restore.has_begun_swapping and len(restore.pending) == len(restore.volumes):
+        return "No volume was changed."
+    advice = "run the restore again"
+    if restore.undo:
+        undo = app_command("restore", restore.app, ("--backup", restore.undo))
+        advice += f", or return to the earlier data: {undo}"
+    return f"Some volumes may be restored, and others not: {advice}"

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.backup.volume_moves import new_hold
 from manager.backup.volumes.restore_holds import holds_of
-from manager.backup.volumes.restore_plan import Restoration
+from manager.backup.volumes.restore_plan import Restoration, aftermath
 from manager.control.operations import Operations
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
@@ -47,7 +47,7 @@ def start_restore(
         skip_backup=request.skip_backup,
         by_deployer=caller_is_limited(),
     )
-    for name, (hold, _) in holds_of(restore).items():
+    for name, (hold, _) in holds_of(restore, restore.volumes).items():
         new_hold(view, hold, name, now)  # refuses volumes that another command is copying
     if (source := request.source) is not None:
         sealed = operations.sealer.seal(msgspec.json.encode(source.credentials), identity)
@@ -65,11 +65,13 @@ def cancel_restore(view: View, app: str, now: datetime) -> Group:
     ended = replace(
         restore,
         state=RestoreState.FAILED,
-        error="the restore was cancelled. No volume was changed.",
+        error=f"the restore was cancelled. {aftermath(restore)}",
         sealed=b"",
         updated_at=now,
     )
-    holds = filter(None, (view.keyed(VolumeHold, name) for name in holds_of(restore)))
+    holds = filter(
+        None, (view.keyed(VolumeHold, name) for name in holds_of(restore, restore.volumes))
+    )
     return Group((Update(ended), *map(Delete, holds)), "restore cancelled")
 
 

@@ -30,7 +30,8 @@ def select_volumes(view: View, selection: VolumeSelection, now: datetime) -> Gro
     check_selection(selection)
     if view.keyed(BackupSchedule, SCHEDULED) is None:
         raise FailedPrecondition(
-            "there is no backup schedule: set one with `shoal backup schedule --volumes`"
+            "there is no backup schedule: set one with `shoal backup schedule WHEN --to"
+            " PLACE --volumes`"
         )
     before = view.keyed(VolumeSchedule, SCHEDULED)
     served = [record.round for record in view.all_keyed(VolumeBackupRecord)]

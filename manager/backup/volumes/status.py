@@ -1,8 +1,6 @@
 """Computes when each volume's backup is due, and how well the volume is protected. Pure."""
 
-from collections.abc import Iterable
 from datetime import datetime, timedelta
-from shlex import join
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -185,7 +183,3 @@ def backup_status(view: View, now: datetime, app: str = "") -> VolumeBackupStatu
     apps = (app,) if app and schedule.volumes.apps else schedule.volumes.apps
     selection = VolumeSelection(apps=apps, retention=schedule.volumes.retention)
     return replace(status, cron=schedule.cluster.spec.cron, selection=selection)
-
-
-def app_command(verb: str, app: str, flags: Iterable[str] = ()) -> str:
-    return join(("shoal", "app", verb, "--app", app, *flags))

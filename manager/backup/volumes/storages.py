@@ -15,7 +15,7 @@ from manager.view import View
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
-from shoal.model.errors import ClusterError, FailedPrecondition, first_of
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, first_of
 
 OpenVolumes = Callable[[BackupSource, str], AbstractAsyncContextManager[Repositories]]
 """Opens a storage of volume backups; it must have the given mark, unless that is empty."""
@@ -81,6 +81,8 @@ class Storages:
         is_deployed = bool(self._view.services_of_app(app))
         async with self.open(source) as repositories:
             names = await repositories.volumes()
+            if source is not None and not names:
+                raise NotFound(f"{source.destination.location} has no backups of volumes")
             likely = {name for name in names if name in own or name.startswith(f"{app}_")}
             found, errors = await _read(repositories, likely if is_deployed else names)
         # An unreadable repository of another app does not matter, unless none can be read.

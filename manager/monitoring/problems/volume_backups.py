@@ -8,7 +8,6 @@ from urllib.parse import quote
 
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
 from manager.backup.volumes.status import (
-    app_command,
     last_backup,
     schedule_of,
     volume_status,
@@ -19,7 +18,12 @@ from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
-from shoal.model.api.volume_backups import BackupState, VolumeBackup
+from shoal.model.api.volume_backups import (
+    BackupState,
+    VolumeBackup,
+    app_command,
+    pause_commands,
+)
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import BackupSchedule
 from shoal.model.formats.wording import ago, utc_text
@@ -109,12 +113,21 @@ def _back_up_now(app: str) -> Action:
 def _failing(app: str, volumes: Sequence[VolumeBackup]) -> Problem:
     state = next(state for state in _TITLES if any(v.state is state for v in volumes))
     reasons = (
-        f"{v.volume} on {v.node}"
-        f" ({f'last backup {utc_text(v.last_at)}' if v.last_at else 'no backup'}): {v.message}"
+        f"Volume {v.volume} on {v.node}: {v.message}"
+        + (f". Its last backup is of {utc_text(v.last_at)}" if v.last_at else "")
         for v in volumes[:_REASONS_SHOWN]
     )
     link = f"/stacks/{quote(app, safe='')}/backups"
     look = Action(label="See the backups", command=app_command("backups", app), link=link)
+    actions = (_back_up_now(app), look)
+    if state is BackupState.PAUSED:
+        restore, fresh = pause_commands(app, _names(v for v in volumes if v.state is state))
+        actions = (
+            Action(label="Restore the earlier data", command=restore, link=link),
+            Action(
+                label="Back up the present data, and let those backups expire", command=fresh
+            ),
+        )
     return Problem(
         id=f"backup/app/{app}",
         kind=ProblemKind.BACKUP_FAILED,
@@ -122,7 +135,7 @@ def _failing(app: str, volumes: Sequence[VolumeBackup]) -> Problem:
         title=_TITLES[state].format(_subject(_names(v for v in volumes if v.state is state))),
         reason=sentences(*reasons),
         services=tuple(sorted({name for volume in volumes for name in volume.services})),
-        actions=(look,) if state is BackupState.PAUSED else (_back_up_now(app), look),
+        actions=actions,
     )
 
 

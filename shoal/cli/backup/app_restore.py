@@ -3,7 +3,6 @@
 import argparse
 import asyncio
 import sys
-from shlex import join
 
 from msgspec.structs import replace
 
@@ -34,6 +33,7 @@ from shoal.model.api.volume_backups import (
     RestoreRequest,
     RestoreState,
     RestoreStatus,
+    app_command,
 )
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import utc_text
@@ -90,7 +90,7 @@ async def _cancel(client: Client, arguments: argparse.Namespace) -> int:
     app = arguments.into or await named_app(client, arguments)
     with needing_new_manager(client):
         await client.send("DELETE", APP_RESTORE_CANCEL.path(app=app))
-    print(f"Cancelled the restore of {app}. No volume was changed.")
+    print(f"Cancelled the restore of {app}.")
     return 0
 
 
@@ -115,7 +115,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     try:
         ended = await _follow(client, begun)
     except asyncio.CancelledError:
-        cancel = join(("shoal", "app", "restore", "--app", app, "--cancel"))
+        cancel = app_command("restore", app, ("--cancel",))
         print(f"\nThe restore goes on. To end it: {cancel}", file=sys.stderr)
         raise
     return _report(ended, plan, arguments.place)
@@ -152,7 +152,7 @@ def _report(status: RestoreStatus, plan: RestorePlan, place: str | None) -> int:
     if not plan.services:
         print("Deploy the app to use the data: shoal deploy")
     if status.undo:
-        undo = join(("shoal", "app", "restore", "--app", status.app, "--backup", status.undo))
+        undo = app_command("restore", status.app, ("--backup", status.undo))
         hint = " (add --from, unless the cluster has a schedule)" if place else ""
         print(f"To return to the replaced data{hint}: {undo}")
     return 0

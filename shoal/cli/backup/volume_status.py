@@ -10,7 +10,12 @@ from shoal.cli.client.api import Client
 from shoal.cli.tables import print_table
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
-from shoal.model.api.volume_backups import BackupState, VolumeBackup, VolumeBackupStatus
+from shoal.model.api.volume_backups import (
+    BackupState,
+    VolumeBackup,
+    VolumeBackupStatus,
+    pause_commands,
+)
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.units import format_size
 from shoal.model.formats.wording import ago, first_names
@@ -120,6 +125,13 @@ def failing(volumes: Iterable[VolumeBackup]) -> list[VolumeBackup]:
 
 def check_volumes(volumes: Iterable[VolumeBackup]) -> None:
     """Raise with the reason for each scheduled volume that has no good backup."""
-    if reasons := [f"volume {v.volume} on {v.node}: {v.message}" for v in failing(volumes)]:
+    bad = failing(volumes)
+    lines = [f"volume {volume.volume} on {volume.node}: {volume.message}" for volume in bad]
+    paused = [volume for volume in bad if volume.state is BackupState.PAUSED]
+    for app in sorted({volume.app for volume in paused}):
+        restore, fresh = pause_commands(app, sorted({v.volume for v in paused if v.app == app}))
+        lines.append(f"to get the earlier data of {app} back: {restore}")
+        lines.append(f"to back up its present data, and let those backups expire: {fresh}")
+    if lines:
         sys.stdout.flush()
-        raise FailedPrecondition("\n".join(map(printable, reasons)))
+        raise FailedPrecondition("\n".join(map(printable, lines)))

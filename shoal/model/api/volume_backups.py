@@ -18,8 +18,10 @@ poll while a volume `is_busy`, or a restore is `running`. Lists of backups and p
 from the storage, which takes seconds.
 """
 
+from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
+from shlex import join
 
 from shoal.model.api.repositories import Retention
 from shoal.model.backup import Credentials, Destination
@@ -215,3 +217,13 @@ class RestoreStatus(FullJSON, frozen=True, kw_only=True):
 def is_same_volume(text: str, app: str, name: str) -> bool:
     """Whether a user means the volume `name` of an app: `data`, `shop/data` or `shop_data`."""
     return name in (text, f"{app}_{text}", text.replace("/", "_", 1))
+
+
+def app_command(verb: str, app: str, flags: Iterable[str] = ()) -> str:
+    return join(("shoal", "app", verb, "--app", app, *flags))
+
+
+def pause_commands(app: str, volumes: Iterable[str]) -> tuple[str, str]:
+    """Return the commands that end the pause of volumes: with the old data, or with the new."""
+    flags = [word for volume in volumes for word in ("--volume", volume)]
+    return app_command("restore", app, flags), app_command("backup", app, (*flags, "--fresh"))

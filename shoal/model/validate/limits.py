@@ -6,6 +6,7 @@ whole request body or spec, so other validators can rely on them.
 """
 
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from functools import cache
 from math import isfinite
 
@@ -46,7 +47,7 @@ def _is_harmless(value: msgspec.Struct) -> bool:
 
 def _fault(value: object, path: str) -> tuple[str, str] | None:
     match value:
-        case bool() | bytes() | None:
+        case bool() | bytes() | datetime() | None:
             return None
         case float():
             return None if isfinite(value) else (path, f"{value} is not a number")
