@@ -42,7 +42,7 @@ def holds_of(
 
 
 class RestoreHolds:
-    """The holds on some volumes of a restore. Their names are fixed, so a new leader takes them over."""
+    """Holds on some volumes of a restore; a new leader finds them by their fixed names."""
 
     def __init__(
         self, tools: JobTools, restore: AppRestore, volumes: Sequence[RestoredVolume]
