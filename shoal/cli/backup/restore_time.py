@@ -15,7 +15,7 @@ _UNITS = re.compile(r"(?<=\d) ?(?:(w)eek|(d)ay|(h)(?:ou)?r|(m)in(?:ute)?|(s)ec(?
 _TIME = re.compile(
     r"(?P<day>today|yesterday|\d{4}-\d\d?-\d\d?)?"
     r"(?:(?(day)[ t])(?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d)(?:[.,]\d+)?)?"
-    r"(?: ?(?P<half>[ap])m)?)?"
+    r"(?: ?(?P<half>[ap])m\b)?)?"
     r"(?: ?(?P<zone>z|utc|gmt|[+-]\d\d(?::?[0-5]\d)?|[a-z_]+(?:/[\w+-]+)+))?",
     re.ASCII | re.IGNORECASE,
 )

@@ -1,0 +1,329 @@
+"""Apps with scheduled backups in virtual time: real handlers, controller and control loop.
+
+Only restic and the nodes' disks are substitutes. A volume's content is one string.
+"""
+
+import asyncio
+from collections import defaultdict
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+from msgspec.structs import replace
+
+from manager.api.backups import BackupHandlers
+from manager.api.volume_backups import VolumeBackupHandlers
+from manager.backup.volumes.controller import VolumeBackups
+from manager.backup.volumes.job_tools import JobTools
+from manager.backup.volumes.repository import RepositoryDamaged
+from manager.backup.volumes.status import backup_status
+from manager.backup.volumes.storages import Storages
+from manager.monitoring.problems.diagnosis import diagnose
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.service_state import standing_of
+from manager.orchestration.scheduler.volume_holds import users_of
+from manager.store import keys
+from manager.store.codec import encode
+from manager.store.kv import DeleteRange, Put
+from shoal.common.backup.restic import Snapshot
+from shoal.model.api.volume_backups import (
+    BackupRequest,
+    RestoreRequest,
+    VolumeSelection,
+)
+from shoal.model.api.volume_transfer import VolumeUse
+from shoal.model.backup import Credentials, Destination, ScheduleRequest, ScheduleSpec
+from shoal.model.changes import Create, Update
+from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.objects import NodeSession
+from shoal.model.states import NodeState
+from shoal.model.volume_backups import AppRestore, VolumeOrigin
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim, VolumeReport
+from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
+from tests.controllers import run_controller
+from tests.simulation.virtual_time import VirtualClock, run_virtually
+from tests.unit.manager.api.control_loop import control_loop
+from tests.unit.manager.api.manager_api import HOSTNAMES, ME, running_manager
+from tests.unit.manager.apps.app_cluster import AppCluster
+
+NODES = {name: node for node, name in HOSTNAMES.items()}
+DESTINATION, CREDENTIALS = Destination(location="/backups"), Credentials(passphrase="secret")
+JOB_SECONDS = 10
+MINUTE, HOUR = 60, 3600
+
+
+def app_with(*volumes: str, on: str = "", **more: object) -> dict:
+    """Return a project with a service for each volume, named after it."""
+    placement = {"placement": {"constraints": [f"node.hostname=={on}"]}} if on else {}
+    return {
+        "services": {
+            name: {
+                "image": "app",
+                "volumes": [{"type": "volume", "source": name, "target": f"/{name}"}],
+                "deploy": placement,
+                **more,
+            }
+            for name in volumes
+        },
+        "volumes": {name: {} for name in volumes},
+    }
+
+
+class Repository:
+    def __init__(self) -> None:
+        self.saved: dict[str, tuple[Snapshot, str]] = {}
+        self.is_damaged = False
+        self.turns: list[int] = []
+        self.prunes = 0
+
+    async def snapshots(self):
+        return [snapshot for snapshot, _ in self.saved.values()]
+
+    async def verify(self, turn):
+        if self.is_damaged:
+            raise RepositoryDamaged("a pack is missing")
+        self.turns.append(turn)
+
+    async def forget(self, snapshots):
+        for snapshot in snapshots:
+            del self.saved[snapshot.id]
+
+    async def prune(self):
+        self.prunes += 1
+
+    @property
+    def contents(self) -> list[str]:
+        return [content for _, content in self.saved.values()]
+
+
+class Storage:
+    def __init__(self) -> None:
+        self.repositories = defaultdict(Repository)
+
+    @asynccontextmanager
+    async def opened(self, _source, _mark):
+        yield self
+
+    async def mark(self):
+        return "mark"
+
+    async def check_passphrase(self):
+        return None
+
+    async def volumes(self):
+        return sorted(self.repositories)
+
+    async def open_or_create(self, name):
+        return self.repositories[name]
+
+    open = open_or_create
+
+
+class Disks:
+    """The volumes by node and name. Those whose names end in `db` are dumped."""
+
+    def __init__(self, manager) -> None:
+        self._manager = manager
+        self.contents: dict[tuple[str, str], str] = {}
+        self.created_at = {}
+        self.failing: set[str] = set()
+        self.running: list[str] = []
+        self.seconds = JOB_SECONDS
+        self._count = 0
+
+    async def put(self, node, volume, content) -> None:
+        self.contents[node, volume] = content
+        self.created_at.setdefault((node, volume), self._manager.clock.now())
+        await self.report(node)
+
+    async def report(self, node) -> None:
+        report = VolumeReport(local=tuple(name for at, name in self.contents if at == node))
+        before = self._manager.memory.keyed(NodeVolumes, node)
+        new = NodeVolumes(id=NodeVolumes.id_for(node), report=report)
+        await self._manager.write(
+            Update(replace(before, report=report)) if before else Create(new)
+        )
+
+    async def origin(self, node, hostname, volume):
+        if (node, volume) not in self.contents:
+            raise NotFound(f"node {hostname} has no volume {volume}")
+        created_at = self.created_at[node, volume]
+        return VolumeOrigin(
+            node_id=node, hostname=hostname, volume=volume, created_at=created_at
+        )
+
+    async def use(self, node, _hostname, volume):
+        content = self.contents.get((node, volume))
+        return VolumeUse(exists=content is not None, has_files=bool(content))
+
+    async def create(self, node, _hostname, volume, _labels):
+        await self.put(node, volume, self.contents.get((node, volume), ""))
+
+    async def _work(self, volume) -> None:
+        assert volume not in self.running
+        self.running.append(volume)
+        try:
+            await asyncio.sleep(self.seconds)
+        finally:
+            self.running.remove(volume)
+        if volume in self.failing:
+            raise FailedPrecondition("input/output error")
+
+    async def back_up(self, node, volume, repository, tags, *, as_files=False):
+        time, data = self._manager.clock.now(), self.contents[node, volume]
+        await self._work(volume)
+        is_dump = volume.endswith("db") and not as_files
+        content = SnapshotContent(format=DumpFormat.POSTGRES if is_dump else None)
+        self._count += 1
+        identity = f"{time.timestamp():.0f}-{self._count}"
+        snapshot = Snapshot(id=identity, time=time, tags={**tags, **content.tags()})
+        repository.saved[identity] = snapshot, data
+        return SimpleNamespace(content=content, size=len(data), added=1, warnings=())
+
+    @asynccontextmanager
+    async def stage_restore(self, node, volume, repository, snapshot, _tags, *, labels):
+        del labels
+
+        async def swap() -> None:
+            assert not users_of(self._manager.memory, (volume,), node)
+            await asyncio.sleep(1)
+            await self.put(node, volume, repository.saved[snapshot][1])
+
+        await self._work(volume)
+        yield SimpleNamespace(swap=swap, warnings=())
+
+
+class BackedUpApps:
+    def __init__(self, cluster: AppCluster, group: asyncio.TaskGroup, storage: Storage) -> None:
+        self.cluster, self.manager, self.memory = cluster, cluster.manager, cluster.memory
+        self.storage, self.disks = storage, Disks(cluster.manager)
+        self.manager.backend.backups = SimpleNamespace(open_volumes=storage.opened)
+        self.manager.operations.writer.admit = lambda _: asyncio.sleep(0, ())  # no gateway
+        self.handlers = VolumeBackupHandlers(self.manager.backend)
+        self.now = self.manager.clock.now
+        self._group = group
+        self.leader = group.create_task(self._lead())
+
+    async def _lead(self) -> None:
+        manager = self.manager
+
+        def build(context):
+            tools = JobTools(
+                memory=manager.memory,
+                commit=context.commit,
+                clock=manager.clock,
+                storages=Storages(manager.memory, manager.sealer, self.storage.opened),
+                node_jobs=self.disks,
+                node_volumes=self.disks,
+                writer=manager.operations.writer,
+            )
+            return VolumeBackups(tools, context.jobs).reconcile
+
+        await run_controller("volume backups", manager.kv, manager.memory, build)
+
+    async def change_leader(self, seconds: float = 5) -> None:
+        self.leader.cancel()
+        await asyncio.sleep(seconds)
+        self.leader = self._group.create_task(self._lead())
+
+    async def call(self, handler, body=None, app="shop"):
+        async def read_body(_):
+            return body
+
+        call = SimpleNamespace(
+            parts={"app": app} if app else {},
+            body=read_body,
+            json=lambda value: value,
+            empty=lambda: None,
+            request=SimpleNamespace(headers={}),
+        )
+        return await handler(call)
+
+    async def deploy(self, project: dict, app: str = "shop") -> None:
+        """Deploy, and create the volumes that its tasks have used, with the content `new`."""
+        assert (await self.cluster.deploy(project, app)).succeeded
+        for claim in list(self.memory.all_keyed(VolumeClaim)):
+            if (claim.node_id, claim.volume) not in self.disks.contents:
+                await self.disks.put(claim.node_id, claim.volume, "new")
+
+    async def schedule(self, *apps: str, cron: str = "@hourly", **selection) -> None:
+        spec = ScheduleSpec(cron=cron, destination=DESTINATION, keep=3)
+        request = ScheduleRequest(spec=spec, credentials=CREDENTIALS)
+        await self.call(BackupHandlers(self.manager.backend).set_schedule, request)
+        await self.call(self.handlers.select, VolumeSelection(apps=apps, **selection), "")
+        await self.settle()
+
+    async def back_up(self, app: str = "shop", **request) -> None:
+        await self.call(self.handlers.back_up, BackupRequest(**request), app)
+        await self.settle()
+
+    async def settle(self) -> None:
+        while any(v.is_busy for v in backup_status(self.memory, self.now()).volumes):  # noqa: ASYNC110
+            await asyncio.sleep(1)
+
+    async def begin_restore(self, app: str = "shop", **request) -> None:
+        await self.call(self.handlers.restore, RestoreRequest(**request), app)
+
+    async def restore(self, app: str = "shop", **request) -> AppRestore:
+        await self.begin_restore(app, **request)
+        return await self.restored(app)
+
+    async def restored(self, app: str = "shop", when=lambda r: r.has_ended) -> AppRestore:
+        while not when(restore := self.memory.keyed(AppRestore, app)):  # noqa: ASYNC110
+            await asyncio.sleep(0.25)
+        return restore
+
+    def states(self) -> dict[str, str]:
+        return {v.volume: v.state for v in backup_status(self.memory, self.now()).volumes}
+
+    def problems(self) -> dict:
+        standings = [standing_of(self.memory, service) for service in self.memory.services()]
+        return {p.id: p for p in diagnose(self.memory, standings, Facts(now=self.now()))}
+
+    def home(self, volume: str) -> str:
+        (node,) = {c.node_id for c in self.memory.all_keyed(VolumeClaim) if c.volume == volume}
+        return node
+
+    def content(self, volume: str) -> str:
+        return self.disks.contents[self.home(volume), volume]
+
+    def write(self, **contents: str) -> None:
+        for volume, content in contents.items():
+            self.disks.contents[self.home(volume), volume] = content
+
+    async def set_up(self, node: str, *, is_up: bool) -> None:
+        key = keys.session_key(node).encode()
+        session = Put(key, encode(NodeSession(manager=ME, session="s")))
+        await self.manager.kv.txn((), (session if is_up else DeleteRange(key),))
+        await asyncio.sleep(1)
+        state = NodeState.READY if is_up else NodeState.DOWN
+        await self.manager.write(Update(replace(self.memory.node(node), state=state)))
+        await asyncio.sleep(5)
+
+
+@asynccontextmanager
+async def backed_up_apps(storage: Storage | None = None):
+    async with (
+        running_manager(clock=VirtualClock()) as manager,
+        control_loop(manager),
+        asyncio.timeout(5 * 24 * HOUR),
+        asyncio.TaskGroup() as group,
+    ):
+        cluster = AppCluster(manager, group)
+        await cluster.report_sharing()
+        stop_listening = manager.memory.listen(cluster.on_events)
+        apps = BackedUpApps(cluster, group, storage or Storage())
+        for node in HOSTNAMES:
+            await apps.set_up(node, is_up=True)
+        try:
+            yield apps
+        finally:
+            stop_listening()
+            apps.leader.cancel()
+
+
+def simulated(test):
+    async def run() -> None:
+        async with backed_up_apps() as apps:
+            await test(apps)
+
+    return lambda: run_virtually(run())

@@ -1,0 +1,194 @@
+"""The leader backs up the volumes of apps, and reports those without a good backup."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+
+from manager.api.backups import BackupHandlers
+from manager.backup.volumes.status import backup_status
+from manager.monitoring.alerts.rules import Tracker
+from shoal.model.api.repositories import Retention
+from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.volume_backups import VolumeBackupRecord, VolumeSchedule
+from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, NODES, app_with, simulated
+
+
+def alerted(apps) -> list[str]:
+    tracker = Tracker((), lambda problem: problem.id)
+    tracker.observe(apps.problems().values(), apps.now(), timedelta())
+    return [alert.kind for alert in tracker.alerts.values() if alert.kind.startswith("backup-")]
+
+
+@simulated
+async def test_unscheduled_volumes_are_one_risk_that_sends_no_alert(apps) -> None:
+    await apps.deploy(app_with("data"))
+    await apps.deploy(app_with("data"), "blog")
+    title = apps.problems()["backup/unscheduled"].title
+    assert title == "Volumes blog_data and shop_data have no backup"
+    assert alerted(apps) == []
+    await apps.schedule("shop")
+    assert apps.states() == {"blog_data": "unscheduled", "shop_data": "ok"}
+    with pytest.raises(FailedPrecondition, match="no backup schedule covers app blog"):
+        await apps.back_up("blog")
+
+
+@simulated
+async def test_later_app_is_backed_up_without_a_new_schedule(apps) -> None:
+    await apps.schedule(cron="@yearly")
+    await asyncio.sleep(2 * MINUTE)
+    await apps.deploy(app_with("data"))
+    assert apps.problems()["backup/first"].title == "Volume shop_data has no backup yet"
+    await asyncio.sleep(6 * MINUTE)
+    assert apps.states() == {"shop_data": "ok"}
+    assert "backup/first" not in apps.problems()
+
+
+@simulated
+async def test_label_excludes_caches_and_status_names_host_paths(apps) -> None:
+    project = app_with("data", "cache", "tmp")
+    project["services"]["cache"]["deploy"] = {"labels": {"shoal.backup.exclude": "TRUE"}}
+    project["services"]["tmp"]["deploy"] = {"labels": {"shoal.backup.exclude": "x, /tmp/"}}
+    project["services"]["data"]["volumes"].append(
+        {
+            "type": "bind",
+            "source": "/srv/uploads",
+            "target": "/uploads",
+            "bind": {"create_host_path": True},
+        }
+    )
+    await apps.deploy(project)
+    await apps.schedule()
+    assert apps.states() == {
+        "shop_cache": "excluded",
+        "shop_data": "ok",
+        "shop_tmp": "excluded",
+    }
+    assert list(apps.storage.repositories) == ["shop_data"]
+    (uncovered,) = backup_status(apps.memory, apps.now()).uncovered
+    assert uncovered.mount == "host path /srv/uploads"
+
+
+@simulated
+async def test_failing_volume_is_alerted_and_retried_and_stops_no_other(apps) -> None:
+    await apps.deploy(app_with("bad", "good"))
+    apps.disks.failing.add("shop_bad")
+    await apps.schedule(cron="@yearly")
+    assert apps.states() == {"shop_bad": "failed", "shop_good": "ok"}
+    assert "input/output error" in apps.problems()["backup/app/shop"].reason
+    assert alerted(apps) == ["backup-failed"]
+    apps.disks.failing.clear()
+    await asyncio.sleep(2 * MINUTE)
+    assert apps.states() == {"shop_bad": "ok", "shop_good": "ok"}
+    assert len(apps.storage.repositories["shop_good"].saved) == 1
+
+
+@simulated
+async def test_new_leader_repeats_interrupted_backup_once(apps) -> None:
+    await apps.deploy(app_with("data"))
+    async with asyncio.TaskGroup() as group:
+        group.create_task(apps.schedule(cron="@yearly"))
+        await asyncio.sleep(5)
+        assert apps.disks.running == ["shop_data"]
+        await apps.change_leader()
+    await apps.change_leader()
+    await asyncio.sleep(10 * MINUTE)
+    assert apps.storage.repositories["shop_data"].contents == ["new"]
+
+
+@simulated
+async def test_backup_longer_than_its_period_does_not_overlap(apps) -> None:
+    await apps.deploy(app_with("data"))
+    apps.disks.seconds = 150
+    await apps.schedule(cron="* * * * *")
+    await asyncio.sleep(10 * MINUTE)
+    assert apps.states() == {"shop_data": "ok"}  # the disks refuse a second job on a volume
+    assert len(apps.storage.repositories["shop_data"].saved) == 4
+
+
+@simulated
+async def test_missed_backup_is_overdue_without_a_leader(apps) -> None:
+    await apps.deploy(app_with("data"))
+    await apps.schedule()
+    apps.leader.cancel()
+    await asyncio.sleep(2 * HOUR + MINUTE)
+    assert (
+        apps.problems()["backup/app/shop"].title == "The backup of volume shop_data is overdue"
+    )
+
+
+@simulated
+async def test_backups_are_thinned_and_verified_but_kept_while_damaged(apps) -> None:
+    await apps.deploy(app_with("data"))
+    retention = Retention(hourly=0, daily=1, weekly=0, monthly=0)
+    await apps.schedule(cron="0 */12 * * *", retention=retention)
+    repository = apps.storage.repositories["shop_data"]
+    await asyncio.sleep(25 * HOUR)
+    assert (len(repository.saved), repository.turns, repository.prunes) == (1, [0, 1], 1)
+    repository.is_damaged = True
+    await asyncio.sleep(24 * HOUR)
+    assert len(repository.saved) == 2
+    assert "a pack is missing" in apps.problems()["backup/app/shop"].reason
+    repository.is_damaged = False
+    await apps.back_up()
+    assert apps.states() == {"shop_data": "ok"}
+
+
+@simulated
+async def test_recreated_volume_does_not_bury_the_backups_of_the_deleted_one(apps) -> None:
+    await apps.deploy(app_with("data"))
+    apps.write(shop_data="orders")
+    await apps.schedule()
+    apps.disks.created_at[apps.home("shop_data"), "shop_data"] = apps.now()
+    apps.write(shop_data="empty")
+    await asyncio.sleep(2 * HOUR)
+    assert apps.states() == {"shop_data": "paused"}
+    commands = [action.command for action in apps.problems()["backup/app/shop"].actions]
+    assert commands[0] == "shoal app restore --app shop --volume shop_data"
+    await apps.back_up()
+    assert apps.storage.repositories["shop_data"].contents == ["orders"]
+    await apps.back_up(fresh=True)
+    await apps.back_up()
+    assert apps.storage.repositories["shop_data"].contents == ["orders", "empty", "empty"]
+
+
+@simulated
+async def test_backup_waits_for_a_down_node_and_follows_its_return(apps) -> None:
+    await apps.deploy(app_with("data", on="w1"))
+    await apps.schedule()
+    await apps.set_up(NODES["w1"], is_up=False)
+    await asyncio.sleep(HOUR)
+    assert apps.states() == {"shop_data": "failed"}
+    assert "backup/app/shop" not in apps.problems()
+    await apps.set_up(NODES["w1"], is_up=True)
+    await asyncio.sleep(MINUTE)
+    assert apps.states() == {"shop_data": "ok"}
+
+
+@simulated
+async def test_backup_now_includes_volumes_and_backup_off_ends_them(apps) -> None:
+    await apps.deploy(app_with("data", "logs"))
+    await apps.schedule(cron="@yearly")
+    handlers = BackupHandlers(apps.manager.backend)
+    await apps.call(handlers.run_now)
+    await apps.settle()
+    await apps.back_up(volumes=("logs",))
+    assert [len(r.saved) for r in apps.storage.repositories.values()] == [2, 3]
+    with pytest.raises(NotFound, match="no volume 'log': it has shop_data, shop_logs"):
+        await apps.back_up(volumes=("log",))
+    await apps.call(handlers.remove_schedule)
+    assert not apps.memory.all_keyed(VolumeSchedule)
+
+
+@simulated
+async def test_records_of_a_removed_app_go_with_its_volumes(apps) -> None:
+    await apps.deploy(app_with("data"))
+    await apps.schedule()
+    home = apps.home("shop_data")
+    await apps.cluster.remover.remove()
+    await asyncio.sleep(2 * MINUTE)
+    assert apps.memory.all_keyed(VolumeBackupRecord)
+    apps.disks.contents.clear()
+    await apps.disks.report(home)
+    await asyncio.sleep(2 * MINUTE)
+    assert not apps.memory.all_keyed(VolumeBackupRecord)

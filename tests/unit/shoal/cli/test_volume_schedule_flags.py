@@ -1,0 +1,72 @@
+"""The volume flags of `shoal backup schedule` leave its earlier forms as they were."""
+
+import argparse
+import asyncio
+
+import pytest
+
+from shoal.cli.backup import command, volume_schedule
+from shoal.model.api.repositories import Retention
+from shoal.model.api.volume_backups import VolumeBackupStatus, VolumeSelection
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from tests.builders import at
+
+
+class Manager:
+    url = "ssh://m1"
+
+    def __init__(self, selection: VolumeSelection | None, *, is_old: bool = False) -> None:
+        self._selection, self._is_old = selection, is_old
+
+    async def get(self, *_: object) -> VolumeBackupStatus:
+        if self._is_old:
+            raise NotFound("page not found")
+        return VolumeBackupStatus(now=at(0), selection=self._selection)
+
+
+def parse(*words: str) -> argparse.Namespace:
+    command.add_arguments(parser := argparse.ArgumentParser())
+    return parser.parse_args(["schedule", *words])
+
+
+def select(manager: Manager, *words: str) -> VolumeSelection | None:
+    arguments = parse(*words)
+    volume_schedule.take_back_cron(arguments)
+    return asyncio.run(volume_schedule.selection(manager, arguments))
+
+
+def test_abbreviations_and_required_arguments_stay(capsys: pytest.CaptureFixture[str]) -> None:
+    arguments = parse("@daily", "--t", "/b", "--k", "3")
+    assert (arguments.to, arguments.keep) == ("/b", 3)
+    for words in ((), ("@daily", "--volumes"), ("--keep=3", "--volumes")):
+        with pytest.raises(SystemExit, match="2"):
+            command.run(parse(*words))
+        assert "are required" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("cron", ["@hourly", "0 3 * * *"])
+def test_time_after_volumes_is_no_app(cron: str) -> None:
+    assert select(Manager(None), "--volumes", "a,b", cron, "--to=/b").apps == ("a", "b")
+
+
+def test_each_flag_changes_only_its_part_of_the_selection() -> None:
+    manager = Manager(VolumeSelection(apps=("shop",), retention=Retention(weekly=9)))
+    assert select(manager, "@daily", "--to=/b") is None
+    assert select(manager, "--volumes") == VolumeSelection(retention=Retention(weekly=9))
+    changed = VolumeSelection(apps=("shop",), retention=Retention(daily=1, weekly=9))
+    assert select(manager, "--retention", "Daily=1") == changed
+
+
+@pytest.mark.parametrize(
+    "words", [("--volumes", ""), ("--volumes", "a/b"), ("--retention=daily=1",)]
+)
+def test_unclear_selection_is_refused(words: tuple[str, ...]) -> None:
+    with pytest.raises(InvalidArgument, match="--volumes"):
+        select(Manager(None), *words)
+
+
+def test_old_manager_has_no_volume_status_and_refuses_volumes() -> None:
+    manager = Manager(None, is_old=True)
+    assert asyncio.run(volume_schedule.cluster_status(manager)) is None
+    with pytest.raises(FailedPrecondition, match="upgrade ssh://m1"):
+        select(manager, "--volumes")
