@@ -56,7 +56,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
-from shoal.model.apps.settings import AppSettings, VersionSources
+from shoal.model.apps.settings import AppSettings, VersionSources, without_values
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Create, Group, Update
 from shoal.model.defaults import heartbeat_interval
@@ -90,7 +90,10 @@ class Deployer:
     async def project(self, app: str, request: DeployRequest) -> Target:
         """Return the deploy target for a project, with its images pinned."""
         request, source = await self._with_stored_secrets(app, request)
-        spec, binds = await self._binds(app, request).resolved()
+        try:
+            spec, binds = await self._binds(app, request).resolved()
+        except InvalidArgument as error:
+            raise without_values(error, request.variables.stored) from None
         pinner = ImagePinner(self._memory, self._operations.me, self._ask_agent, request)
         target = await self.with_volumes_checked(project_target(self._memory, spec, request))
         target = replace(target, previous_origin=self._origin(app), binds=binds)

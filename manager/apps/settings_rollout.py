@@ -93,7 +93,8 @@ class SettingsRollout:
             ):
                 raise Conflict(
                     f"version {last.number} of {self._app} is still being deployed: try again"
-                    " when that has ended. If it was interrupted, deploy again"
+                    " when that has ended. If it was interrupted, add --no-deploy and deploy"
+                    " again"
                 )
 
     async def run(self, send: Send, verify: Verify | None = None, checked: str = "") -> None:

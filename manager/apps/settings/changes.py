@@ -39,6 +39,7 @@ from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.text_encoding import decode_text
 from shoal.model.formats.wording import did_you_mean, first_names
 from shoal.model.ids import SecretID
+from shoal.model.objects import Secret
 from shoal.model.shoal_labels import REPLACE
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.stack_labels import APP_LABEL
@@ -121,16 +122,17 @@ class SettingsChanges:
                 f"a secret must be smaller than {SECRET_BYTES >> 10} KiB, and so must those of"
                 " one request together"
             )
-        renewed = []
         for key, content in change.set.items():
-            own = self._content_changes(view, key, content)
-            changes += own
-            renewed += [key] if own else []
-        values = dict.fromkeys(change.set, "")
-        entries = self._changed(
-            view, "secret", before.secrets, values, change.remove, change.services, renewed
-        )
+            changes += self._content_changes(view, key, content)
         existing = current_secrets(view, self._app)
+        written = (one.object for one in changes)
+        ids = {name: secret.id for name, secret in existing.items()} | {
+            one.name: one.id for one in written if isinstance(one, Secret) and not one.replaced
+        }
+        values = {key: ids[secret_name(self._app, key)] for key in change.set}
+        entries = self._changed(
+            view, "secret", before.secrets, values, change.remove, change.services
+        )
         for key in () if change.services else before.secret_names & set(change.remove):
             # The reaper deletes it once no service and no version has it.
             secret = existing[secret_name(self._app, key)]
@@ -164,7 +166,6 @@ class SettingsChanges:
         values: Mapping[str, str],
         removed: Sequence[str],
         services: Iterable[str],
-        renewed: Sequence[str] = (),
     ) -> dict[str, Entry]:
         entries, stored = dict(before), present(before)
         keys = tuple(dict.fromkeys(map(service_key, services)))
@@ -173,7 +174,7 @@ class SettingsChanges:
         if values:
             self._check_services(view, keys)
         for name, value in values.items():
-            entries[name] = self._set(before.get(name), value, keys, is_new=name in renewed)
+            entries[name] = self._set(before.get(name), value, keys)
         for name in removed:
             if name not in before:
                 hint = did_you_mean(name, stored)
@@ -192,14 +193,12 @@ class SettingsChanges:
         forgotten = set(gone[:-MAX_SETTINGS])
         return {name: entry for name, entry in entries.items() if name not in forgotten}
 
-    def _set(
-        self, old: Entry | None, value: str, keys: Sequence[str], *, is_new: bool
-    ) -> Entry:
+    def _set(self, old: Entry | None, value: str, keys: Sequence[str]) -> Entry:
         if old is None:
             return replace(self._stamp, value=value, services=tuple(sorted(keys)))
         services = tuple(sorted({*(() if old.is_removed else old.services), *keys}))
         is_same = (old.is_removed, old.value, old.services) == (False, value, services)
-        if is_same and not is_new and (old.by_admin or not self._stamp.by_admin):
+        if is_same and (old.by_admin or not self._stamp.by_admin):
             return old
         return replace(
             self._stamp, value=value, services=services, former_services=old.former_services

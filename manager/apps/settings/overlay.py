@@ -160,8 +160,8 @@ def _untrusted(refresher: Refresher, result: Refreshed) -> str:
     for key, entry in present(settings.secrets).items():
         if not entry.by_admin and secret_name(app_of(spec.labels), key) in used:
             return (
-                f"the secret {key}, which {entry.updated_by} has set as a deployer. Set it"
-                f" again as an admin, with `shoal secret set {key}`"
+                f"the secret {key}, which no admin has stored. Set it again as an admin, with"
+                f" `shoal secret set {key}`"
             )
     return ""
 

@@ -17,7 +17,7 @@ from shoal.model.objects import Secret
 
 
 class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A variable or a secret. A secret's content is in its Swarm secret.
+    """A variable or a secret. A secret's `value` is the ID of its Swarm secret.
 
     Attributes:
         services: the services that get it without naming it, by their keys.
@@ -60,16 +60,27 @@ def current_secrets(view: View, app: str) -> dict[str, Secret]:
 
 
 def read_settings(view: View, sealer: Sealer, app: str) -> Settings:
-    """Return an app's settings. A secret that `docker secret rm` deleted counts as removed."""
+    """Return an app's settings; they are empty if it has none."""
     if (record := view.keyed(AppSettings, app)) is None:
         return Settings()
     settings = msgspec.json.decode(sealer.open(record.sealed_text, record.id), type=Settings)
     existing = current_secrets(view, app) if settings.secrets else {}
     secrets = {
-        key: entry if secret_name(app, key) in existing else replace(entry, is_removed=True)
+        key: _as_found(entry, existing.get(secret_name(app, key)))
         for key, entry in settings.secrets.items()
     }
     return replace(settings, secrets=secrets)
+
+
+def _as_found(entry: Entry, secret: Secret | None) -> Entry:
+    """Take into account that other clients can delete or replace a Swarm secret."""
+    if secret is None:
+        return replace(entry, is_removed=True)
+    if secret.id == entry.value or entry.is_removed:
+        return entry
+    return replace(
+        entry, value=secret.id, updated_at=secret.updated_at, updated_by="", by_admin=False
+    )
 
 
 def storing(view: View, sealer: Sealer, app: str, settings: Settings, now: datetime) -> Change:

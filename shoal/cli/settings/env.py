@@ -80,7 +80,7 @@ def parse_assignments(words: Sequence[str]) -> dict[str, str]:
     """Return the values by name. Errors repeat no word, since it may be a password."""
     if len(words) == 1 and "=" not in words[0]:
         check_variable_name(words[0])
-        text = decode_text(read_value(), "the value").removesuffix("\n").removesuffix("\r")
+        text = decode_text(read_value(), "the value")
         if not text:
             raise InvalidArgument(
                 f"standard input has no value for {words[0]}: write KEY= for an empty one"

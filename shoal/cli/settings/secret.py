@@ -24,7 +24,6 @@ from shoal.common.clock import SystemClock
 from shoal.model.api.app_settings import SecretsChange
 from shoal.model.apps.settings import check_secret_key
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
 from shoal.model.formats.wording import ago
 
 
@@ -58,22 +57,8 @@ def _set(arguments: argparse.Namespace) -> int:
     if arguments.file is not None:
         content = read_input(arguments.file)
     else:
-        content = os.fsencode(value) if equals else without_line_end(read_value())
+        content = os.fsencode(value) if equals else read_value()
     return run_with_client(arguments, partial(send_change, SecretsChange(set={name: content})))
-
-
-def without_line_end(content: bytes) -> bytes:
-    r"""Remove what `echo` adds to a password. Several lines or binary data stay as they are.
-
-    >>> list(map(without_line_end, (b"word\r\n", b"a\nb\n", b"\xff\n")))
-    [b'word', b'a\nb\n', b'\xff\n']
-    """
-    try:
-        text = decode_text(content, "") if has_byte_order_mark(content) else content.decode()
-    except (InvalidArgument, UnicodeDecodeError):
-        return content
-    line = text.removesuffix("\n").removesuffix("\r")
-    return content if "\n" in line or "\0" in line else line.encode()
 
 
 def _remove(arguments: argparse.Namespace) -> int:

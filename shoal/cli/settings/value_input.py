@@ -6,6 +6,7 @@ from pathlib import Path
 from shoal.cli.confirmation import has_terminal
 from shoal.cli.secret_input import read_secret
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
 
 STDIN = "-"
 _MAX_BYTES = 1 << 20
@@ -33,4 +34,20 @@ def input_name(path: str) -> str:
 
 def read_value() -> bytes:
     """Prompt for a value without echo, or read standard input if it is not a terminal."""
-    return read_secret("value").encode() if has_terminal() else read_input(STDIN)
+    return (
+        read_secret("value").encode() if has_terminal() else without_line_end(read_input(STDIN))
+    )
+
+
+def without_line_end(content: bytes) -> bytes:
+    r"""Remove what `echo` adds to a password. Several lines or binary data stay as they are.
+
+    >>> list(map(without_line_end, (b"word\r\n", b"a\nb\n", b"\xff\n")))
+    [b'word', b'a\nb\n', b'\xff\n']
+    """
+    try:
+        text = decode_text(content, "") if has_byte_order_mark(content) else content.decode()
+    except (InvalidArgument, UnicodeDecodeError):
+        return content
+    line = text.removesuffix("\n").removesuffix("\r")
+    return content if "\n" in line or "\0" in line else line.encode()

@@ -123,4 +123,5 @@ def without_values(error: InvalidArgument, values: Mapping[str, str]) -> Invalid
         return error
     found = re.compile("|".join(map(re.escape, sorted(names, key=len, reverse=True))))
     lines = error.refusals or (str(error),)
-    return InvalidArgument.listing([found.sub(lambda m: names[m[0]], line) for line in lines])
+    masked = [found.sub(lambda match: names[match[0]], line) for line in lines]
+    return error if masked == list(lines) else InvalidArgument.listing(masked)

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from manager.apps.stored_compose_files import KeptFiles
+from manager.apps.versions import stored_versions
 from manager.control.wait_until import wait_until
 from manager.store.codec import encode_object
 from shoal.model.api.app_settings import VariablesChange
@@ -299,6 +300,52 @@ async def test_import_reads_dotenv_and_refuses_a_swallowed_dollar(app: SettingsA
         with pytest.raises(InvalidArgument, match=error):
             await app.change(VariablesChange(dotenv=bad))
     assert list(await app.listed()) == ["A", "B"]
+
+
+@with_app
+async def test_import_keeps_keys_hashes_and_spaces_and_drops_comments(app: SettingsApp):
+    text = (
+        'CERT="-----BEGIN-----\\nMIIF\\n"\nKEY="one\ntwo"\nBONUS=50  # in pesos\n'
+        "NAME=has a space\nHASH='$2a$12$mSNG'\nCOLOUR=#fff\n"
+    )
+    await app.change(VariablesChange(dotenv=text, services=("cache",)))
+    await app.deploy(SHOP, OLD)
+    assert app.env("cache") == {
+        "CERT": "-----BEGIN-----\nMIIF\n",
+        "KEY": "one\ntwo",
+        "BONUS": "50",
+        "NAME": "has a space",
+        "HASH": "$2a$12$mSNG",
+        "COLOUR": "#fff",
+    }
+
+
+@with_app
+async def test_variable_in_a_port_of_an_override_file_is_applied(app: SettingsApp):
+    override = "services: {cache: {ports: ['${PORT:-8080}:80']}}"
+    await app.deploy(SHOP, {**OLD, "compose.override.yaml": override})
+    await app.set(PORT="9090")
+    (port,) = app.cluster.service("cache").spec.endpoint_spec.ports
+    assert (port.published_port, app.notices) == (9090, "PORT reaches cache")
+
+
+@with_app
+async def test_change_runs_a_job_before_its_dependents_and_keeps_the_order(app: SettingsApp):
+    text = """\
+services:
+  db: {image: db}
+  migrate: {image: "${JOB:-job}", depends_on: [db]}
+  web:
+    image: web
+    environment: {JOB: "${JOB:-job}"}
+    depends_on: {migrate: {condition: service_completed_successfully}}
+"""
+    await app.deploy(text)
+    assert "not deployed because of that: web" in (await app.set(JOB="crash")).summary
+    assert app.env("web") == {"JOB": "job"}
+    assert (await app.set(JOB="once")).succeeded
+    first, *_, last = stored_versions(app.cluster.memory, APP)
+    assert last.depends_on == first.depends_on
 
 
 @with_app
