@@ -133,8 +133,9 @@ class SettingsRollout:
     def _reporter(self, send: Send) -> Send:
         async def report(event: DeployEvent) -> None:
             if event.verdict is not None and not event.verdict.succeeded:
+                outcome = event.verdict.summary.partition("; run `shoal rollback")[0]
                 summary = (
-                    f"{event.verdict.summary}. The change stays stored, and each deploy and"
+                    f"{outcome}. The change stays stored, and each deploy and"
                     " rollback applies it: correct it, or try again with `shoal env apply`"
                 )
                 event = DeployEvent(verdict=replace(event.verdict, summary=summary))

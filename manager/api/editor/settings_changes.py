@@ -4,8 +4,10 @@ from functools import partial
 
 from aiohttp import web
 
+from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import SettingsRollouts
+from manager.apps.node_versions import require_new_managers
 from manager.apps.settings.requests import SettingsRequests
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -20,10 +22,19 @@ class SettingsChangeHandlers:
         self._backend = backend
         self._rollouts = SettingsRollouts(backend)
 
+    async def _requests(self, app: str) -> SettingsRequests:
+        """An older manager would deploy the app without its settings."""
+        backend = self._backend
+        requests = SettingsRequests(backend.operations, backend.clock, app)
+        ask_agent = partial(agent_http.get, backend.agents)
+        feature = "storing variables and secrets"
+        await require_new_managers(backend.operations.memory, ask_agent, feature)
+        return requests
+
     @handles(shoal_routes.VARIABLES_CHANGE)
     async def variables(self, call: Call) -> web.StreamResponse:
         app, request = call.parts["app"], await call.body(VariablesChange)
-        requests = SettingsRequests(self._backend.operations, self._backend.clock, app)
+        requests = await self._requests(app)
         checked = await requests.of_variables(request)
         audit = partial(requests.audit, "variable", checked)
         return await self._rollouts.apply(
@@ -33,7 +44,7 @@ class SettingsChangeHandlers:
     @handles(shoal_routes.SECRETS_CHANGE)
     async def secrets(self, call: Call) -> web.StreamResponse:
         app, request = call.parts["app"], await call.body(SecretsChange)
-        requests = SettingsRequests(self._backend.operations, self._backend.clock, app)
+        requests = await self._requests(app)
         checked = await requests.of_secrets(request)
         audit = partial(requests.audit, "secret", checked)
         return await self._rollouts.apply(

@@ -4,6 +4,7 @@ import asyncio
 
 from msgspec.structs import replace
 
+from shoal.cli.apps.stored_settings import stored_settings
 from shoal.cli.client.api import Client
 from shoal.cli.compose.discovery import locate
 from shoal.cli.compose.loading import load_project
@@ -12,7 +13,7 @@ from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.model.api.app_settings import SettingsList
 from shoal.model.api.shoal_routes import SETTINGS_REVEAL
 from shoal.model.apps.settings import without_values
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import first_names
 
 _NAMED = 10
@@ -30,12 +31,8 @@ class ProjectFolder:
             raise InvalidArgument(f"cannot read {error.filename}: {error.strerror}") from error
 
     async def load(self, client: Client) -> Project:
-        try:
-            path = SETTINGS_REVEAL.path(app=self._found.name)
-            settings = await client.get(path, SettingsList)
-        except NotFound:  # a manager before 0.3 stores no settings
-            settings = SettingsList()
-        return await asyncio.to_thread(self.load_with, settings)
+        settings = await stored_settings(client, SETTINGS_REVEAL, self._found.name)
+        return await asyncio.to_thread(self.load_with, settings or SettingsList())
 
     def load_with(self, settings: SettingsList) -> Project:
         stored = {variable.name: variable.value or "" for variable in settings.variables}

@@ -9,6 +9,7 @@ from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.display import open_display
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
+from shoal.cli.apps.stored_settings import stored_settings
 from shoal.cli.apps.targets import service_of
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
@@ -16,7 +17,7 @@ from shoal.cli.subcommands import Subcommands
 from shoal.model.api.app_settings import SecretsChange, Setting, SettingsList, VariablesChange
 from shoal.model.api.apps import Verdict
 from shoal.model.api.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLES_CHANGE
-from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.errors import FailedPrecondition
 
 Action = Callable[[argparse.Namespace], int]
 
@@ -64,13 +65,12 @@ async def send_change(
 
 
 async def list_settings(client: Client, app: str) -> SettingsList:
-    try:
-        return await client.get(SETTINGS_LIST.path(app=app), SettingsList)
-    except NotFound as error:
+    if (settings := await stored_settings(client, SETTINGS_LIST, app)) is None:
         raise FailedPrecondition(
             f"the manager at {client.url} is too old to store variables and secrets: upgrade it"
             " with `shoal cluster upgrade`"
-        ) from error
+        )
+    return settings
 
 
 def services_text(setting: Setting) -> str:
