@@ -105,7 +105,10 @@ async def checked(
     ingress, inventory = ingress_status(view), Inventory(view)
     failed = {host.name for host in ingress.hosts if host.state == "failed"}
     nodes = [node for node in view.nodes() if not is_down(node) and node.hostname not in failed]
-    serving = sorted({ip for node in nodes for ip in public_addresses_of(view, node)})
+    nodes.sort(key=lambda node: node.hostname)
+    serving = list(
+        dict.fromkeys(ip for node in nodes for ip in public_addresses_of(view, node))
+    )
     domains = (
         replace(
             row,
