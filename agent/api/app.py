@@ -53,9 +53,10 @@ def build(
     """Return all routes; `subnet` is the `bridge` network's subnet and gateway."""
     router = ContainerRouter(engine.find, engine.execs.get, gateway)
     images.names.admit = partial(name_checks.admit_names, gateway)
+    images.names.admit_access = partial(name_checks.admit_access, gateway)
     images.names.admit_use = partial(name_checks.admit_use, gateway)
     caches = builds.cache_mounts
-    new_images = NewImageHandlers(engine, ImageMaker(images, clock))
+    new_images = NewImageHandlers(engine, ImageMaker(images, clock), images.names)
     local_networks = LocalNetworks(engine.networks, engine.registry, *subnet, clock)
     tunnels = RepositoryTunnels(host.root)
     router.bind_all(

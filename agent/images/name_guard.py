@@ -9,18 +9,20 @@ from collections.abc import Awaitable, Callable
 from msgspec.structs import replace
 
 from agent.images.catalog import Catalog, ImageRecord
-from agent.images.image import Origin
-from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.access.image_names import NameChanges
+from agent.images.image import Image, Origin
+from shoal.common.engine_http.callers import caller_apps, caller_is_limited
+from shoal.model.access.image_names import ImageAccess, NameChanges
+from shoal.model.apps.project_binds import is_upload_name
 
 
 class NameGuard:
-    """Authorizes image name changes and uses through the `admit` and `admit_use` callbacks."""
+    """Authorizes image name changes and uses through the `admit` callbacks."""
 
     def __init__(self, catalog: Callable[[], Catalog]) -> None:
         self._catalog = catalog
         self.admit: Callable[[NameChanges], Awaitable[None]] | None = None
         self.admit_use: Callable[[str, str], Awaitable[None]] | None = None
+        self.admit_access: Callable[[ImageAccess], Awaitable[None]] | None = None
 
     async def checked(self, after: Catalog) -> Catalog:
         """Authorize a deployer's catalog changes, and mark new images as theirs."""
@@ -46,6 +48,16 @@ class NameGuard:
             made = (f"{name}@{digest}",) if digest else ()
             await self.admit(NameChanges(given=(name,), made=made))
 
+    async def record_upload(self, image: str) -> None:
+        """Tell the manager that the caller's apps own these uploaded files."""
+        if self.admit is not None and caller_apps():
+            await self.admit(NameChanges(made=(image,)))
+
+    async def check_access(self, image: str, login: str) -> None:
+        """Authorize the use of an image by a caller who is limited to apps."""
+        if self.admit_access is not None:
+            await self.admit_access(ImageAccess(image=image, login=login))
+
     async def check_use(self, text: str, use: str) -> None:
         """Reject an admin's use of an image name that a deployer assigned locally."""
         if self.admit_use is None or caller_is_limited():
@@ -53,6 +65,13 @@ class NameGuard:
         record, name = self._catalog().find(text)
         if name is not None and name.tag is not None:
             await self.admit_use(replace(name, digest=name.digest or record.manifest).full, use)
+
+
+def is_loaded_by_admin(image: Image) -> bool:
+    """Whether an image came from `docker load` or `import`, and from no build or upload."""
+    is_built = image.parent or image.built_at or any(step.cache_key for step in image.history)
+    is_upload = any(is_upload_name(step.comment or "") for step in image.history)
+    return bool(image.repo_tags) and not (is_built or is_upload or image.by_deployer)
 
 
 def _meanings(catalog: Catalog) -> set[tuple[str, str, Origin | None]]:

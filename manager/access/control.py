@@ -7,10 +7,13 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import asdict, replace
 
+from manager.access.app_images import ImageRights
 from manager.access.dashboard_domain import OwnDomain
 from manager.access.sessions import Principal, Sessions
 from manager.access.settings import Settings, fingerprint
+from manager.access.tokens import Tokens
 from manager.access.users import Users
+from manager.agents.node_queries import AskAgent
 from manager.control.operations import Operations
 from manager.ingress.domain_ownership import dashboard_domain
 from manager.ingress.traefik_service import proxy_service
@@ -74,11 +77,13 @@ class ListenerState:
 class AccessControl:
     """Settings, users and sessions of one manager."""
 
-    def __init__(self, operations: Operations, clock: Clock) -> None:
+    def __init__(self, operations: Operations, clock: Clock, ask_agent: AskAgent) -> None:
         self.operations = operations
         self.clock = clock
         self.settings = Settings(operations, clock)
         self.users = Users(operations, self.settings, clock)
+        self.tokens = Tokens(operations, self.settings, self.users, clock)
+        self.images = ImageRights(operations, clock, ask_agent)
         self.sessions = Sessions(operations, self.settings, clock)
         self.domain = OwnDomain(operations, self.sessions, clock)
         self.listener = ListenerState()
@@ -111,12 +116,17 @@ class AccessControl:
 
     async def with_port_open(self, added: AddedUser) -> AddedUser:
         """Wait for the user API port if a new user has a certificate; warn on failure."""
+        if not added.certificate:
+            return added
+        return replace(added, warning=await self.port_warning(added.port))
+
+    async def port_warning(self, port: int) -> str:
+        """Wait for the user API port; return why it is closed, or an empty string."""
         try:
-            if added.certificate:
-                await self.listener.wait_for(added.port)
+            await self.listener.wait_for(port)
         except Unavailable as error:
-            return replace(added, warning=str(error))
-        return added
+            return str(error)
+        return ""
 
     async def invite(self, request: DashboardRequest, caller: Caller) -> Invitation:
         """Enable the dashboard and return a sign-in code once this manager serves it."""

@@ -16,8 +16,8 @@ from manager.control.operations import Operations
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.access.api import CODE_MINUTES, Role
-from shoal.model.access.records import EndedSession, OidcProvider, User
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.records import EndedSession, OidcProvider, User, apps_of
+from shoal.model.audit import Caller, CallerKind, role_text
 from shoal.model.changes import Create, Delete, Group
 from shoal.model.errors import Internal, Unauthenticated
 
@@ -39,14 +39,16 @@ class Principal(msgspec.Struct, frozen=True):
     role: Role
     source: str = ""
     stamp: str = ""
+    apps: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, user: User) -> "Principal":
-        return cls(user.name, user.role, user.id, user.stamp)
+        return cls(user.name, user.role, user.id, user.stamp, apps_of(user))
 
     def caller(self, via: str, address: str) -> Caller:
+        role = role_text(self.role, self.apps)
         return Caller(
-            kind=CallerKind.PERSON, name=self.name, via=via, origin=address, role=self.role
+            kind=CallerKind.PERSON, name=self.name, via=via, origin=address, role=role
         )
 
 

@@ -2,16 +2,17 @@
 
 from collections.abc import Callable, Iterator
 from datetime import timedelta
+from functools import reduce
 
 from cryptography.hazmat.primitives import hashes
 from msgspec.structs import replace
 
 from manager.ca.authority import AccessAuthority
 from manager.control.operations import Operations
-from manager.view import manager_contacts, managers_in
+from manager.view import View, manager_contacts, managers_in
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import load_chain, new_key_pem
-from shoal.model.access.records import SETTINGS_NAME, AccessSettings, User
+from shoal.model.access.records import SETTINGS_NAME, AccessSettings, AppUser, User
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
@@ -30,6 +31,11 @@ def fingerprint(certificate: str) -> str:
     return load_chain(certificate.encode())[0].fingerprint(hashes.SHA256()).hex(":").upper()
 
 
+def all_users(view: View) -> list[User]:
+    """Return the users and the tokens."""
+    return [*view.all_keyed(User), *view.all_keyed(AppUser)]
+
+
 class Settings:
     """Reads and changes `AccessSettings`, which are created on first use."""
 
@@ -44,7 +50,7 @@ class Settings:
         return found or AccessSettings(id=AccessSettings.id_for(SETTINGS_NAME))
 
     def has_client_certificates(self) -> bool:
-        return any(user.fingerprint for user in self._memory.all_keyed(User))
+        return any(user.fingerprint for user in all_users(self._memory))
 
     def wanted_port(self) -> int | None:
         """Return the port to listen on; None without a dashboard or client certificates."""
@@ -87,9 +93,9 @@ class Settings:
             return ()
         return (Update(settings) if settings.guard else Create(settings),)
 
-    def completed(self, address: str = "") -> AccessSettings:
-        """Return the settings with a CA and a certificate for all managers and `address`."""
-        settings, now = _with_name(self.get(), address), self._clock.now()
+    def completed(self, *extra: str) -> AccessSettings:
+        """Return the settings with a CA, and a certificate for all managers and `extra`."""
+        settings, now = reduce(_with_name, extra, self.get()), self._clock.now()
         if not settings.ca:
             authority = AccessAuthority.create(now, f" {now:%Y-%m-%d %H:%M:%S}")
             settings = replace(
@@ -120,16 +126,18 @@ class Settings:
         return [name.lower() for name in names if name and name.isascii()]
 
 
-def _with_name(settings: AccessSettings, address: str) -> AccessSettings:
-    if not address:
-        return settings
+def valid_address(address: str) -> str:
+    """Return a manager's DNS name or IP address as it appears in a certificate."""
     try:
-        name = address if is_ip_address(address) else parse_domain(address)
+        return address if is_ip_address(address) else parse_domain(address)
     except ValueError as error:
         raise InvalidArgument(
             f"the address {address!r} must be a host name or an IP address, without a port"
         ) from error
-    if name in settings.extra_names:
+
+
+def _with_name(settings: AccessSettings, address: str) -> AccessSettings:
+    if not address or (name := valid_address(address)) in settings.extra_names:
         return settings
     if len(settings.extra_names) >= _MAX_EXTRA_NAMES:
         raise InvalidArgument(f"the managers have {_MAX_EXTRA_NAMES} names: use one of them")

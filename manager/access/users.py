@@ -2,27 +2,72 @@
 
 import hashlib
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import timedelta
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from manager.access.passwords import Passwords
-from manager.access.settings import Settings, fingerprint
+from manager.access.settings import Settings, all_users, fingerprint
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
 from shoal.model.access.api import AddedUser, Role, UserRequest, UserStatus
-from shoal.model.access.records import User
-from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.access.records import AccessSettings, AppUser, User, apps_of, is_token
+from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unauthenticated
 
+U = TypeVar("U", bound=User)
+
 _NAME = re.compile(r"[a-z0-9][a-z0-9_.@+-]{0,63}")
+_APP = re.compile(r"[a-zA-Z0-9][\w.-]{0,49}", re.ASCII)
 _MAX_DAYS = 3650
+_MAX_APPS = 50
 
 
 def user_name(typed: str) -> str:
     """Normalize a typed user name; phones capitalize it and add a space."""
     return typed.strip().lower()
+
+
+def new_name(typed: str) -> str:
+    """Return the valid name of a new user or token."""
+    if not _NAME.fullmatch(name := user_name(typed)):
+        raise InvalidArgument(
+            f"the name {typed!r} must be 1 to 64 of a-z, 0-9 and _.@+-, and begin"
+            " with a letter or a digit",
+            field="name",
+        )
+    return name
+
+
+def lifetime_of(days: int) -> timedelta:
+    if not 1 <= days <= _MAX_DAYS:
+        raise InvalidArgument(f"days must be from 1 to {_MAX_DAYS}", field="days")
+    return timedelta(days)
+
+
+def valid_apps(typed: Iterable[str], role: Role) -> tuple[str, ...]:
+    """Return the apps to limit a user to, sorted. They need not exist yet."""
+    apps = tuple(sorted({app.strip() for app in typed}))
+    if len(apps) > _MAX_APPS:
+        raise InvalidArgument(
+            f"a user can be limited to at most {_MAX_APPS} apps", field="Apps"
+        )
+    for app in apps:
+        if not _APP.fullmatch(app):
+            raise InvalidArgument(
+                f"{app[:80]!r} is not an app's name: give up to 50 letters, digits and _.-,"
+                " without wildcards, and each app separately",
+                field="Apps",
+            )
+    if apps and role is Role.ADMIN:
+        raise InvalidArgument(
+            "an admin cannot be limited to apps: choose the role deployer or viewer, or lift"
+            " the limit with --all-apps",
+            field="Apps",
+        )
+    return apps
 
 
 class Users:
@@ -43,14 +88,32 @@ class Users:
                 has_password=bool(user.sealed_password_hash),
                 certificate_expires=user.certificate_expires,
                 created=user.created_at,
+                apps=apps_of(user),
             )
-            for user in sorted(self._memory.all_keyed(User), key=lambda user: user.name)
+            for user in sorted(all_users(self._memory), key=lambda user: user.name)
+            if not is_token(user)
+        )
+
+    def find(self, name: str) -> User | None:
+        """Return the user or token with this name; they share one set of names."""
+        name = user_name(name)
+        return self._memory.keyed(AppUser, name) or self._memory.keyed(User, name)
+
+    def check_free(self, name: str) -> None:
+        if (found := self.find(name)) is None:
+            return
+        if is_token(found):
+            raise AlreadyExists(f"token {name} already exists: choose another name")
+        raise AlreadyExists(
+            f"user {name} already exists: use `shoal access update` to change it"
         )
 
     def named(self, name: str) -> User:
-        user = self._memory.keyed(User, user_name(name))
+        user = self.find(name)
         if user is None:
             raise NotFound(f"user {name} not found: `shoal access ls` lists them")
+        if is_token(user):
+            raise NotFound(f"{name} is a token, not a user: see `shoal token --help`")
         return user
 
     def with_certificate(self, der: bytes | None) -> User:
@@ -58,7 +121,7 @@ class Users:
         if der is None:
             raise Unauthenticated("this needs a client certificate from `shoal access add`")
         shown, now = hashlib.sha256(der).digest().hex(":").upper(), self._clock.now()
-        for user in self._memory.all_keyed(User):
+        for user in all_users(self._memory):
             if user.fingerprint == shown and now < (user.certificate_expires or now):
                 return user
         raise Unauthenticated(
@@ -66,7 +129,7 @@ class Users:
         )
 
     async def with_password(self, name: str, password: str) -> User:
-        user, hashed = self._memory.keyed(User, user_name(name)), b""
+        user, hashed = self.find(name), b""
         if user is not None and user.sealed_password_hash:
             hashed = self._operations.sealer.open(user.sealed_password_hash, user.id)
         if not await self._passwords.matches(password, hashed) or user is None:
@@ -74,21 +137,12 @@ class Users:
         return user
 
     async def add(self, request: UserRequest) -> AddedUser:
-        name = user_name(request.name)
-        if not _NAME.fullmatch(name):
-            raise InvalidArgument(
-                f"the name {request.name!r} must be 1 to 64 of a-z, 0-9 and _.@+-, and begin"
-                " with a letter or a digit",
-                field="name",
-            )
+        name = new_name(request.name)
         if not request.password and not request.csr:
             raise InvalidArgument("a user needs a password or a certificate", field="password")
 
         def new() -> User:
-            if self._memory.keyed(User, name) is not None:
-                raise AlreadyExists(
-                    f"user {name} already exists: use `shoal access update` to change it"
-                )
+            self.check_free(name)
             now = self._clock.now()
             return User(id=User.id_for(name), name=name, role=Role.VIEWER, created_at=now)
 
@@ -103,30 +157,41 @@ class Users:
             lambda: (Group((Delete(self.named(name)),), "user removed"), None)
         )
 
+    def with_new_certificate(
+        self, user: U, csr: str, settings: AccessSettings, life: timedelta
+    ) -> tuple[U, str]:
+        """Return the user with a new certificate, which replaces the last one, and its PEM."""
+        now = self._clock.now()
+        pem = self._settings.authority(settings).sign_user(csr, user.name, now, life).decode()
+        return replace(user, fingerprint=fingerprint(pem), certificate_expires=now + life), pem
+
     async def _write(self, find: Callable[[], User], request: UserRequest) -> AddedUser:
-        if not 1 <= request.days <= _MAX_DAYS:
-            raise InvalidArgument(f"days must be from 1 to {_MAX_DAYS}", field="days")
+        life = lifetime_of(request.days)
         hashed = await self._passwords.hash(request.password) if request.password else b""
 
         def decide() -> tuple[Group, AddedUser]:
-            user, now, certificate = find(), self._clock.now(), ""
+            before, certificate = find(), ""
             settings = self._settings.completed(request.address)
-            user = replace(user, role=request.role or user.role, updated_at=now)
-            if hashed or request.csr:
+            role = request.role or before.role
+            apps = valid_apps(apps_of(before) if request.apps is None else request.apps, role)
+            user = replace(
+                self._with_apps(before, apps), role=role, updated_at=self._clock.now()
+            )
+            if hashed or request.csr or user.id != before.id:
                 user = replace(user, stamp=self._operations.ids.new())
             if hashed:
                 sealed = self._operations.sealer.seal(hashed, user.id)
                 user = replace(user, sealed_password_hash=sealed)
             if request.csr:
-                authority, life = self._settings.authority(settings), timedelta(request.days)
-                certificate = authority.sign_user(request.csr, user.name, now, life).decode()
-                user = replace(
-                    user, fingerprint=fingerprint(certificate), certificate_expires=now + life
-                )
-            change = Update(user) if user.guard else Create(user)
-            return Group((change, *self._settings.changes(settings)), "user saved"), AddedUser(
+                user, certificate = self.with_new_certificate(user, request.csr, settings, life)
+            changes: list[Change] = [Update(user) if user.guard else Create(user)]
+            changes += [Delete(before)] if before.guard and user.id != before.id else []
+            return Group(
+                (*changes, *self._settings.changes(settings)), "user saved"
+            ), AddedUser(
                 name=user.name,
                 role=user.role,
+                apps=apps,
                 certificate=certificate,
                 ca=settings.ca,
                 addresses=self._settings.addresses(prefer_public=True),
@@ -134,3 +199,21 @@ class Users:
             )
 
         return await self._operations.writer.write(decide)
+
+    def _with_apps(self, user: User, apps: tuple[str, ...]) -> User:
+        """Return the user limited to `apps`; adding or lifting the limit changes the table."""
+        if isinstance(user, AppUser) == bool(apps):
+            return replace(user, apps=apps) if isinstance(user, AppUser) else user
+        moved = (
+            AppUser(id=AppUser.id_for(user.name), name=user.name, role=user.role, apps=apps)
+            if apps
+            else User(id=User.id_for(user.name), name=user.name, role=user.role)
+        )
+        sealer, sealed = self._operations.sealer, user.sealed_password_hash
+        return replace(
+            moved,
+            created_at=user.created_at,
+            sealed_password_hash=sealed and sealer.seal(sealer.open(sealed, user.id), moved.id),
+            fingerprint=user.fingerprint,
+            certificate_expires=user.certificate_expires,
+        )

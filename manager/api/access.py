@@ -4,23 +4,25 @@ import asyncio
 from contextlib import closing
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from manager.access import deployer_images
 from manager.access.oidc import Oidc
 from manager.api.backend import Backend
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.callers import current_caller
+from shoal.common.engine_http.callers import caller_apps, current_caller
 from shoal.common.engine_http.router import handles
 from shoal.model.access import api
-from shoal.model.access.image_names import NameChanges
+from shoal.model.access.image_names import ImageAccess, NameChanges
 from shoal.model.api import shoal_routes
+from shoal.model.api.tokens import TokenRequest
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.image_reference import parse_reference
 
 
 class AccessHandlers:
-    """Handlers for users, OIDC and the dashboard. They never return secrets."""
+    """Handlers for users, tokens, OIDC and the dashboard. They never return a stored secret."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -43,6 +45,13 @@ class AccessHandlers:
         await self._access.admit_names(changes)
         return call.empty()
 
+    @handles(shoal_routes.IMAGE_ACCESS_CHECK)
+    async def check_access(self, call: Call) -> web.StreamResponse:
+        asked = await call.body(ImageAccess)
+        if caller_apps():
+            await self._access.images.check_use(asked.image, asked.login)
+        return call.empty()
+
     @handles(shoal_routes.ACCESS_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
@@ -62,6 +71,22 @@ class AccessHandlers:
     @handles(shoal_routes.USER_REMOVE)
     async def remove_user(self, call: Call) -> web.StreamResponse:
         await self._access.users.remove(call.parts["name"])
+        return call.empty()
+
+    @handles(shoal_routes.TOKEN_LIST)
+    async def list_tokens(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        return call.json(self._access.tokens.statuses())
+
+    @handles(shoal_routes.TOKEN_CREATE)
+    async def create_token(self, call: Call) -> web.StreamResponse:
+        created = await self._access.tokens.create(await call.body(TokenRequest))
+        warning = await self._access.port_warning(created.port)
+        return call.json(replace(created, warning=warning), 201)
+
+    @handles(shoal_routes.TOKEN_REMOVE)
+    async def remove_token(self, call: Call) -> web.StreamResponse:
+        await self._access.tokens.remove(call.parts["name"])
         return call.empty()
 
     @handles(shoal_routes.OIDC_CONFIGURE)

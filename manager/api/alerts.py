@@ -3,6 +3,7 @@
 from aiohttp import web
 from msgspec.structs import replace
 
+from manager.access.app_views import visible_alerts
 from manager.api.backend import Backend
 from manager.monitoring.alerts.configuration import Configuration
 from manager.monitoring.alerts.status import alerts_status
@@ -23,7 +24,8 @@ class AlertHandlers:
     async def status(self, call: Call) -> web.StreamResponse:
         backend = self._backend
         is_current = await backend.catch_up(call)
-        status = alerts_status(backend.operations.memory, backend.clock.now())
+        view = backend.operations.memory
+        status = visible_alerts(view, alerts_status(view, backend.clock.now()))
         return call.json(replace(status, current=is_current))
 
     @handles(shoal_routes.CHANNEL_SET)

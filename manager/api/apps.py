@@ -19,6 +19,7 @@ from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import (
@@ -68,7 +69,10 @@ class AppHandlers:
         if call.flag("all"):
             apps |= {version.app for version in view.all_keyed(AppVersion)}
         return call.json(
-            [app_status(view, app, operations.me) async for app in paced(sorted(apps))]
+            [
+                app_status(view, app, operations.me)
+                async for app in paced(sorted(filter(caller_sees, apps)))
+            ]
         )
 
     @handles(shoal_routes.APP_INSPECT)

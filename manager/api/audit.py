@@ -7,6 +7,7 @@ import msgspec
 from aiohttp import web
 from yarl import URL
 
+from manager.access.app_views import entry_filter
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.store import keys
@@ -63,6 +64,8 @@ class AuditHandlers:
     async def timeline(self, call: Call) -> web.StreamResponse:
         selection = parse_selection(call, self._backend.clock.now())
         warnings = await self._catch_up(call)
+        only = entry_filter(self._backend.operations.memory)
+        selection = msgspec.structs.replace(selection, only=only)
         entries = await self._log.read(keys.EVENTS, selection)
         entries += await self._log.read(keys.DEATHS, selection)
         if kinds := _TIMELINE_KINDS & (selection.kinds or _TIMELINE_KINDS):

@@ -4,9 +4,11 @@
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol
 
 from manager.access.control import AccessControl
+from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.backup.backups import Backups
 from manager.control.operations import Operations
@@ -52,7 +54,7 @@ class Backend:
         loop_statistics: LoopStatistics | None = None,
     ) -> None:
         self.operations = operations
-        self.access = AccessControl(operations, clock)
+        self.access = AccessControl(operations, clock, partial(agent_http.get, agents))
         self.leader = leader
         self.agents = agents
         self.membership = membership

@@ -2,10 +2,14 @@
 
 from aiohttp import web
 
+from manager.access.app_views import visible_certificates
+from manager.access.ownership import domains_of
 from manager.api.backend import Backend
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
+from shoal.model.errors import NotFound
 from shoal.model.ingress.certificates import IngressRoot, OwnCertificate
 
 
@@ -22,7 +26,8 @@ class CertificateHandlers:
 
     @handles(shoal_routes.CERTIFICATE_LIST)
     async def list_certificates(self, call: Call) -> web.StreamResponse:
-        return call.json((await self._backend.read(call)).certificates.statuses())
+        view = (await self._backend.read(call)).memory
+        return call.json(visible_certificates(view, self._certificates.statuses()))
 
     @handles(shoal_routes.CERTIFICATE_ADD)
     async def add(self, call: Call) -> web.StreamResponse:
@@ -36,5 +41,8 @@ class CertificateHandlers:
 
     @handles(shoal_routes.CERTIFICATE_RETRY)
     async def retry(self, call: Call) -> web.StreamResponse:
-        await self._certificates.retry(call.parts["name"])
+        name, apps = call.parts["name"], caller_apps()
+        if apps and name.lower() not in domains_of(self._backend.operations.memory, apps):
+            raise NotFound(f"your apps have no domain {name}")
+        await self._certificates.retry(name)
         return call.empty(204)

@@ -2,6 +2,7 @@
 
 from aiohttp import web
 
+from manager.access.app_views import visible_ingress
 from manager.api.backend import Backend
 from manager.ingress.status import ingress_status
 from shoal.common.engine_http.call import Call
@@ -18,7 +19,8 @@ class IngressHandlers:
 
     @handles(shoal_routes.INGRESS_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
-        return call.json(ingress_status((await self._backend.read(call)).memory))
+        view = (await self._backend.read(call)).memory
+        return call.json(visible_ingress(view, ingress_status(view)))
 
     @handles(shoal_routes.INGRESS_ENABLE)
     async def turn_on(self, call: Call) -> web.StreamResponse:

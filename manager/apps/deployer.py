@@ -40,6 +40,7 @@ from manager.apps.version_notes import noting
 from manager.apps.versions import current_specs, rollback_version, stored_versions
 from manager.apps.volume_options import changed_volumes
 from manager.control.operations import Operations
+from manager.control.plan_context import PlanContext, planning
 from manager.control.store_writer import ATTEMPTS
 from manager.store.codec import encode_object
 from manager.store.tables import Tables, tables_of
@@ -175,7 +176,7 @@ class Deployer:
 
     async def dry_run(self, target: Target) -> Plan:
         """Return what a deploy would do, or raise the errors that it would raise."""
-        copy, plan = await self._plan(target)
+        copy, plan = await self._plan(target, is_dry_run=True)
         expected = await asyncio.to_thread(
             forecast, copy, plan, self._clock.now(), self._operations.ids
         )
@@ -233,7 +234,9 @@ class Deployer:
             changes += noting(self._memory, plan.version, current_caller(), target.commit)
         return Group(tuple(changes), f"deploy of {target.app.name}"), is_all
 
-    async def _plan(self, target: Target) -> tuple[Tables, DeployPlan]:
+    async def _plan(
+        self, target: Target, *, is_dry_run: bool = False
+    ) -> tuple[Tables, DeployPlan]:
         objects, now = self._memory.objects(), self._clock.now()
         sealer, ids = self._operations.sealer, self._operations.ids
         before = await asyncio.to_thread(tables_of, objects)
@@ -249,7 +252,8 @@ class Deployer:
             return replace(made, risks=deploy_risks(copy, target, made.services))
 
         planned = await asyncio.to_thread(plan)
-        await self._operations.writer.admit(planned.all_changes)
+        with planning(PlanContext(is_dry_run, target.credentials)):
+            await self._operations.writer.admit(planned.all_changes)
         await settings.check_privileges(planned)
         await check_node_versions(self._memory, planned, self._ask_agent)
         return before, await self._placed(copy, target, planned)

@@ -1,8 +1,8 @@
 """Describes a group of changes for the audit log. Pure.
 
 Changed fields are listed without values, except these, which cannot be secret: images, replica
-counts, roles, availability, a silence's expiry, and the mesh's public keys, addresses and join
-port.
+counts, roles, a user's apps, availability, a silence's expiry, and the mesh's public keys,
+addresses and join port.
 """
 
 from collections.abc import Iterator
@@ -11,10 +11,13 @@ from typing import NamedTuple
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
 from shoal.model.access.records import (
+    AppImages,
+    AppUser,
     DashboardDomain,
     DeployerImages,
     DeployerSidecar,
     EndedSession,
+    PrivateRouteNames,
     SignInLink,
     User,
 )
@@ -88,6 +91,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | SignInLink()
                 | NetworkDemand()
                 | DeployerSidecar()
+                | AppImages()
+                | PrivateRouteNames()
             ):
                 continue
             case LastBackup() | VolumeBackupRecord() | AppRestore():
@@ -123,6 +128,8 @@ def _subject(
             return stored.table, stored.domain
         case MeshMember():
             return stored.table, stored.name
+        case AppUser():
+            return "token" if stored.is_token else "user", stored.name
         case KeyedObject():
             return stored.table, stored.id.partition("/")[2]
         case _:
@@ -166,7 +173,9 @@ def _public_values(stored: StoredObject) -> dict[str, str]:
     if isinstance(stored, MeshSettings):
         return {"join port": "open" if stored.is_join_port_open else "closed"}
     if isinstance(stored, User):
-        return {"role": stored.role}
+        return {"role": stored.role} | (
+            {"apps": ",".join(stored.apps)} if isinstance(stored, AppUser) else {}
+        )
     if isinstance(stored, AlertSilence):
         return {"until": f"{stored.until:%Y-%m-%dT%H:%M:%SZ}"}
     values = {}

@@ -60,7 +60,7 @@ from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ContainerSpec, SecretReference
 from shoal.model.states import TaskState
 from shoal.model.task_context import context_of
-from shoal.model.task_labels import SERVICE_NAME_LABEL, TASK_NAME_LABEL
+from shoal.model.task_labels import SERVICE_ID_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL
 from shoal.model.template import expand_container
 
 NOTHING_ASSIGNED = Assignments()
@@ -372,7 +372,7 @@ def system_labels(task: Task, name: str) -> dict[str, str]:
     """Return the labels that Swarm puts on every container of a service."""
     return {
         "com.docker.swarm.node.id": task.node_id or "",
-        "com.docker.swarm.service.id": task.service_id,
+        SERVICE_ID_LABEL: task.service_id,
         SERVICE_NAME_LABEL: task.service_spec.name,
         "com.docker.swarm.task": "",
         "com.docker.swarm.task.id": task.id,

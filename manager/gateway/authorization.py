@@ -12,17 +12,19 @@ from yarl import URL
 from manager.access.control import AccessControl
 from manager.access.sessions import Principal
 from manager.api.backend import LOCAL_READ
+from manager.gateway.app_request_checks import AppRequests
+from manager.gateway.app_responses import confine
 from manager.gateway.deployer_request_checks import RequestLimits, read_body
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http import body, versions
-from shoal.common.engine_http.callers import CALLER, encode_caller
+from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller
 from shoal.common.engine_http.client import Response
 from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.masking import MaskedStream, masked, masked_volume_options
 from shoal.common.engine_http.unix_client import UnixClient
 from shoal.model.access.api import Role
-from shoal.model.access.records import AccessSettings, EndedSession, OidcProvider, User
+from shoal.model.access.records import AccessSettings, AppUser, EndedSession, OidcProvider, User
 from shoal.model.api.route import Route
 from shoal.model.api.route_table import find_route
 from shoal.model.errors import PermissionDenied, Unauthenticated, Unavailable
@@ -51,7 +53,7 @@ class Client(NamedTuple):
 
 
 class Gateway:
-    """Forwards requests on behalf of users, for as long as they keep their role."""
+    """Forwards requests on behalf of users, for as long as they keep their role and apps."""
 
     def __init__(
         self, access: AccessControl, upstream: UnixClient, limits: RequestLimits
@@ -59,7 +61,8 @@ class Gateway:
         self._operations = access.operations
         self._upstream = upstream
         self._limits = limits
-        self._under_way: list[tuple[Client, Role]] = []
+        self._app_requests = AppRequests(access, upstream)
+        self._under_way: list[tuple[Client, Principal]] = []
 
     @asynccontextmanager
     async def send(self, client: Client, request: Request) -> AsyncIterator[Response]:
@@ -71,39 +74,48 @@ class Gateway:
             await self._operations.barrier.wait()
             principal = client.authenticate()
         role = principal.role
-        if not role.includes(route.role):
+        needed = (route.role_in_apps if principal.apps else None) or route.role
+        if not role.includes(needed):
             raise PermissionDenied(
-                f"{request.method} {path} needs the role {route.role}, not {role}"
+                f"{request.method} {path} needs the role {needed}, not {role}"
             )
-        if role is not Role.ADMIN:
-            name = parts.get("id") or parts.get("name", "")
-            request = await self._limited(route, request, name)
+        caller = principal.caller(client.via, client.address)
+        name = parts.get("id") or parts.get("name", "")
+        with acting_as(caller):
+            if principal.apps:
+                request, name = await self._app_requests.checked(route, request, parts)
+            if role is not Role.ADMIN:
+                request = await self._limited(route, request, name)
         if request.upgrade:
             request = replace(request, body=await read_body(request))
         headers = [
             header for header in request.headers if header[0].lower() not in _NEVER_PASSED
         ]
-        headers.append((CALLER, encode_caller(principal.caller(client.via, client.address))))
+        headers.append((CALLER, encode_caller(caller)))
         if client.via == "dashboard" and request.method == "GET":
             headers.append((LOCAL_READ, "local"))  # the page warns when that may be stale
-        self._under_way.append((client, role))
+        if not _still_has(client, principal):  # the checks and the body take time
+            raise Unauthenticated("your rights have changed: try again")
+        self._under_way.append((client, principal))
         try:
             async with self._upstream.send(replace(request, headers=tuple(headers))) as answer:
+                if principal.apps:
+                    confine(self._operations.memory, principal.apps, route, answer)
                 _restrict_to_role(role, route, answer)
                 yield answer
         finally:
-            self._under_way.remove((client, role))
+            self._under_way.remove((client, principal))
 
     async def end_revoked(self) -> None:
         """Close the streams and shells of users who lose access, until cancelled."""
-        kinds = (AccessSettings, User, OidcProvider, EndedSession)
+        kinds = (AccessSettings, User, AppUser, OidcProvider, EndedSession)
         with self._operations.memory.woken_by(*kinds) as changed:
             while True:
                 await wait_for_event(changed, _EXPIRY_CHECK_SECONDS)
                 changed.clear()
                 await asyncio.sleep(_LAST_ANSWER_SECONDS)
-                for client, role in self._under_way:
-                    if not _still_has(client, role):
+                for client, principal in self._under_way:
+                    if not _still_has(client, principal):
                         client.disconnect()
 
     async def _limited(self, route: Route, request: Request, name: str) -> Request:
@@ -130,11 +142,12 @@ def _checked_json(data: bytes) -> bytes:
     return msgspec.json.encode(body.parse(data)) if data.strip() else b""
 
 
-def _still_has(client: Client, role: Role) -> bool:
+def _still_has(client: Client, rights: Principal) -> bool:
     try:
-        return client.authenticate().role.includes(role)
+        now = client.authenticate()
     except Unauthenticated:
         return False
+    return now.role.includes(rights.role) and now.apps == rights.apps
 
 
 def _restrict_to_role(role: Role, route: Route, answer: Response) -> None:

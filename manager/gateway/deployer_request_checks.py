@@ -18,6 +18,7 @@ from manager.gateway.host_resources import BUILT_IN_NETWORKS, HostResources
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http import body, versions
 from shoal.common.engine_http.call import BODY_LIMIT
+from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.model.access import privileges
@@ -106,6 +107,8 @@ class RequestLimits:
             data = await read_body(request)
             network = await body.decode_paced(data, NetworkSpec)
             refuse(f"network {network.name} asks for", privileges.of_network(network))
+            if caller_apps() and network.driver != "overlay":  # the store does not see others
+                privileges.refuse_outside(f"network {network.name} is", ["not an overlay"])
             return replace(request, body=data)
         shown = await self._get("/networks", name)
         options = {key: value for key, value in shown["Options"].items() if key != VXLAN_IDS}

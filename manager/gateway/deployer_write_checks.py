@@ -9,20 +9,21 @@ from collections.abc import Iterator, Sequence
 from manager.access import deployer_images, deployer_sidecars
 from manager.access.control import AccessControl
 from manager.access.one_off_rights import with_origins
+from manager.access.ownership import kept_specs, owner_of, services_of
 from manager.control.credentials import keeps_login
+from manager.gateway.app_write_checks import AppLimits
 from manager.gateway.host_resources import HostResources
 from manager.ingress.route_conflicts import route_conflicts
 from manager.sidecars import linked_services, linked_specs, shares_namespaces
 from manager.store.draft import Draft
 from manager.view import View
 from shoal.common.aio.pacing import paced
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_apps, caller_is_limited
 from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.privileges import refuse
 from shoal.model.access.records import DeployerSidecar
-from shoal.model.apps.project_binds import bind_path, seed_images
-from shoal.model.apps.versions import AppVersion
+from shoal.model.apps.project_binds import bind_path, is_uploaded, seed_images
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
 from shoal.model.formats.image_reference import parse_reference
@@ -37,6 +38,7 @@ class StoreLimits:
     """The admission check of `StoreWriter`."""
 
     def __init__(self, access: AccessControl, hosts: HostResources) -> None:
+        self._access = access
         self._writer = access.operations.writer
         self._sealer = access.operations.sealer
         self._view = access.operations.memory
@@ -47,9 +49,10 @@ class StoreLimits:
         """Raise if the changes are forbidden; return the deployer records to add."""
         by_deployer = caller_is_limited()
         checked = with_origins(self._view, changes)
+        records = await AppLimits(self._access, self._hosts, checked).admit()
         await (self._admit_deployer if by_deployer else self._admit_admin)(checked)
         now = self._clock.now()
-        return list(
+        return records + list(
             deployer_sidecars.recording(self._view, changes, now, by_deployer=by_deployer)
         )
 
@@ -87,17 +90,21 @@ class StoreLimits:
                     await self._check_service(service, stays=not isinstance(change, Delete))
                 case Network() as network:
                     refuse(f"network {network.name} has", privileges.of_network(network.spec))
-                case Secret() as secret:
+                case Secret() as secret if not caller_apps():
                     refuse("this changes", [f"the secret {secret.name}"])
-                case Config() as config:
-                    await self._check_config(config)
+                case Secret() | Config() as payload:
+                    await self._check_payload(payload)
                 case _:
                     continue
 
     async def admit_names(self, changes: NameChanges) -> None:
         """Stop deployers from changing privileged services' current or past images."""
+        if caller_apps():
+            self._access.images.check_names(changes)
         await self._check_names(changes)
-        if made := [parse_reference(name) for name in changes.made]:
+        if caller_apps():
+            await self._access.images.record(changes)
+        if made := [parse_reference(name) for name in changes.made if not is_uploaded(name)]:
 
             def decide() -> tuple[Group, None]:
                 noted = deployer_images.recording(self._view, made, self._clock.now())
@@ -121,25 +128,20 @@ class StoreLimits:
                 raise deployer_images.refusal(image, f"service {spec.name} has {found[0]}")
 
     async def _check_names(self, changes: NameChanges) -> None:
-        async for spec in paced(list(self._kept_specs())):
+        async for spec in paced(list(kept_specs(self._view))):
             for name in changes.used_by(spec):
                 subject = f"image {name} is for service {spec.name}, which has"
                 refuse(subject, await self.privileges(spec))
-
-    def _kept_specs(self) -> Iterator[ServiceSpec]:
-        for service in self._view.services():
-            yield from filter(None, (service.spec, service.previous_spec))
-            yield from (version.spec for version in self._view.versions_of_service(service.id))
-        for version in self._view.all_keyed(AppVersion):
-            yield from version.services.values()
 
     async def _check_service(self, service: Service, *, stays: bool) -> None:
         before, name = self._view.service(service.id), service.spec.name
         if before is not None:
             refuse(f"service {name} has", await self.privileges(before.spec))
         if stays:
-            found = (*await self.privileges(service.spec), *_secrets_moved(before, service))
+            moved = () if caller_apps() else _secrets_moved(before, service)
+            found = (*await self.privileges(service.spec), *moved)
             refuse(f"service {name} asks for", (*found, *self._login_moved(before, service)))
+            await self._check_new_secrets(before, service)
             await self._check_seeds(before, service)
         for other, effect in list(
             route_conflicts(self._view, before, service if stays else None)
@@ -159,7 +161,7 @@ class StoreLimits:
         )
         unchanged = {seed for seed in old if "{{" not in "".join(seed)}
         for volume in sorted({seed[0] for seed in new - unchanged}):
-            async for spec in paced(list(self._kept_specs())):
+            async for spec in paced(list(kept_specs(self._view))):
                 if any(may_be_same(volume, mount.source) for mount in volume_mounts(spec)):
                     subject = (
                         f"service {after.spec.name} copies files to volume {volume} of service"
@@ -174,12 +176,29 @@ class StoreLimits:
         if keeps_login(self._sealer, before, after):
             yield "its stored login at another registry (send yours with --with-registry-auth)"
 
-    async def _check_config(self, config: Config) -> None:
-        """Reject changes to a config that a privileged service uses or rolls back to."""
-        async for spec in paced(list(self._kept_specs())):
-            if config.id in secret_and_config_ids(spec.task_template):
-                subject = f"config {config.name} is for service {spec.name}, which has"
+    async def _check_payload(self, payload: Secret | Config) -> None:
+        """Reject changes to a secret or config that a privileged service uses or rolls back to.
+
+        That includes a new one of its name, which the service would get at its next deploy.
+        """
+        kind = type(payload).__name__.lower()
+        async for spec in paced(list(kept_specs(self._view))):
+            secrets = (spec.task_template.container_spec or ContainerSpec()).secrets
+            is_named = kind == "secret" and any(s.secret_name == payload.name for s in secrets)
+            if is_named or payload.id in secret_and_config_ids(spec.task_template):
+                subject = f"{kind} {payload.name} is for service {spec.name}, which has"
                 refuse(subject, await self.privileges(spec))
+
+    async def _check_new_secrets(self, before: Service | None, after: Service) -> None:
+        """Keep a user who is limited to apps from reading a privileged service's secret."""
+        new = {s.secret_id for s in _container(after).secrets}
+        new -= {s.secret_id for s in _container(before).secrets}
+        for other in services_of(self._view, {owner_of(after)}) if new else ():
+            used = {s.secret_id for s in _container(other).secrets}
+            if new & used and not await self.privileges(other.spec):
+                new -= used
+        for secret in [secret for secret in self._view.secrets() if secret.id in new]:
+            await self._check_payload(secret)
 
     async def privileges(self, spec: ServiceSpec, view: View | None = None) -> list[str]:
         """Return a service's host privileges, now or in another `view`."""

@@ -14,6 +14,7 @@ from manager.orchestration.scheduler.volume_nodes import details_of
 from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
 from shoal.model.access.privileges import is_host_volume, of_joined_network
+from shoal.model.apps.versions import app_of
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.mesh import MeshMember
 from shoal.model.objects import Node
@@ -38,6 +39,7 @@ class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
     name: str
     driver: str = ""
     options: Mapping[str, str] | None = None
+    labels: Mapping[str, str] | None = None
 
 
 class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
@@ -71,6 +73,13 @@ class HostResources:
             mounts = (v.name for v in volumes if is_host_volume(v.driver, v.options or {}))
             found = _matching(mounts, wanted)
         return [f"the volume {name}, which is a host mount" for name in found]
+
+    async def volume_apps(self) -> list[tuple[str, str]]:
+        """Return the name and the app of each volume on the ready nodes."""
+        lists = await self._ask_hosts("volumes", _VolumeList, "belong to other apps")
+        return [
+            (v.name, app_of(v.labels or {})) for answer in lists for v in answer.volumes or ()
+        ]
 
     def cluster_host_networks(self, names: Container[str]) -> list[str]:
         """List the named cluster networks that use a host interface, like macvlan."""

@@ -19,15 +19,28 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.host.config import HostConfig
-from shoal.model.access.records import AccessSettings, DeployerImages, DeployerSidecar, User
+from shoal.model.access.records import (
+    AccessSettings,
+    AppUser,
+    DeployerImages,
+    DeployerSidecar,
+    PrivateRouteNames,
+    User,
+)
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError
-from shoal.model.objects import Node
+from shoal.model.objects import KeyedObject, Node
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger(__name__)
 
+_LIMITING_KINDS: tuple[type[KeyedObject], ...] = (
+    AppUser,
+    DeployerImages,
+    DeployerSidecar,
+    PrivateRouteNames,
+)
 _RETRY_SECONDS = 2.0
 _RENEWAL_CHECK_SECONDS = 86400.0
 
@@ -42,9 +55,7 @@ async def _admit(
     backend: Backend, config: HostConfig, changes: Sequence[Change]
 ) -> Sequence[Change]:
     memory = backend.operations.memory
-    has_records = bool(memory.all_keyed(DeployerImages)) or bool(
-        memory.all_keyed(DeployerSidecar)
-    )
+    has_records = any(map(memory.all_keyed, _LIMITING_KINDS))
     if caller_is_limited() or has_records:
         return await _limits(backend, config).admit(changes)
     return ()
@@ -61,7 +72,7 @@ def _limits(backend: Backend, config: HostConfig) -> StoreLimits:
 async def listen_when_wanted(backend: Backend, config: HostConfig) -> None:
     """Open and close the port as the settings change, until cancelled."""
     access = backend.access
-    with access.operations.memory.woken_by(AccessSettings, User) as changed:
+    with access.operations.memory.woken_by(AccessSettings, User, AppUser) as changed:
         while True:
             changed.clear()
             if (port := access.settings.wanted_port()) is None:
@@ -97,7 +108,7 @@ async def _listen(backend: Backend, config: HostConfig, port: int) -> None:
 async def _keep_certificate_current(access: AccessControl, port: int) -> None:
     """Renew the certificate as needed; return when the port is no longer wanted."""
     with access.operations.memory.woken_by(
-        AccessSettings, User, Node, NodeAddresses
+        AccessSettings, User, AppUser, Node, NodeAddresses
     ) as changed:
         while access.settings.wanted_port() == port:
             changed.clear()

@@ -163,6 +163,7 @@ class LoginHandlers:
         return {
             "name": principal.name,
             "role": principal.role,
+            "apps": principal.apps,
             "expires": session.expires,
             "hasPassword": isinstance(source, User) and bool(source.sealed_password_hash),
         }

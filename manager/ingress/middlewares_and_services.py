@@ -3,6 +3,7 @@
 Traefik has one global namespace. Here each name gets its service's name as a suffix, so two
 apps may both have a middleware `auth`. A name resolves to the service's own definition, else
 its app's, else that of the oldest service that has one, so a new service never affects others.
+Names that a user who is limited to apps wrote count only inside the app.
 """
 
 from collections.abc import Sequence
@@ -12,6 +13,7 @@ from manager.ingress.backends import servers_of
 from manager.ingress.domain_ownership import Routed
 from manager.serving import holds_routed_requests
 from manager.view import View
+from shoal.model.access.records import PrivateRouteNames
 from shoal.model.apps.names import service_name
 from shoal.model.apps.versions import app_of
 from shoal.model.ids import ServiceID
@@ -85,8 +87,13 @@ class Definitions:
                 for entry in every
                 if app_of(entry[0].spec.labels) == app_of(user.spec.labels)
             ]
-            or every
+            or [e for e in every if self._is_shared(name, user) and self._is_shared(name, e[0])]
         )
+
+    def _is_shared(self, name: str, service: Service) -> bool:
+        """Whether a name in a service's labels may link it to another app."""
+        private = self._view.keyed(PrivateRouteNames, service.id)
+        return private is None or name not in private.names
 
     def _find(self, kind: str, name: str, user: Service) -> tuple[Service, Options]:
         if not (found := self._candidates(kind, name, user)):
@@ -161,6 +168,9 @@ class Definitions:
             raise ValueError(f"the middleware {name} needs a URL in forwardauth.address")
         names = (service_name(app_of(user.spec.labels), url.hostname), url.hostname)
         target = next(filter(None, map(self._view.service_named, names)), None)
+        is_outside = target and app_of(target.spec.labels) != app_of(user.spec.labels)
+        if (is_outside or target is None) and not self._is_shared(url.hostname, user):
+            raise ValueError(f"the app has no service {url.hostname} for the middleware {name}")
         if target is None and not {".", ":"} & set(url.hostname):
             raise ValueError(
                 f"there is no service {url.hostname} for the middleware {name}: write"

@@ -40,7 +40,7 @@ def route_conflicts(
             yield from _overlaps(rule, _app(after), others)
         if before is None:
             yield from _shadowed_auth_services(after, others)
-    if _borrowed_names([*routed, *changed]):
+    if borrowed_names([*routed, *changed]):
         yield from _changed_middlewares(view, routed, changed, _defined(old) | _defined(new))
         if after is not None:
             had = _exposed_services(view, routed, (before, old)) if before else []
@@ -73,10 +73,15 @@ def _has_any_host(rule: Rule) -> bool:
 def _shadowed_auth_services(new: Service, others: Sequence[Routed]) -> Iterator[Conflict]:
     """Yield services whose `forwardauth` address would resolve to the new service."""
     for service, routes in others:
-        for options in filter(None, routes.middlewares.values()):
-            host = _hostname(options.get("forwardAuth", {}).get("address", ""))
-            if host and new.spec.name in (host, service_name(_app(service), host)):
+        for host in auth_hosts(routes):
+            if new.spec.name in (host, service_name(_app(service), host)):
                 yield service, "the name of the forwardauth service of"
+
+
+def auth_hosts(routes: Routes) -> set[str]:
+    """Return the hosts in the `forwardauth` addresses of a service's middlewares."""
+    middlewares = filter(None, routes.middlewares.values())
+    return {_hostname(o.get("forwardAuth", {}).get("address", "")) for o in middlewares} - {""}
 
 
 def _hostname(address: str) -> str:
@@ -90,7 +95,7 @@ def _defined(routes: Routes) -> set[str]:
     return {*routes.middlewares, *routes.backends}
 
 
-def _borrowed_names(routed: Sequence[Routed]) -> set[str]:
+def borrowed_names(routed: Sequence[Routed]) -> set[str]:
     """Return the middlewares and backends that services use without defining them."""
     names: set[str] = set()
     for _, routes in routed:
@@ -111,7 +116,7 @@ def _changed_middlewares(
     view: View, before: Sequence[Routed], after: Sequence[Routed], names: set[str]
 ) -> Iterator[Conflict]:
     """Yield the services for which one of `names` would resolve differently."""
-    if names.isdisjoint(_borrowed_names(before)):
+    if names.isdisjoint(borrowed_names(before)):
         return
     old, new = Definitions(view, before), Definitions(view, after)
     unchanged = {id(service) for service, _ in after}

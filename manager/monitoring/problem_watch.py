@@ -7,6 +7,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.access.app_views import visible_certificates, visible_problems
+from manager.access.ownership import owner_of
 from manager.agents.connector import AgentConnector
 from manager.control.operations import Operations
 from manager.ingress.status import ingress_status
@@ -20,6 +22,7 @@ from manager.monitoring.problems.service_state import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.serving import is_wanted_and_running
 from shoal.common.clock import Clock, monotonic
+from shoal.common.engine_http.callers import caller_sees
 from shoal.model.api.problems import Problem
 from shoal.model.errors import Unavailable
 from shoal.model.ids import ServiceID, TaskID
@@ -34,7 +37,10 @@ _INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
 
 
 class ProblemWatch:
-    """Diagnoses problems, caching unchanged results. For `eager`, see `Facts`."""
+    """Diagnoses problems, caching unchanged results. For `eager`, see `Facts`.
+
+    It sees only the caller's apps, so callers with different apps cannot share one.
+    """
 
     def __init__(
         self,
@@ -128,10 +134,12 @@ class ProblemWatch:
                 routes=self._routes,
             )
             if len(suspects) < _MANY_SUSPECTS:
-                return diagnose(self._view, suspects, facts)
-            return await self._view.read_in_thread(
-                lambda: diagnose(self._view, suspects, facts)
-            )
+                problems = diagnose(self._view, suspects, facts)
+            else:
+                problems = await self._view.read_in_thread(
+                    lambda: diagnose(self._view, suspects, facts)
+                )
+            return visible_problems(self._view, problems)
 
     def _with_ailing(self) -> list[Standing]:
         """Add services with failing health checks to the suspects.
@@ -158,9 +166,8 @@ class ProblemWatch:
         known = self._sources if surroundings == self._surroundings else {}
         standings: dict[ServiceID, Standing] = {}
         sources: dict[ServiceID, object] = {}
-        for service in filter(
-            None, map(view.service, [listed.id for listed in view.services()])
-        ):
+        listed = [one.id for one in view.services() if caller_sees(owner_of(one))]
+        for service in filter(None, map(view.service, listed)):
             sources[service.id] = service, tuple(view.tasks_of_service(service.id))
             if sources[service.id] == known.get(service.id):
                 standings[service.id] = self.standings[service.id]
@@ -178,6 +185,8 @@ class ProblemWatch:
         elif now - self._ingress_at >= (
             _QUIET_INGRESS_SECONDS if is_quiet else _INGRESS_SECONDS
         ):
-            self._certificates = self._operations.certificates.statuses()
+            self._certificates = visible_certificates(
+                self._view, self._operations.certificates.statuses()
+            )
             self._routes = ingress_status(self._view).problems
             self._ingress_revision, self._ingress_at = self._view.revision, now

@@ -2,12 +2,15 @@
 
 from shoal.model.access.records import (
     AccessSettings,
+    AppImages,
+    AppUser,
     DashboardDomain,
     DeployerImages,
     DeployerSidecar,
     EndedSession,
     OidcEmailTrust,
     OidcProvider,
+    PrivateRouteNames,
     SignInLink,
     User,
 )
@@ -72,6 +75,9 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     User,  # user/<name>
     DashboardDomain,  # dashboard-domain/settings
     SignInLink,  # sign-in-link/<digest of its code>
+    AppUser,  # app-user/<name>
+    AppImages,  # app-images/<app>
+    PrivateRouteNames,  # private-route-names/<service>
     OidcProvider,  # oidc/settings
     OidcEmailTrust,  # oidc-email-trust/settings
     EndedSession,  # ended-session/<id>

@@ -74,6 +74,7 @@ GROUPS = {
         Verb(
             "access", "shoal.cli.access.command", "manage users and remote access: add, ls, rm"
         ),
+        Verb("token", "shoal.cli.access.tokens", "create, list and revoke credentials for CI"),
         Verb("alerts", "shoal.cli.alerts.command", "list, configure and silence alerts"),
         Verb(
             "audit",

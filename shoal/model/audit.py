@@ -1,6 +1,6 @@
 """Callers, and the entries of the audit log and the activity log. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import datetime
 from enum import StrEnum
 from typing import Annotated
@@ -133,6 +133,7 @@ class Selection(Struct, frozen=True, kw_only=True):
         kinds: empty for all.
         caller: a case-insensitive substring of the caller's description.
         search: words that must all occur in the entry, ignoring case.
+        only: whether the reader may see an entry.
     """
 
     limit: int = 100
@@ -141,11 +142,13 @@ class Selection(Struct, frozen=True, kw_only=True):
     kinds: frozenset[str] = frozenset()
     caller: str = ""
     search: str = ""
+    only: Callable[[Entry], bool] | None = None
 
     def matches(self, entry: Entry) -> bool:
         if (
             (self.since is not None and entry.time < self.since)
             or (self.until is not None and entry.time >= self.until)
+            or (self.only is not None and not self.only(entry))
             or (self.kinds and entry.kind not in self.kinds)
             or (self.caller and self.caller.casefold() not in str(entry.caller).casefold())
         ):

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route, RouteIndex
+from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route, RouteIndex, Scope
 from shoal.model.api.route_table import ROUTES, find_route
 from tests.badinput.routers import AGENT_HANDLERS, AGENT_ROUTER, MANAGER_HANDLERS
 
@@ -18,6 +18,8 @@ def example(pattern: str) -> str:
 def access_rule(route: Route) -> str:
     words = [route.role, route.method, route.pattern]
     words += [f"check={route.check.name}"] if route.check else []
+    words += [f"scope={route.app_scope.name}"] * (route.app_scope is not Scope.REFUSED)
+    words += [f"role_in_apps={route.role_in_apps}"] * bool(route.role_in_apps)
     words += [f"unmasked_for={route.unmasked_for}"] * (route.unmasked_for is not DEPLOYER)
     words += [
         flag for flag in ("read_only_socket", "workers", "hijacks") if getattr(route, flag)
@@ -27,7 +29,9 @@ def access_rule(route: Route) -> str:
 
 def access_rules() -> list[str]:
     """Describe each route that is open to more than admins."""
-    return sorted(access_rule(r) for r in ROUTES if r.role is not ADMIN or r.workers)
+    return sorted(
+        access_rule(r) for r in ROUTES if r.role is not ADMIN or r.workers or r.role_in_apps
+    )
 
 
 def test_access_rules_match_the_reviewed_list() -> None:

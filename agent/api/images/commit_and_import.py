@@ -7,6 +7,7 @@ from agent.engine.commit import CommitRequest, Committer
 from agent.engine.engine import Engine
 from agent.images.catalog import familiar, new_tag
 from agent.images.image import Image
+from agent.images.name_guard import NameGuard
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.project_files import store_files
 from shoal.common.engine_http import body
@@ -25,7 +26,8 @@ _CHUNK = 1 << 18
 class NewImageHandlers:
     """Handlers that create images from containers and archives."""
 
-    def __init__(self, engine: Engine, maker: ImageMaker) -> None:
+    def __init__(self, engine: Engine, maker: ImageMaker, names: NameGuard) -> None:
+        self._names = names
         self._engine = engine
         self._maker = maker
         self._committing = Committer(engine, maker)
@@ -34,6 +36,7 @@ class NewImageHandlers:
     async def upload_files(self, call: Call) -> web.StreamResponse:
         archive = call.request.content.iter_chunked(_CHUNK)
         image = await store_files(self._maker, call.text("name"), archive)
+        await self._names.record_upload(image)
         return call.json(UploadedFiles(image=image), 201)
 
     @handles(docker_routes.CONTAINER_COMMIT)

@@ -7,8 +7,8 @@ import structlog
 
 from agent.api.cluster import ClusterGateway
 from shoal.common.engine_http.client_request import build_target
-from shoal.model.access.image_names import NameChanges
-from shoal.model.api.shoal_routes import IMAGE_NAMES_CHECK, IMAGE_USE_CHECK
+from shoal.model.access.image_names import ImageAccess, NameChanges
+from shoal.model.api.shoal_routes import IMAGE_ACCESS_CHECK, IMAGE_NAMES_CHECK, IMAGE_USE_CHECK
 from shoal.model.errors import ClusterError, PermissionDenied
 
 _log = structlog.get_logger(__name__)
@@ -23,6 +23,11 @@ async def admit_names(manager: ClusterGateway, changes: NameChanges) -> None:
     """
     if manager.is_manager:
         await manager.ask("POST", IMAGE_NAMES_CHECK.path(), msgspec.json.encode(changes))
+
+
+async def admit_access(manager: ClusterGateway, access: ImageAccess) -> None:
+    """Ask the manager whether the caller, who is limited to apps, may use an image."""
+    await manager.ask("POST", IMAGE_ACCESS_CHECK.path(), msgspec.json.encode(access))
 
 
 async def admit_use(manager: ClusterGateway, image: str, use: str) -> None:

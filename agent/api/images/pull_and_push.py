@@ -109,11 +109,12 @@ class RegistryHandlers:
         """Describe an image, with the digest that `docker service create` will pin.
 
         An image built on a manager takes precedence over a registry's image of that name,
-        unless some nodes run an older version, which only queries registries.
+        unless `registry` is set, or some nodes run an older version, which only queries
+        registries.
         """
         auth = parse_auth(call.request.headers.get("X-Registry-Auth", ""))
         name = call.parts["name"]
-        remote = await describe_in_cluster(self._store, name)
+        remote = None if call.flag("registry") else await describe_in_cluster(self._store, name)
         if remote is None:
             remote = await self._store.puller.describe(name, auth)
         descriptor = {

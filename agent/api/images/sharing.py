@@ -15,6 +15,7 @@ from agent.api.images.relay import READER_HEADER, relay
 from agent.build.builder.step_keys import OwnSteps
 from agent.images import manifest as documents
 from agent.images.image import Origin
+from agent.images.name_guard import is_loaded_by_admin
 from agent.images.read_access import ReadAccess, Reader
 from agent.images.registry.endpoints import HOLDER_HEADER
 from agent.images.shared_pulls import GrowingFile, complete_file
@@ -70,6 +71,7 @@ class ImageSharingHandlers:
             # A name copied from a peer is never newer than the original tag.
             "TaggedAt": "" if origin is Origin.PEER else image.tagged_at,
             "MadeHere": origin is not Origin.REGISTRY,
+            "IsLoaded": is_loaded_by_admin(image),
         }
 
     @handles(shoal_routes.IMAGE_ALLOW_RELAY)

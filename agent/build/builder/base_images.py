@@ -8,16 +8,18 @@ from functools import partial
 from msgspec.structs import replace
 
 from agent.build.builder.request import BuildOutput, BuildRequest
-from agent.images.image import Image, platform_of
+from agent.images.image import Image, Origin, platform_of
 from agent.images.platforms import Platform, fits, parse_platform
 from agent.images.progress import run_with_progress
 from agent.images.pull import check_platform
 from agent.images.repository_check import find_in_repository
+from agent.images.sharing import origin_of
 from agent.images.store import ImageStore
+from shoal.common.engine_http.callers import caller_apps
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import NotFound
 from shoal.model.formats.image_reference import parse_reference
-from shoal.model.formats.registry_auth import auth_for
+from shoal.model.formats.registry_auth import RegistryAuth, auth_for, encode_auth
 
 _ID = "sha256:"
 
@@ -47,10 +49,27 @@ class BaseImages:
             if image is None or not _is_for(image, wanted or self._expected_of(image)):
                 image = await self._pull(name, "" if wanted is None else str(wanted), output)
             else:
+                await self._check_access(name, image)
                 await self._images.trust.check(known_as)
                 await self._images.names.check_use(known_as, "an admin's build uses it")
         self.keep(image)
         return image
+
+    async def _check_access(self, name: str, image: Image | None) -> None:
+        """Keep a user who is limited to apps from the images of other apps on this host."""
+        if not caller_apps():
+            return
+        reference = parse_reference("image" if name.startswith(_ID) else name).tagged()
+        if image is not None and origin_of(image, reference) is not Origin.REGISTRY:
+            reference = replace(reference, digest=image.manifest_digest)
+        auth = await self._login(reference.domain)
+        login = encode_auth(auth) if auth is not None and auth.has_credentials else ""
+        await self._images.names.check_access(reference.familiar, login)
+
+    async def _login(self, registry: str) -> RegistryAuth | None:
+        if self._request.credentials is not None:
+            return await self._request.credentials(registry)
+        return auth_for(registry, self._request.auths)
 
     async def _copy_from_manager(self, name: str) -> str:
         """Copy an image from a manager; return its name by digest, as a tag would go stale."""
@@ -95,10 +114,10 @@ class BaseImages:
         return image in self._pulled.values()
 
     async def _pull(self, name: str, platform: str, output: BuildOutput) -> Image:
-        registry = parse_reference(name).domain
-        auth = auth_for(registry, self._request.auths)
-        if self._request.credentials is not None:
-            auth = await self._request.credentials(registry)
+        reference = parse_reference(name)
+        if reference.digest is not None:  # a pull by digest may not need the registry
+            await self._check_access(name, None)
+        auth = await self._login(reference.domain)
         pull = partial(self._images.pull, name, auth, platform or None)
         image = await run_with_progress(pull, output.pull_progress)
         if platform:

@@ -41,6 +41,7 @@ from agent.images.store import ImageStore
 from agent.runtime.oci import rootfs
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import caller_apps
 from shoal.common.linux.process_memory import return_free_memory
 from shoal.model.access import privileges
 from shoal.model.dockerfile import stages
@@ -51,6 +52,7 @@ from shoal.model.dockerfile.stages import Dockerfile
 from shoal.model.errors import InvalidArgument, NotFound
 
 _log = structlog.get_logger(__name__)
+_UNNAMED_NETWORKS = ("", "default", "bridge", "none")
 _LARGE_DOCKERFILE = 64 << 10
 _ANSWER_SECONDS = 1.0
 _CACHE_NAMESPACE = "BUILDKIT_CACHE_MOUNT_NS"  # a build argument, as in BuildKit
@@ -206,7 +208,7 @@ class Builder:
 
     def _cache_sources(self, request: BuildRequest) -> list[Image] | None:
         """Return the `--cache-from` images that exist on this host."""
-        if not request.cache_from:
+        if not request.cache_from or caller_apps():  # they may be images of other apps
             return None
         found = []
         for name in request.cache_from:
@@ -223,6 +225,8 @@ def _refuse_privileges(request: BuildRequest) -> None:
     if request.host_config.network_mode.startswith("container:"):
         found.append("the network of another container")
     privileges.refuse("the build asks for", found)
+    if caller_apps() and request.host_config.network_mode not in _UNNAMED_NETWORKS:
+        privileges.refuse_outside("the build asks for", ["a named network"])
 
 
 def _parse(request: BuildRequest, context: Context) -> Dockerfile:

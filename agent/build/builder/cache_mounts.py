@@ -31,7 +31,7 @@ from agent.disk.tree_sizes import TreeSizes
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_apps, caller_is_limited
 from shoal.common.random_values import new_hex_id
 from shoal.model.dockerfile.run_options import Sharing
 
@@ -129,9 +129,10 @@ class CacheMounts:
 
         `shared` steps use the same directory concurrently. A `locked` step waits until the
         cache is free; a `private` step gets a separate cache instead. Deployers have their own
-        caches, so they cannot write into admins' builds.
+        caches, so they cannot write into admins' builds; so have those of each set of apps.
         """
         key = f"deployer:{key}" if caller_is_limited() else key
+        key = f"deployer of {','.join(caller_apps())}:{key}" if caller_apps() else key
         now = self._clock.now()
         new = _Record(
             key=key, description=description, created_at=now, last_used_at=now, kind=kind

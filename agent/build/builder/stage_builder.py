@@ -17,7 +17,7 @@ from agent.build.builder.request import BuildOutput, BuildRequest
 from agent.build.builder.run_mounts import OpenMounts, RunMounts
 from agent.build.builder.run_script import add_script
 from agent.build.builder.run_step import BuildContainers
-from agent.build.builder.step_keys import cache_key
+from agent.build.builder.step_keys import step_key
 from agent.engine.container_create import config_of_image
 from agent.images.image import Image, platform_of
 from agent.images.new_image import Draft, ImageMaker, image_config
@@ -313,7 +313,7 @@ class StageBuilder:
             created=creation_time(self._epoch),
             is_cache=is_buildkit,
             step=step,
-            cache_key=cache_key(stage, command, inputs),
+            cache_key=step_key(stage, command, inputs),
         )
 
 

@@ -12,7 +12,7 @@ import msgspec
 from agent.images.image import Image
 from agent.images.new_image import Draft
 from agent.images.store import ImageStore
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_apps, caller_is_limited
 from shoal.model.built_steps import MAX_STEPS, BuiltStep
 
 _BY_DEPLOYER = "deployer:"
@@ -23,6 +23,15 @@ _FORMAT = 1
 def cache_key(*inputs: object) -> str:
     """Return the digest of a step's inputs, except its parent image."""
     return hashlib.sha256(msgspec.json.encode((_FORMAT, inputs), order="sorted")).hexdigest()
+
+
+def step_key(*inputs: object) -> str:
+    """Return a step's `cache_key`. Users who are limited to apps share steps with no others.
+
+    The key lacks a step's secrets, so a hit could hand over what another app fetched with them.
+    """
+    apps = caller_apps()
+    return cache_key(*inputs, apps) if apps else cache_key(*inputs)
 
 
 def keys_of_draft(draft: Draft) -> tuple[str, ...]:

@@ -9,6 +9,8 @@ from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
 from agent.images.image import Image
 from agent.images.store import ImageStore
+from shoal.common.engine_http.callers import caller_apps
+from shoal.model.access.privileges import refuse_outside
 from shoal.model.errors import InvalidArgument, NotFound
 
 OCI_LAYOUT = "oci-layout://"
@@ -47,6 +49,8 @@ class ImageContexts:
             ClusterError: the image is corrupt, for another platform, or refused by the trust
                 policy.
         """
+        if caller_apps():  # a layout can name any image that this host has
+            refuse_outside("the build asks for", ["an OCI layout"])
         store, _, digest = url.removeprefix(OCI_LAYOUT).partition("@")
         blobs = session.blobs(f"oci:{store.partition(':')[0]}")
         documents.check_sha256(digest)

@@ -1,6 +1,7 @@
 """Serves BuildKit's clients: the gRPC server on `/grpc`, and the sessions on `/session`."""
 
 import asyncio
+import hashlib
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,7 @@ from proto.buildkit import control_pb2_grpc, gateway_pb2_grpc
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_apps, caller_is_limited
 from shoal.common.engine_http.hijack import HijackedResponse
 from shoal.model.errors import ClusterError
 
@@ -44,9 +45,13 @@ class BuildKitServer:
 
     async def serve(self, call: Call) -> HijackedResponse:
         """Serve a client's build requests until it disconnects."""
-        # gRPC does not expose a call's connection, so deployers get their own server.
-        confined = caller_is_limited()
-        socket = self._directory / ("confined" if confined else "grpc")
+        # gRPC does not expose a call's connection, so deployers get their own server, as
+        # do those of each set of apps. Its handlers inherit the caller that starts it.
+        confined, apps = caller_is_limited(), ",".join(caller_apps())
+        name = "confined" if confined else "grpc"
+        socket = self._directory / (
+            hashlib.sha256(apps.encode()).hexdigest()[:16] if apps else name
+        )
         async with self._starting:
             if socket not in self._servers:
                 self._servers[socket] = await self._start(socket, confined=confined)

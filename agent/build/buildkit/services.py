@@ -21,6 +21,8 @@ from agent.build.buildkit.solver import Solver
 from proto.buildkit import control_pb2, control_pb2_grpc, gateway_pb2, gateway_pb2_grpc
 from shoal import __version__
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.engine_http.callers import caller_apps
+from shoal.model.access.privileges import refuse_outside
 from shoal.model.build_protocol import BUILD_GROUP
 from shoal.model.errors import ClusterError, Unimplemented
 
@@ -152,6 +154,7 @@ class Control(control_pb2_grpc.ControlServicer):
     @override
     async def DiskUsage(self, request: Any, context: Any) -> Any:
         try:
+            _check_sees_all_caches()
             found = await self._caches.usage(request.filter)
         except ClusterError as error:
             await abort(context, error)
@@ -161,6 +164,7 @@ class Control(control_pb2_grpc.ControlServicer):
     async def Prune(self, request: Any, context: Any) -> AsyncIterator[Any]:
         """Remove unused build caches, and yield their records."""
         try:
+            _check_sees_all_caches()
             removed = await self._caches.prune(prune_rules(request))
         except ClusterError as error:
             await abort(context, error)
@@ -254,6 +258,11 @@ class Gateway(gateway_pb2_grpc.LLBBridgeServicer):
                 single = result.ref.id or result.refDeprecated
                 build.returned.set_result([single] if single else ids)
         return gateway_pb2.ReturnResponse()
+
+
+def _check_sees_all_caches() -> None:
+    if caller_apps():
+        refuse_outside("this is for", ["the build caches of all apps"])
 
 
 def _build_id(context: Any) -> str:

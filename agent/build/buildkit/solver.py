@@ -31,7 +31,9 @@ from agent.build.buildkit.outputs import check_several_platforms, parse_outputs
 from agent.build.buildkit.remote_sources import NO_POLICIES, fetch_source
 from agent.images.push import Pusher
 from agent.images.store import ImageStore
+from shoal.common.engine_http.callers import caller_apps
 from shoal.common.random_values import new_hex_id
+from shoal.model.access.privileges import refuse_outside
 from shoal.model.dockerfile.stages import WrongInstruction
 from shoal.model.errors import ClusterError, Unimplemented
 from shoal.model.formats.image_reference import parse_reference
@@ -173,6 +175,8 @@ class Solver:
 
     async def export(self, build: RunningBuild, image_ids: Sequence[str]) -> dict[str, str]:
         """Export a result to the requested outputs, and return the exporter response."""
+        if caller_apps() and not set(image_ids) <= set(self._results):  # the client names them
+            refuse_outside("the build exports", ["an image that it has not built"])
         facts: dict[str, str] = {}
         outputs = parse_outputs(build.request)
         session = await self._session_of(build)

@@ -6,6 +6,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from manager.access.app_views import visible_inventory
 from manager.api.backend import Backend
 from manager.api.live import inventory
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
@@ -108,7 +109,7 @@ class HostHandlers:
             sizes=call.flag("size"),
             of_silent_nodes=call.flag("all"),
         )
-        return call.json(found)
+        return call.json(visible_inventory(self._view, kind, found))
 
     @handles(shoal_routes.STANDALONE_CONTAINERS)
     async def containers(self, call: Call) -> web.StreamResponse:

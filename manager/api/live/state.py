@@ -22,6 +22,7 @@ from shoal.common.aio.broadcast import Broadcast, Relist
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call, Stream
+from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChange
@@ -40,7 +41,7 @@ class StateHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._feed: _Feed | None = None
+        self._feeds: dict[tuple[str, ...], _Feed] = {}
 
     @handles(shoal_routes.PROBLEMS)
     async def problems(self, call: Call) -> web.StreamResponse:
@@ -54,7 +55,8 @@ class StateHandlers:
     @handles(shoal_routes.LIVE_STATE)
     async def state(self, call: Call) -> web.StreamResponse:
         stream = await call.stream("application/json")
-        feed = self._feed = self._feed or _Feed(self._backend)
+        apps = caller_apps()
+        feed = self._feeds[apps] = self._feeds.get(apps) or _Feed(self._backend)
         feed.pages += 1
         try:
             async with asyncio.TaskGroup() as group:
@@ -65,7 +67,7 @@ class StateHandlers:
         finally:
             feed.pages -= 1
             if not feed.pages:
-                self._feed = None
+                del self._feeds[apps]
         return stream.response
 
 
@@ -74,7 +76,7 @@ def _new_watch(backend: Backend) -> ProblemWatch:
 
 
 class _Feed:
-    """The state stream shared by all connected dashboards."""
+    """The state stream shared by the connected dashboards that see the same apps."""
 
     def __init__(self, backend: Backend) -> None:
         self.pages = 0

@@ -10,12 +10,14 @@ from contextlib import aclosing
 import msgspec
 from aiohttp import web
 
+from manager.access.app_views import service_names
 from manager.api.backend import Backend
 from manager.api.observability.host_query import HostQuery
 from manager.api.observability.selection import nodes_to_ask, selected_node, selected_services
 from manager.control.lookup import find_task
 from manager.view import View
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.timestamps import (
     format_nanoseconds,
     parse_nanoseconds,
@@ -107,6 +109,10 @@ class _ClusterSearch:
         self._hosts = HostQuery(backend, HOST_LOG_SEARCH.path())
         self._search = search
         self._node = node
+        self._since = {
+            name: format_nanoseconds(to_nanoseconds(time))
+            for name, time in service_names(self._memory).items()
+        }
         self._started_at = format_nanoseconds(to_nanoseconds(backend.clock.now()))
         self._lines = asyncio.Queue[tuple[LogEntry, ...]](1)
         self._reached: dict[NodeID, str] = {}  # how far each node's log has been read
@@ -176,8 +182,8 @@ class _ClusterSearch:
                 search, after=reached.get(node) or self._started_at
             )
         async with aclosing(self._hosts.answers(node, search, LogPage)) as pages:
-            async for page in pages:
-                last = page.lines[-1].time if page.lines else ""
+            async for whole in pages:
+                page, last = self._visible(whole), whole.lines[-1].time if whole.lines else ""
                 reached[node] = max(reached.get(node, ""), last, page.next)
                 if node in self._awaited:
                     self._add_first(node, page)
@@ -185,6 +191,16 @@ class _ClusterSearch:
                 self._skipped = page.warnings or self._skipped
                 if self._broken.pop(node, "") or page.lines or page.warnings:
                     await self._lines.put(page.lines)
+
+    def _visible(self, page: LogPage) -> LogPage:
+        """Nodes keep logs by name: drop those of another app's earlier service of that name."""
+        if not caller_apps():
+            return page
+        since = self._since
+        lines = (
+            one for one in page.lines if one.time >= since.get(one.task.partition(".")[0], "~")
+        )
+        return msgspec.structs.replace(page, lines=tuple(lines))
 
     def _add_first(self, node: NodeID, page: LogPage) -> None:
         self._first_page = merge_pages(self._search, self._first_page, page)

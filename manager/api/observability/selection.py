@@ -1,8 +1,10 @@
 """Resolves the `service`, `app` and `node` parameters of log and chart requests."""
 
+from manager.access.ownership import owner_of, services_of
 from manager.control.lookup import find_node
 from manager.view import View
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_apps
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node
@@ -10,6 +12,8 @@ from shoal.model.objects import Node
 
 def selected_services(view: View, call: Call) -> frozenset[str]:
     """Return the selected service names (empty: all), which may be of removed services."""
+    if caller_apps():
+        return _selected_in_apps(view, call)
     names = {
         service.spec.name
         if (service := view.service(ServiceID(text)) or view.service_named(text))
@@ -19,6 +23,24 @@ def selected_services(view: View, call: Call) -> frozenset[str]:
     if app := call.text("app"):
         if not (services := view.services_of_app(app)):
             raise NotFound(f"app {app} has no services")
+        names.update(service.spec.name for service in services)
+    return frozenset(names)
+
+
+def _selected_in_apps(view: View, call: Call) -> frozenset[str]:
+    """Select among the current services of a user who is limited to apps; by default all."""
+    own, app = services_of(view, caller_apps()), call.text("app")
+    known = {
+        key: service.spec.name for service in own for key in (service.id, service.spec.name)
+    }
+    names = set()
+    for text in filter(None, call.texts("service")):
+        if text not in known:
+            raise NotFound(f"service {text} not found")
+        names.add(known[text])
+    if app or not names:
+        if not (services := [service for service in own if app in ("", owner_of(service))]):
+            raise NotFound(f"app {app or caller_apps()[0]} has no services")
         names.update(service.spec.name for service in services)
     return frozenset(names)
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from manager.access.app_views import service_names
 from manager.control.operations import Operations
 from manager.ingress.certificates.records import put
 from manager.monitoring.alerts.channel_specs import HTTP, checked, destination_of, parse_url
@@ -16,7 +17,7 @@ from manager.monitoring.alerts.rules import ALL, settings_of
 from manager.store.codec import encode
 from manager.store.commit import MAX_OPS
 from shoal.common.clock import Clock
-from shoal.common.engine_http.callers import current_caller
+from shoal.common.engine_http.callers import caller_apps, current_caller
 from shoal.model.alerts import Alert, AlertChannel, AlertSilence
 from shoal.model.api.alerts import ChannelKind, ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.api.problems import ProblemKind, Severity
@@ -132,9 +133,8 @@ class Configuration:
 
     async def end_silence(self, match: str) -> None:
         def decide() -> Iterable[Change]:
-            silence = self._memory.keyed(AlertSilence, match) or self._memory.keyed(
-                AlertSilence, self._resolve(match)
-            )
+            silence = None if caller_apps() else self._memory.keyed(AlertSilence, match)
+            silence = silence or self._memory.keyed(AlertSilence, self._resolve(match))
             if silence is None:
                 raise NotFound(f"there is no silence for {match}: `shoal alerts` lists them")
             yield Delete(silence)
@@ -144,6 +144,8 @@ class Configuration:
     def _resolve(self, text: str) -> str:
         """Resolve a silence's target, rejecting unknown ones so that typos are noticed."""
         alerts, text = self._memory.all_keyed(Alert), text.strip()
+        if caller_apps():
+            return self._resolve_in_apps(text)
         names = (
             ALL,
             *map(str, ProblemKind),
@@ -160,6 +162,15 @@ class Configuration:
             f"{text!r} is not an alert, service or node; `{ALL}` and these kinds can be"
             f" silenced too: {', '.join(ProblemKind)}"
         )
+
+    def _resolve_in_apps(self, text: str) -> str:
+        """Resolve a target for a user who is limited to apps: a service, or its own alert."""
+        own = service_names(self._memory)
+        causes = {alert.name: alert.cause for alert in self._memory.all_keyed(Alert)}
+        target = causes.get(text.lower(), text)
+        if target.removeprefix("service/") not in own:
+            raise NotFound(f"{text!r} is not a service of your apps, or an alert of one alone")
+        return target
 
     def _channel(self, name: str) -> AlertChannel:
         found = self._memory.keyed(AlertChannel, name.lower())

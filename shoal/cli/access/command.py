@@ -11,6 +11,7 @@ import msgspec
 from yarl import URL
 
 from shoal.cli.access import oidc
+from shoal.cli.access.tokens import list_tokens
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.secret_input import read_secret
@@ -26,7 +27,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(secret_kind="")
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
     add = commands.add_parser("add", help="add a user, with a certificate or a password")
-    update = commands.add_parser("update", help="change a user's role, password or certificate")
+    update = commands.add_parser("update", help="change a user's role, apps or credentials")
     for command in (add, update):
         _add_user_arguments(command)
     listing = commands.add_parser("ls", help="list the users")
@@ -47,7 +48,24 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _add_user_arguments(parser: argparse.ArgumentParser) -> None:
     add, roles = parser.add_argument, [role.value for role in api.Role]
     add("name", metavar="NAME")
-    add("--role", type=str.lower, choices=roles, help="default for a new user: viewer")
+    add(
+        "--role",
+        type=str.lower,
+        choices=roles,
+        help="default for a new user: viewer; with --app, deployer",
+    )
+    limit = parser.add_mutually_exclusive_group()
+    limit.add_argument(
+        "--app",
+        dest="apps",
+        metavar="APP",
+        nargs="+",
+        action="extend",
+        help="limit the user to these apps, which need not exist yet; replaces the last list",
+    )
+    limit.add_argument(
+        "--all-apps", dest="apps", action="store_const", const=[], help="lift the limit to apps"
+    )
     add(
         "--password",
         "--password-stdin",
@@ -67,6 +85,7 @@ def _add_user_arguments(parser: argparse.ArgumentParser) -> None:
         help=f"certificate validity in days (default: {api.CERTIFICATE_DAYS})",
     )
     add("--dir", type=Path, help="certificate directory (default: ~/.shoal/access/HOST/NAME)")
+    add("--a", dest="address", default="", help=argparse.SUPPRESS)  # an abbreviation in 0.2
     add(
         "--address",
         metavar="HOST",
@@ -84,12 +103,17 @@ def run(arguments: argparse.Namespace) -> int:
 
 async def _add(client: Client, arguments: argparse.Namespace) -> int:
     arguments.certificate |= not arguments.secret
+    if arguments.apps:
+        arguments.role = arguments.role or api.Role.DEPLOYER
     return await _save(client, USER_ADD.path(), arguments)
 
 
 async def _update(client: Client, arguments: argparse.Namespace) -> int:
-    if not (arguments.role or arguments.secret or _wants_certificate(arguments)):
-        raise InvalidArgument("nothing to change: specify --role, --password or --certificate")
+    has_change = arguments.role or arguments.secret or arguments.apps is not None
+    if not (has_change or _wants_certificate(arguments)):
+        raise InvalidArgument(
+            "nothing to change: specify --role, --password or --certificate, or --app"
+        )
     return await _save(client, USER_UPDATE.path(name=arguments.name), arguments)
 
 
@@ -103,7 +127,10 @@ async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int
     directory = (arguments.dir or Path.home() / ".shoal/access").absolute()
     if key:
         _prepare(directory)  # before the old certificate is replaced
+    if arguments.apps is not None:  # an older manager would ignore the limit
+        await list_tokens(client)
     request = api.UserRequest(
+        apps=None if arguments.apps is None else tuple(arguments.apps),
         name=arguments.name,
         role=arguments.role,
         password=arguments.secret,
@@ -112,7 +139,8 @@ async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int
         address=arguments.address,
     )
     user = await client.call("POST", path, api.AddedUser, body=request)
-    print(f"{user.name} has the role {user.role}.", file=sys.stderr)
+    limit = f", only for {', '.join(user.apps)}" if user.apps else ""
+    print(f"{user.name} has the role {user.role}{limit}.", file=sys.stderr)
     if user.warning:
         print(f"shoal: warning: {user.warning}", file=sys.stderr)
     if key:
@@ -164,10 +192,11 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
             user.role.value,
             "yes" if user.has_password else "no",
             f"until {user.certificate_expires:%Y-%m-%d}" if user.certificate_expires else "no",
+            ",".join(user.apps) or "all",
         )
         for user in users
     ]
-    print_table(("NAME", "ROLE", "PASSWORD", "CERTIFICATE"), rows)
+    print_table(("NAME", "ROLE", "PASSWORD", "CERTIFICATE", "APPS"), rows)
     return 0
 
 

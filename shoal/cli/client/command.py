@@ -22,9 +22,11 @@ from shoal.cli.client.dial_stdio import open_socket
 from shoal.cli.client.endpoint import (
     Endpoint,
     SshEndpoint,
+    TokenEndpoint,
     UnixEndpoint,
     find_default_cluster,
     find_endpoint,
+    find_token,
 )
 from shoal.cli.client.failover import connect_to_manager
 from shoal.cli.client.relay import relay
@@ -41,8 +43,8 @@ def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
         dest="docker_host",
         metavar="ADDRESS",
         default=argparse.SUPPRESS,
-        help="a manager: ssh://USER@HOST, tcp://HOST or unix:///PATH (default: DOCKER_HOST,"
-        " the default cluster, the current docker context, this host)",
+        help="a manager: ssh://USER@HOST, tcp://HOST or unix:///PATH (default: SHOAL_TOKEN,"
+        " DOCKER_HOST, the default cluster, the current docker context, this host)",
     )
     group.add_argument(
         "--context",
@@ -99,6 +101,8 @@ def connect_as_asked(
     """
     flags = vars(arguments)
     named = flags.get("docker_host", ""), flags.get("docker_context", ""), os.environ
+    if uses_default and (token := find_token(*named)):
+        return connect(token)
     if uses_default and (cluster := find_default_cluster(*named)):
         return connect_to_manager(cluster, connect, avoid)
     return connect(find_endpoint(*named))
@@ -141,6 +145,10 @@ async def _local_socket(endpoint: Endpoint) -> AsyncIterator[str]:
         directory = stack.enter_context(socket_directory())
         if isinstance(endpoint, SshEndpoint):
             dial = await stack.enter_async_context(ssh_dialer(endpoint, directory))
+        elif isinstance(endpoint, TokenEndpoint):
+            from shoal.cli.client.token_connection import token_dialer
+
+            dial = await token_dialer(endpoint, directory)
         else:
             from shoal.cli.client.tls import tls_dialer  # its libraries take 0.1 s to load
 

@@ -12,6 +12,7 @@ from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters
 from shoal.common.host.tcp_hosts import DEFAULT_PORT
+from shoal.model.access.token_format import TOKEN_VARIABLE, Token, parse_token
 from shoal.model.errors import InvalidArgument
 
 _FORMS = "unix:///PATH, ssh://[USER@]HOST[:PORT][/SOCKET] or tcp://HOST[:PORT]"
@@ -48,7 +49,36 @@ class TlsEndpoint(Struct, frozen=True, kw_only=True):
     skip_verify: bool
 
 
-Endpoint = UnixEndpoint | SshEndpoint | TlsEndpoint
+class TokenEndpoint(Struct, frozen=True, kw_only=True):
+    """The managers of `SHOAL_TOKEN`; the first of `addresses` that accepts it is used."""
+
+    url: str
+    token: Token
+    addresses: tuple[tuple[str, int], ...]
+
+
+Endpoint = UnixEndpoint | SshEndpoint | TlsEndpoint | TokenEndpoint
+
+
+def find_token(url: str, context: str, environment: Mapping[str, str]) -> TokenEndpoint | None:
+    """Return the endpoint of `SHOAL_TOKEN`, unless a flag names another way to connect.
+
+    It wins over `DOCKER_HOST`, which CI systems set for their own Docker. `-H tcp://HOST`
+    replaces its addresses.
+    """
+    if context or TOKEN_VARIABLE not in environment:
+        return None
+    named = _parse(url.strip(), Path(), skip_verify=False) if url else None
+    if isinstance(named, UnixEndpoint | SshEndpoint):
+        return None
+    token = parse_token(environment[TOKEN_VARIABLE])
+    addresses = tuple((host, token.port) for host in token.addresses)
+    if isinstance(named, TlsEndpoint):
+        has_port = url.strip().rstrip("/").endswith(f":{named.port}")
+        addresses = ((named.host, named.port if has_port else token.port),)
+    return TokenEndpoint(
+        url=f"the cluster of {TOKEN_VARIABLE}", token=token, addresses=addresses
+    )
 
 
 def find_default_cluster(

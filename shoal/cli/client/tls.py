@@ -30,12 +30,12 @@ async def tls_dialer(endpoint: TlsEndpoint) -> Dial:
     except (Unavailable, OSError, ValueError) as error:  # ValueError: an invalid domain
         raise Unavailable(
             f"cannot connect to {endpoint.url} with the certificates in"
-            f" {endpoint.certificates}: {_failure_reason(error)}"
+            f" {endpoint.certificates}: {connection_failure(error)}"
         ) from error
-    return partial(_dial, endpoint, context)
+    return partial(dial_tls, endpoint.host, endpoint.port, context)
 
 
-def _failure_reason(error: Exception) -> str:
+def connection_failure(error: Exception) -> str:
     """Describe the error in the words of the docker CLI."""
     match error:
         case ssl.SSLCertVerificationError():
@@ -66,13 +66,13 @@ def _context(endpoint: TlsEndpoint) -> ssl.SSLContext:
 
 
 @asynccontextmanager
-async def _dial(
-    endpoint: TlsEndpoint, context: ssl.SSLContext
+async def dial_tls(
+    host: str, port: int, context: ssl.SSLContext
 ) -> AsyncIterator[RemoteConnection]:
     async with asyncio.timeout(_CONNECT_SECONDS):
-        reader, writer = await asyncio.open_connection(endpoint.host, endpoint.port)
+        reader, writer = await asyncio.open_connection(host, port)
     with contextlib.closing(writer):
-        stream = TlsStream(context, reader, writer, endpoint.host)
+        stream = TlsStream(context, reader, writer, host)
         async with asyncio.timeout(_CONNECT_SECONDS):
             await stream.handshake()
         yield RemoteConnection(stream.read, stream.write, writer.write_eof)

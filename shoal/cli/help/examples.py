@@ -62,7 +62,11 @@ shoal ingress status
 shoal dashboard
 shoal dashboard --domain shoal.example.com --email you@example.com
 shoal access add alice --role viewer
+shoal access add bob --app shop blog
 shoal access ls
+shoal token create --app shop
+shoal token ls
+shoal token rm shop-ci
 shoal alerts add ntfy https://ntfy.example.com/ops
 shoal alerts test
 shoal audit --since 2h shop

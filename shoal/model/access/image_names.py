@@ -49,3 +49,10 @@ def images_of(spec: ServiceSpec) -> Iterator[Reference]:
             yield parse_reference(image).tagged()
         except InvalidArgument:
             continue  # an id
+
+
+class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
+    """An image that a build of a limited user needs; `login` is an `X-Registry-Auth` value."""
+
+    image: str = ""
+    login: str = ""

@@ -50,6 +50,14 @@ def refuse(subject: str, privileges: Iterable[str]) -> None:
         raise PermissionDenied(f"{subject} {found}: that needs the role admin, not deployer")
 
 
+def refuse_outside(subject: str, crossings: Iterable[str]) -> None:
+    """Raise `PermissionDenied` if a user who is limited to apps would reach outside them."""
+    if found := ", ".join(dict.fromkeys(crossings)):
+        raise PermissionDenied(
+            f"{subject} {found}: that needs a user who is not limited to apps"
+        )
+
+
 def of_host_config(host: HostConfig) -> Iterator[str]:
     """Yield the host privileges a `HostConfig` needs, except via volumes or peers."""
     yield from (

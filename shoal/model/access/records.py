@@ -67,6 +67,28 @@ class User(KeyedObject, frozen=True, kw_only=True, gc=False):
     certificate_expires: datetime | None = None
 
 
+class AppUser(User, frozen=True, kw_only=True, gc=False):
+    """A user or token that is limited to apps.
+
+    It has its own table, because a manager of 0.2 would take a `User` for an unlimited one.
+    """
+
+    table: ClassVar[str] = "app-user"
+
+    apps: tuple[str, ...]
+    is_token: bool = False
+    created_by: str = ""
+
+
+def apps_of(user: User) -> tuple[str, ...]:
+    """Return the apps that a user is limited to; empty without that limit."""
+    return user.apps if isinstance(user, AppUser) else ()
+
+
+def is_token(user: User) -> bool:
+    return isinstance(user, AppUser) and user.is_token
+
+
 class OidcProvider(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The configured provider; `spec` omits the client secret."""
 
@@ -114,3 +136,26 @@ class DeployerImages(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     made: tuple[tuple[str, str], ...] = ()
     has_all_tags: bool = False
+
+
+class AppImages(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The newest images that users limited to an app have built or uploaded, keyed by app.
+
+    Attributes:
+        made: full names with their digests, the oldest first.
+    """
+
+    table: ClassVar[str] = "app-images"
+
+    made: tuple[str, ...] = ()
+
+
+class PrivateRouteNames(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Names in a service's routing labels that count only inside its app, keyed by service ID.
+
+    They are the middlewares, backends and forwardauth services that a limited user wrote.
+    """
+
+    table: ClassVar[str] = "private-route-names"
+
+    names: tuple[str, ...] = ()

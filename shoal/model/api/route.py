@@ -49,6 +49,10 @@ class Scope(Enum):
     NETWORK = auto()
     SECRET = auto()
     CONFIG = auto()
+    VOLUME = auto()
+    """The path's `{name}` is a volume of the user's apps."""
+    IMAGE = auto()
+    """The path's `{name}` is an image that the user may use."""
     LIST = auto()
     """The gateway removes the objects of other apps from the response."""
     HANDLER = auto()
@@ -64,6 +68,7 @@ class Route(Struct, frozen=True):
         role: the lowest role that may use the route on the user API port.
         scope: how it is confined for users who are limited to apps. By default they may use
             only the routes below `/shoal/v1/apps/{app}`; see `app_scope`.
+        role_in_apps: replaces `role` for users who are limited to apps.
         unmasked_for: lower roles get the response with its secrets masked.
         read_only_socket: `docker-readonly.sock` allows this `GET`.
         workers: workers may request it from another node; otherwise only managers may.
@@ -81,6 +86,7 @@ class Route(Struct, frozen=True):
     role: Role
     check: Check | None = None
     scope: Scope | None = None
+    role_in_apps: Role | None = None
     unmasked_for: Role = DEPLOYER
     read_only_socket: bool = False
     workers: bool = False

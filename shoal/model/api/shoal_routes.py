@@ -7,14 +7,14 @@ from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route, Scope
 
 # Versions and upgrades
 API_VERSIONS = Route("GET", "/shoal/versions", VIEWER, scope=Scope.OPEN)
-HOST_RELEASE = Route("GET", "/shoal/release", VIEWER)
+HOST_RELEASE = Route("GET", "/shoal/release", VIEWER, scope=Scope.OPEN)
 HOST_PACKAGE_LIST = Route("GET", "/shoal/v1/packages", ADMIN)
 HOST_PACKAGE_DOWNLOAD = Route("GET", "/shoal/v1/packages/{kind}", ADMIN, stream=True)
-UPGRADE_STATUS = Route("GET", "/shoal/v1/upgrade", VIEWER)
+UPGRADE_STATUS = Route("GET", "/shoal/v1/upgrade", VIEWER, scope=Scope.OPEN)
 UPGRADE_FINISH = Route("POST", "/shoal/v1/upgrade/finish", ADMIN)
 
 # Apps
-APP_LIST = Route("GET", "/shoal/v1/apps", VIEWER, stream=True)
+APP_LIST = Route("GET", "/shoal/v1/apps", VIEWER, stream=True, scope=Scope.HANDLER)
 APP_INSPECT = Route("GET", "/shoal/v1/apps/{app}", VIEWER, stream=True)
 APP_HISTORY = Route("GET", "/shoal/v1/apps/{app}/history", VIEWER, stream=True)
 APP_BINDS = Route("POST", "/shoal/v1/apps/{app}/binds", DEPLOYER, stream=True)
@@ -32,8 +32,12 @@ APP_RUN = Route("POST", "/shoal/v1/apps/{app}/runs", DEPLOYER, stream=True, feat
 APP_RUN_START = Route(
     "POST", "/shoal/v1/apps/{app}/runs/{id}/start", DEPLOYER, feature="lifecycle"
 )
-FILES_UPLOAD = Route("POST", "/shoal/v1/files", DEPLOYER, audit="files upload")
-SERVICE_PROBE = Route("POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True)
+FILES_UPLOAD = Route(
+    "POST", "/shoal/v1/files", DEPLOYER, audit="files upload", scope=Scope.HANDLER
+)
+SERVICE_PROBE = Route(
+    "POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True, scope=Scope.SERVICE
+)
 
 # Variables and secrets of apps
 SETTINGS_LIST = Route("GET", "/shoal/v1/apps/{app}/settings", VIEWER, unmasked_for=VIEWER)
@@ -75,14 +79,26 @@ DASHBOARD_DOMAIN_REMOVE = Route("DELETE", "/shoal/v1/dashboard/domain", ADMIN, f
 
 # Editing services
 SERVICE_SOURCE = Route(
-    "GET", "/shoal/v1/services/{id}/source", DEPLOYER, stream=True, feature="editor"
+    "GET",
+    "/shoal/v1/services/{id}/source",
+    DEPLOYER,
+    stream=True,
+    feature="editor",
+    scope=Scope.SERVICE,
 )
 SERVICE_SAVE_SOURCE = Route(
-    "POST", "/shoal/v1/services/{id}/source", DEPLOYER, feature="editor"
+    "POST", "/shoal/v1/services/{id}/source", DEPLOYER, feature="editor", scope=Scope.SERVICE
 )
-SERVICE_PREVIEW = Route("POST", "/shoal/v1/services/{id}/preview", DEPLOYER, feature="editor")
+SERVICE_PREVIEW = Route(
+    "POST", "/shoal/v1/services/{id}/preview", DEPLOYER, feature="editor", scope=Scope.SERVICE
+)
 SERVICE_VERSIONS = Route(
-    "GET", "/shoal/v1/services/{id}/versions", VIEWER, stream=True, feature="editor"
+    "GET",
+    "/shoal/v1/services/{id}/versions",
+    VIEWER,
+    stream=True,
+    feature="editor",
+    scope=Scope.SERVICE,
 )
 SERVICE_PREVIEW_VERSION = Route(
     "GET",
@@ -90,18 +106,39 @@ SERVICE_PREVIEW_VERSION = Route(
     DEPLOYER,
     stream=True,
     feature="editor",
+    scope=Scope.SERVICE,
 )
 SERVICE_VERIFY = Route(
-    "POST", "/shoal/v1/services/{id}/verify", DEPLOYER, stream=True, feature="editor"
+    "POST",
+    "/shoal/v1/services/{id}/verify",
+    DEPLOYER,
+    stream=True,
+    feature="editor",
+    scope=Scope.SERVICE,
 )
 SERVICE_RISKS = Route(
-    "GET", "/shoal/v1/services/{id}/risks", DEPLOYER, stream=True, feature="editor"
+    "GET",
+    "/shoal/v1/services/{id}/risks",
+    DEPLOYER,
+    stream=True,
+    feature="editor",
+    scope=Scope.SERVICE,
 )
-SERVICE_PAUSE = Route("POST", "/shoal/v1/services/{id}/pause", DEPLOYER, feature="editor")
-SERVICE_RESUME = Route("POST", "/shoal/v1/services/{id}/resume", DEPLOYER, feature="editor")
-SERVICE_ROLLBACK = Route("POST", "/shoal/v1/services/{id}/rollback", DEPLOYER, feature="editor")
-SERVICE_RESTART = Route("POST", "/shoal/v1/services/{id}/restart", DEPLOYER, feature="editor")
-SERVICE_CHANGE = Route("POST", "/shoal/v1/services/{id}/change", DEPLOYER, feature="editor")
+SERVICE_PAUSE = Route(
+    "POST", "/shoal/v1/services/{id}/pause", DEPLOYER, feature="editor", scope=Scope.SERVICE
+)
+SERVICE_RESUME = Route(
+    "POST", "/shoal/v1/services/{id}/resume", DEPLOYER, feature="editor", scope=Scope.SERVICE
+)
+SERVICE_ROLLBACK = Route(
+    "POST", "/shoal/v1/services/{id}/rollback", DEPLOYER, feature="editor", scope=Scope.SERVICE
+)
+SERVICE_RESTART = Route(
+    "POST", "/shoal/v1/services/{id}/restart", DEPLOYER, feature="editor", scope=Scope.SERVICE
+)
+SERVICE_CHANGE = Route(
+    "POST", "/shoal/v1/services/{id}/change", DEPLOYER, feature="editor", scope=Scope.SERVICE
+)
 SERVICE_SET_SECRET = Route("POST", "/shoal/v1/services/{id}/secret", ADMIN, feature="editor")
 
 # Nodes
@@ -110,7 +147,7 @@ NODE_SET_AVAILABILITY = Route("POST", "/shoal/v1/nodes/{id}/availability", ADMIN
 NODE_PRUNE = Route("POST", "/shoal/v1/nodes/{id}/prune", ADMIN)
 NODE_REMOVE = Route("POST", "/shoal/v1/nodes/{id}/remove", ADMIN)
 NODE_REMOVE_ITEM = Route("DELETE", "/shoal/v1/nodes/{id}/{kind}/{name*}", ADMIN)
-INVENTORY = Route("GET", "/shoal/v1/inventory/{kind}", VIEWER, stream=True)
+INVENTORY = Route("GET", "/shoal/v1/inventory/{kind}", VIEWER, stream=True, scope=Scope.HANDLER)
 STANDALONE_CONTAINERS = Route("GET", "/shoal/v1/containers", VIEWER, stream=True)
 
 # The mesh, on managers
@@ -128,22 +165,32 @@ MESH_HOST_APPLY = Route("PUT", "/shoal/v1/mesh/host", ADMIN, audit="mesh apply")
 MESH_HOST_REMOVE = Route("DELETE", "/shoal/v1/mesh/host", ADMIN)
 
 # Ingress and certificates
-INGRESS_STATUS = Route("GET", "/shoal/v1/ingress", VIEWER)
+INGRESS_STATUS = Route("GET", "/shoal/v1/ingress", VIEWER, scope=Scope.HANDLER)
 INGRESS_ENABLE = Route("POST", "/shoal/v1/ingress", ADMIN)
 INGRESS_DISABLE = Route("DELETE", "/shoal/v1/ingress", ADMIN)
-INGRESS_CA = Route("GET", "/shoal/v1/ingress/ca", VIEWER)
-CERTIFICATE_LIST = Route("GET", "/shoal/v1/ingress/certificates", VIEWER)
+INGRESS_CA = Route("GET", "/shoal/v1/ingress/ca", VIEWER, scope=Scope.OPEN)
+CERTIFICATE_LIST = Route("GET", "/shoal/v1/ingress/certificates", VIEWER, scope=Scope.HANDLER)
 CERTIFICATE_ADD = Route("POST", "/shoal/v1/ingress/certificates", ADMIN)
-CERTIFICATE_RETRY = Route("POST", "/shoal/v1/ingress/certificates/{name}/retry", DEPLOYER)
+CERTIFICATE_RETRY = Route(
+    "POST", "/shoal/v1/ingress/certificates/{name}/retry", DEPLOYER, scope=Scope.HANDLER
+)
 CERTIFICATE_REMOVE = Route("DELETE", "/shoal/v1/ingress/certificates/{name}", ADMIN)
 
 # Monitoring
-PROBLEMS = Route("GET", "/shoal/v1/problems", VIEWER, unmasked_for=VIEWER, stream=True)
+PROBLEMS = Route(
+    "GET", "/shoal/v1/problems", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
+)
 CHECKLIST = Route("GET", "/shoal/v1/checklist", ADMIN)
-LIVE_STATE = Route("GET", "/shoal/v1/state", VIEWER, unmasked_for=VIEWER, stream=True)
-LOG_SEARCH = Route("GET", "/shoal/v1/logs", VIEWER, unmasked_for=VIEWER, stream=True)
-CHARTS = Route("GET", "/shoal/v1/charts", VIEWER, unmasked_for=VIEWER, stream=True)
-TIMELINE = Route("GET", "/shoal/v1/timeline", VIEWER, stream=True)
+LIVE_STATE = Route(
+    "GET", "/shoal/v1/state", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
+)
+LOG_SEARCH = Route(
+    "GET", "/shoal/v1/logs", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
+)
+CHARTS = Route(
+    "GET", "/shoal/v1/charts", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
+)
+TIMELINE = Route("GET", "/shoal/v1/timeline", VIEWER, stream=True, scope=Scope.HANDLER)
 AUDIT_LOG = Route("GET", "/shoal/v1/audit", ADMIN, stream=True)
 HOST_USAGE = Route("GET", "/shoal/usage", VIEWER, stream=True)
 HOST_LOG_SEARCH = Route("GET", "/shoal/v1/host/logs", ADMIN, stream=True)
@@ -151,13 +198,13 @@ HOST_CHARTS = Route("GET", "/shoal/v1/host/charts", ADMIN)
 HOST_AUDIT_LOG = Route("GET", "/shoal/v1/host/audit", ADMIN, stream=True)
 
 # Alerts
-ALERT_STATUS = Route("GET", "/shoal/v1/alerts", VIEWER, stream=True)
+ALERT_STATUS = Route("GET", "/shoal/v1/alerts", VIEWER, stream=True, scope=Scope.HANDLER)
 ALERT_SETTINGS = Route("POST", "/shoal/v1/alerts/settings", ADMIN)
 CHANNEL_SET = Route("POST", "/shoal/v1/alerts/channels", ADMIN)
 CHANNEL_TEST = Route("POST", "/shoal/v1/alerts/channels/{name}/test", ADMIN)
 CHANNEL_REMOVE = Route("DELETE", "/shoal/v1/alerts/channels/{name}", ADMIN)
-SILENCE_ADD = Route("POST", "/shoal/v1/alerts/silences", DEPLOYER)
-SILENCE_REMOVE = Route("DELETE", "/shoal/v1/alerts/silences", DEPLOYER)
+SILENCE_ADD = Route("POST", "/shoal/v1/alerts/silences", DEPLOYER, scope=Scope.HANDLER)
+SILENCE_REMOVE = Route("DELETE", "/shoal/v1/alerts/silences", DEPLOYER, scope=Scope.HANDLER)
 
 # Backups of the cluster
 BACKUP_STATUS = Route("GET", "/shoal/v1/backup", ADMIN)
@@ -264,4 +311,5 @@ PLUGIN_COPY_REMOVE = Route("DELETE", "/shoal/plugins/copies", ADMIN, audit=None)
 MANAGER_INFO = Route("GET", "/internal/info", ADMIN)
 MANAGER_METRICS = Route("GET", "/internal/metrics", ADMIN, stream=True)
 IMAGE_NAMES_CHECK = Route("POST", "/internal/image-names", ADMIN)
+IMAGE_ACCESS_CHECK = Route("POST", "/internal/image-access", ADMIN)
 IMAGE_USE_CHECK = Route("GET", "/internal/image-names", ADMIN)

@@ -1,0 +1,128 @@
+"""Reduces the cluster's status reports to the current caller's apps.
+
+Each function returns its input for a caller who is not limited to apps.
+"""
+
+from collections.abc import Callable, Iterable
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from manager.access.ownership import (
+    domains_of,
+    labelled_objects,
+    name_of,
+    owner_of,
+    services_of,
+)
+from manager.access.visible_objects import VisibleObjects
+from manager.view import View
+from shoal.common.engine_http.callers import caller_apps
+from shoal.model.api.alerts import AlertsStatus
+from shoal.model.api.hosts import Inventory
+from shoal.model.api.problems import Problem, ProblemKind
+from shoal.model.audit import Entry
+from shoal.model.ingress.api import IngressSpec, IngressStatus
+from shoal.model.ingress.certificates import CertificateStatus
+
+_CLOCK_SKEW = timedelta(seconds=2)
+
+
+def service_names(view: View) -> dict[str, datetime]:
+    """Map the caller's services to when they got their names, which others may have had."""
+    services = services_of(view, caller_apps())
+    return {service.spec.name: service.created_at - _CLOCK_SKEW for service in services}
+
+
+def visible_problems(view: View, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
+    """Keep the problems of the caller's services and domains, and a lost quorum."""
+    if not (apps := caller_apps()):
+        return problems
+    own = service_names(view)
+    ids = {f"certificate/{domain}" for domain in domains_of(view, apps)}
+    kept = []
+    for problem in problems:
+        services = tuple(name for name in problem.services if name in own)
+        if services != problem.services and services:  # its text may list other domains
+            title = f"{', '.join(services)} and other services are affected"
+            reason = "The cause is outside your apps: ask an admin."
+            kept.append(
+                replace(
+                    problem, title=title, reason=reason, services=services, logs=(), actions=()
+                )
+            )
+        elif services or problem.id in ids or problem.kind is ProblemKind.QUORUM_LOST:
+            kept.append(problem)
+    return tuple(kept)
+
+
+def visible_certificates(
+    view: View, statuses: Iterable[CertificateStatus]
+) -> list[CertificateStatus]:
+    apps = caller_apps()
+    domains = domains_of(view, apps)
+    return [status for status in statuses if not apps or status.name in domains]
+
+
+def visible_ingress(view: View, status: IngressStatus) -> IngressStatus:
+    if not caller_apps():
+        return status
+    own = service_names(view)
+    return replace(
+        status,
+        spec=IngressSpec(email=status.spec.email, acme_directory=status.spec.acme_directory),
+        routes=tuple(route for route in status.routes if route.service in own),
+        problems=tuple(problem for problem in status.problems if problem.service in own),
+    )
+
+
+def visible_alerts(view: View, status: AlertsStatus) -> AlertsStatus:
+    """Keep the alerts and silences that are about the caller's services alone."""
+    if not caller_apps():
+        return status
+    own = service_names(view)
+    alerts = tuple(
+        replace(alert, sent_to=())
+        for alert in status.alerts
+        if alert.services
+        and all(name in own and own[name] <= alert.since for name in alert.services)
+    )
+    matches = {*own, *(f"service/{name}" for name in own)}
+    silences = tuple(silence for silence in status.silences if silence.match in matches)
+    return replace(status, alerts=alerts, channels=(), silences=silences)
+
+
+def visible_inventory(view: View, kind: str, inventory: Inventory) -> Inventory:
+    """Keep the apps' volumes, networks, secrets and configs, and no images."""
+    if not (apps := caller_apps()):
+        return inventory
+    ids, own = VisibleObjects(view, apps).ids, service_names(view)
+    items = tuple(
+        replace(
+            item, services=tuple(name for name in item.services if name in own), containers=()
+        )
+        for item in inventory.items
+        if (item.app in apps if kind == "volumes" else item.id in ids)
+    )
+    return replace(inventory, items=items)
+
+
+def entry_filter(view: View) -> Callable[[Entry], bool] | None:
+    """Return a test for the log entries that the caller may read; None for all."""
+    if not (apps := caller_apps()):
+        return None
+    since = {
+        (type(stored).__name__.lower(), name_of(stored)): stored.created_at - _CLOCK_SKEW
+        for stored in labelled_objects(view)
+        if owner_of(stored) in apps
+    }
+
+    def is_visible(entry: Entry) -> bool:
+        if entry.kind == "app":
+            return entry.name in apps
+        key = (entry.kind, entry.name)
+        if entry.kind in ("task", "rollout"):
+            key = ("service", entry.name.partition(".")[0])
+        return key in since and since[key] <= entry.time
+
+    return is_visible

@@ -1,0 +1,113 @@
+"""Creates, lists and removes tokens: users that are limited to apps and have a certificate."""
+
+from itertools import count
+
+from msgspec.structs import asdict
+
+from manager.access.settings import Settings, valid_address
+from manager.access.users import Users, lifetime_of, new_name, user_name, valid_apps
+from manager.ca.authority import ROOT_LIFETIME
+from manager.control.operations import Operations
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import current_caller
+from shoal.common.pki.certificates import new_csr_pem, new_key_pem
+from shoal.model.access.api import Role
+from shoal.model.access.records import AppUser
+from shoal.model.access.token_format import Token, format_token
+from shoal.model.api.tokens import CreatedToken, TokenRequest, TokenStatus
+from shoal.model.changes import Create, Delete, Group
+from shoal.model.errors import InvalidArgument, NotFound
+
+_MAX_ADDRESSES = 16
+
+
+class Tokens:
+    """The tokens of a cluster. Only a fingerprint of each is stored."""
+
+    def __init__(
+        self, operations: Operations, settings: Settings, users: Users, clock: Clock
+    ) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._settings = settings
+        self._users = users
+        self._clock = clock
+
+    def statuses(self) -> list[TokenStatus]:
+        return [_status(user) for user in self._memory.all_keyed(AppUser) if user.is_token]
+
+    async def create(self, request: TokenRequest) -> CreatedToken:
+        if request.role is Role.ADMIN or not request.apps:
+            raise InvalidArgument(
+                "a token is a deployer or viewer of at least one app: for more rights, add a"
+                " user with `shoal access add`",
+                field="Apps",
+            )
+        if len(request.addresses) > _MAX_ADDRESSES:
+            raise InvalidArgument(f"give at most {_MAX_ADDRESSES} addresses", field="Addresses")
+        apps, key = valid_apps(request.apps, request.role), new_key_pem()
+        life = ROOT_LIFETIME if request.days is None else lifetime_of(request.days)
+        given = tuple(dict.fromkeys(map(valid_address, request.addresses)))
+
+        def decide() -> tuple[Group, CreatedToken]:
+            name = new_name(request.name or self._free_name(apps[0]))
+            self._users.check_free(name)
+            settings = self._settings.completed(*given)
+            new = AppUser(
+                id=AppUser.id_for(name),
+                name=name,
+                role=request.role,
+                apps=apps,
+                is_token=True,
+                created_by=current_caller().name,
+                created_at=self._clock.now(),
+                stamp=self._operations.ids.new(),
+            )
+            csr = new_csr_pem(key).decode()
+            user, certificate = self._users.with_new_certificate(new, csr, settings, life)
+            status = _status(user)
+            token = Token(
+                name=name,
+                addresses=given or self._settings.addresses(prefer_public=True),
+                port=settings.port,
+                expires=status.expires,
+                ca=settings.ca,
+                certificate=certificate,
+                key=key.decode(),
+            )
+            created = CreatedToken(
+                **asdict(status),
+                token=format_token(token),
+                addresses=token.addresses,
+                port=token.port,
+            )
+            return Group((Create(user), *self._settings.changes(settings)), "token"), created
+
+        return await self._operations.writer.write(decide)
+
+    async def remove(self, name: str) -> None:
+        def decide() -> tuple[Group, None]:
+            token = self._memory.keyed(AppUser, user_name(name))
+            if token is None or not token.is_token:
+                raise NotFound(f"token {name} not found: `shoal token ls` lists them")
+            return Group((Delete(token),), "token removed"), None
+
+        await self._operations.writer.write(decide)
+
+    def _free_name(self, app: str) -> str:
+        names = (f"{app}-ci" if number == 1 else f"{app}-ci-{number}" for number in count(1))
+        return next(name for name in names if self._users.find(name) is None)
+
+
+def _status(token: AppUser) -> TokenStatus:
+    """Describe a token. One that lasts as long as the CA has no expiry."""
+    expires = token.certificate_expires
+    is_limited = expires is not None and expires < token.created_at + ROOT_LIFETIME
+    return TokenStatus(
+        name=token.name,
+        role=token.role,
+        apps=token.apps,
+        created=token.created_at,
+        created_by=token.created_by,
+        expires=expires if is_limited else None,
+    )
