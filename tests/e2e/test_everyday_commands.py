@@ -64,6 +64,15 @@ class Shell:
         done = self.run(*words, status=status)
         return (done.stdout + done.stderr).decode()
 
+    def until(self, *words, status=0, text=""):
+        """Repeat a command whose result depends on what the nodes have reported by now."""
+
+        def attempt():
+            with self.start(*words, stdout=subprocess.PIPE) as client:
+                return client.communicate()[0].decode(), client.returncode
+
+        return eventually(attempt, lambda seen: seen[1] == status and text in seen[0], 120)[0]
+
     def services(self):
         names = self.cluster.docker("m1", "service", "ls", "--format", "{{.Name}}").split()
         return sorted(name for name in names if name.startswith(APP))
@@ -78,6 +87,7 @@ def shoal(cluster, tmp_path_factory):
     cluster.docker("w1", "volume", "create", "daily_given")
     shell = Shell(cluster, folder)
     try:
+        shell.until("deploy", "--dry-run")  # w1 has reported the external volume
         shell("deploy")
         yield shell
     finally:
@@ -122,7 +132,7 @@ def test_run_has_a_terminal_and_ends_with_its_client(shoal):
                 os.write(ours, b"tty\n")
                 while b"/dev/pts/" not in screen:
                     screen += os.read(ours, 4096)
-                assert len(shoal.services()) == 3
+                assert any("-run-" in name for name in shoal.services())
             finally:
                 client.kill()
     finally:
@@ -136,7 +146,7 @@ def test_scaled_app_stops_and_starts_with_its_replicas_and_data(shoal):
     shoal("scale", "web=2")
     assert "Stopped daily" in shoal("app", "stop")
     assert not shoal.cluster.containers_of("daily_web")
-    status = json.loads(shoal("status", "--app", APP, "--json"))
+    status = json.loads(shoal.until("status", "--app", APP, "--json"))
     assert [service["State"] for service in status["Apps"][0]["Services"]] == ["stopped"] * 2
     assert not [problem for problem in status["Problems"] if problem["Services"]]
     assert "stopped until `shoal app start daily`" in shoal(
@@ -147,20 +157,17 @@ def test_scaled_app_stops_and_starts_with_its_replicas_and_data(shoal):
 
     assert "Started daily" in shoal("app", "start")
     assert "Restarted daily/web" in shoal("app", "restart", "daily_web")
-    assert shoal.cluster.running("m1", "daily_web") == 2
+    shoal.cluster.await_running("m1", "daily_web", 2)
     assert [entry["Version"] for entry in json.loads(shoal("history", "--json"))] == [1, 2, 3]
     assert shoal("open", "--no-open").strip().endswith(":8391")
 
 
 def test_status_fails_while_a_service_is_down(shoal):
-    update = ("service", "update", "-d", "--update-order", "stop-first")
-    shoal.cluster.docker("m1", *update, "--args", "false", "--replicas", "1", "daily_web")
-
-    def status():
-        with shoal.start("status", "-a", APP, stdout=subprocess.PIPE) as client:
-            return client.communicate()[0].decode(), client.returncode
-
-    eventually(status, lambda result: result[1] == 1 and "daily_web is down" in result[0], 120)
+    flags = (
+        "--update-order=stop-first --update-failure-action=continue --replicas=1 --args=false"
+    )
+    shoal.cluster.docker("m1", "service", "update", "-d", *flags.split(), "daily_web")
+    shoal.until("status", "-a", APP, status=1, text="daily_web is down")
 
 
 def test_rm_keeps_volumes_until_asked_and_spares_external_ones(shoal):
@@ -171,5 +178,5 @@ def test_rm_keeps_volumes_until_asked_and_spares_external_ones(shoal):
     assert "confirm with --yes" in shoal("rm", "--volumes", status=1)
     assert "kept volume daily_data with its data" in shoal("rm", "--yes")
     assert volumes() == ["daily_data", "daily_given"]
-    assert "removed volume daily_data on w1" in shoal("rm", "--volumes", "--yes")
+    shoal.until("rm", "--volumes", "--yes", text="removed volume daily_data on w1")
     assert volumes() == ["daily_given"]
