@@ -31,7 +31,7 @@ services:
     <<: *service
     command: [httpd, -f, -p, "80"]
     depends_on: [db]
-    ports: ["8391:80"]
+    ports: ["8467:80"]
     deploy:
       update_config: {monitor: 1s}
 volumes:
@@ -159,7 +159,7 @@ def test_scaled_app_stops_and_starts_with_its_replicas_and_data(shoal):
     assert "Restarted daily/web" in shoal("app", "restart", "daily_web")
     shoal.cluster.await_running("m1", "daily_web", 2)
     assert [entry["Version"] for entry in json.loads(shoal("history", "--json"))] == [1, 2, 3]
-    assert shoal("open", "--no-open").strip().endswith(":8391")
+    assert shoal("open", "--no-open").strip().endswith(":8467")
 
 
 def test_status_fails_while_a_service_is_down(shoal):
