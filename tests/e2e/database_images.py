@@ -43,7 +43,7 @@ _POSTGRES = r"""
             --pwfile=/dev/stdin $POSTGRES_INITDB_ARGS
         echo "host all all all $method" >>"$PGDATA/pg_hba.conf"
         printf "listen_addresses = '*'\njit = off\n" >>"$PGDATA/postgresql.conf"
-        export PGPASSWORD="$password"
+        export PGPASSWORD="$password" PGHOST=
         pg_ctl -w -o "-c listen_addresses=''" start
         [ "$database" = postgres ] || createdb -- "$database"
         for file in /docker-entrypoint-initdb.d/*.sql; do
