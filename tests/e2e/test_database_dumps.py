@@ -14,7 +14,7 @@ from tests.e2e.volume_jobs import HOST, Bench
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 PGDATA = "/var/lib/postgresql/data"
-BUSYBOX = ("--stop-signal=KILL", "busybox", "sleep", "1000")
+BUSYBOX = ("--stop-signal=KILL", "busybox", "sh", "-c", "trap 'echo terminated; exit 7' TERM; sleep 1000 & wait")
 
 
 @pytest.fixture(scope="module")
@@ -63,6 +63,15 @@ async def test_postgres_is_restored_into_a_service_with_another_password(bench: 
     assert (saved.content.format, saved.warnings) == (DumpFormat.POSTGRES, ())
     assert sql("pg-copy", "SELECT count(*), max(body) FROM notes") == rows == "50000|né 9999"
     assert warnings == ("these roles have their passwords of the backup again: app",)
+
+    sql(
+        "pg-live",
+        "CREATE FUNCTION ok() RETURNS bool RETURN true; ALTER TABLE notes ADD CHECK (ok());"
+        " CREATE OR REPLACE FUNCTION ok() RETURNS bool RETURN false",
+    )
+    with pytest.raises(ClusterError, match="violates check constraint"):
+        await bench.restore(await bench.back_up("pg-live"), "pg-copy")
+    assert sql("pg-copy", "SELECT count(*) FROM notes") == "50000"
 
     bench.scale("pg-live", 0)
     stopped = await bench.back_up("pg-live")
@@ -166,6 +175,7 @@ async def test_load_has_no_network_and_replaces_the_volume_only_when_swapped(ben
     assert bench.inside("own", shown).split() == ["network", "rows", "2000000", "lo"]
 
     for command, message in (
+        ("kill 1; sleep 1000", "exited with 7: terminated"),
         ("cat >/v/rows; echo row 7 is bad >&2; false", "exit code 1: row 7 is bad"),
         ("head -n 5 >/v/rows", "ended before it had read the whole dump"),
     ):

@@ -40,13 +40,14 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import Assignments
 from shoal.model.container import ContainerCreate, HealthConfig
-from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.formats.registry_auth import decode_auth
 from shoal.model.volumes.jobs import DumpLoader
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 _SERVER_WAIT_SECONDS = 600
 _STOP_SECONDS = 120
+_EXIT_SECONDS = 2
 _BEGINNING_BYTES = 4 << 20
 _LOG_LINES = 20
 
@@ -166,7 +167,10 @@ class DumpLoading:
                 beginning = await _beginning(dump)
                 script = self._script(container, beginning)
                 await script.write(_joined(beginning, dump))
-        except FailedPrecondition:
+        except (FailedPrecondition, Conflict):
+            with suppress(TimeoutError):  # a container that exits ends the script first
+                async with asyncio.timeout(_EXIT_SECONDS):
+                    await self._engine.wait(container.id)
             await self._check_running(container)  # then its log has the cause
             raise
         return script.warnings

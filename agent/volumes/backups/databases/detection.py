@@ -22,7 +22,7 @@ _MAX_DEPTH = 3
 _MAX_ENTRIES = 30
 """Of a directory with more entries than this, no subdirectory is searched."""
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
-_OF_HOME = (".bash", ".cache", ".dbshell", ".lesshst", ".local", ".mongodb", ".profile")
+_OF_HOME = (".bash", ".lesshst", ".profile", ".viminfo")
 
 
 class DataDirectory(msgspec.Struct, frozen=True):

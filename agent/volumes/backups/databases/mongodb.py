@@ -71,7 +71,10 @@ def _dump_env(beginning: bytes) -> Mapping[str, str]:
 
 def _for_loading(launch: Launch, _: str) -> Launch:
     """Start a single server: a new member of a replica set accepts no writes."""
-    return Launch(launch.env, tuple(_without_replica_set(launch.command)))
+    command = tuple(_without_replica_set(launch.command))
+    if len(command) == 1 and "mongod" not in command[0]:  # the entrypoint needs an argument
+        command += ("mongod",)
+    return Launch(launch.env, command)
 
 
 def _without_replica_set(command: Sequence[str]) -> Iterator[str]:

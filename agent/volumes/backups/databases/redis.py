@@ -16,6 +16,7 @@ _VARIABLE = re.compile(r"\$\{(\w+)[^}]*\}|\$(\w+)")
 # The official images have no variable for the password, so the usual places are tried.
 _CONNECT = r"""
 client=$(program redis-cli valkey-cli)
+checker=$(program redis-check-rdb valkey-check-rdb)
 given=${REDISCLI_AUTH:-${VALKEYCLI_AUTH:-}}
 configured() {
     [ ! -r "$SHOAL_CONFIG" ] || tr -d '\r' <"$SHOAL_CONFIG" |
@@ -42,12 +43,14 @@ connect() {
 }
 """
 
-# Written to a pipe, the file would end with the mark that the server sends after it.
+# Written to a pipe, the file would end with the mark that the server sends after it. It is
+# checked, because a server with corrupt data sends a file that it could not load.
 _DUMP = r"""
 file=$directory/.shoal-backup.rdb
 exec 3>"$file" 4<"$file"
 rm "$file"
 ask --rdb /proc/self/fd/3 >&2
+"$checker" /proc/self/fd/3 >&2
 exec cat <&4
 """
 
@@ -55,7 +58,6 @@ exec cat <&4
 # append-only file ignores its RDB file, but accepts the same content as that file.
 _LOAD = r"""
 set_config() { [ "$(ask CONFIG SET "$1" "$2")" = OK ] || fail "cannot change the setting $1"; }
-checker=$(program redis-check-rdb valkey-check-rdb)
 file=$directory/$(config dbfilename)
 appendonly=$(config appendonly)
 log=$(config appendfilename)
