@@ -14,7 +14,13 @@ from tests.e2e.volume_jobs import HOST, Bench
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 PGDATA = "/var/lib/postgresql/data"
-BUSYBOX = ("--stop-signal=KILL", "busybox", "sh", "-c", "trap 'echo terminated; exit 7' TERM; sleep 1000 & wait")
+BUSYBOX = (
+    "--stop-signal=KILL",
+    "busybox",
+    "sh",
+    "-c",
+    "trap 'echo terminated; exit 7' TERM; sleep 1000 & wait",
+)
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,10 @@ from agent.volumes.backups.snapshots import unreadable_files
         (["--requirepass", "a $b", "--port", "7000"], {"PASSWORD": "a $b", "PORT": "7000"}),
         (["redis-server", "--requirepass secret"], {"PASSWORD": "secret"}),
         (["sh", "-c", 'redis-server --requirepass "${PW:?unset}"'], {"PASSWORD": "from env"}),
-        (["bash", "-ec", "redis-server --requirepass $(< /run/pw)"], {"PASSWORD_FILE": "/run/pw"}),
+        (
+            ["bash", "-ec", "redis-server --requirepass $(< /run/pw)"],
+            {"PASSWORD_FILE": "/run/pw"},
+        ),
         (["sh", "-c", 'redis-server --requirepass "$(cat "$FILE")"'], {"PASSWORD_FILE": "/f"}),
         (["redis-server", "/etc/redis.conf"], {"CONFIG": "/etc/redis.conf"}),
         (["sh", "-c", "redis-server '"], {}),

@@ -29,7 +29,9 @@ COMMANDS = {"shoal.backup.dump": "export-all", "shoal.backup.restore": "import-a
 def service(name: str, labels=None, *, read_only: bool = False):
     mount = Mount(type="volume", source="data", target="/data/", read_only=read_only)
     template = TaskSpec(container_spec=ContainerSpec(image="app", mounts=(mount,)))
-    return make_service(name, ServiceSpec(name=name, labels=labels or {}, task_template=template))
+    return make_service(
+        name, ServiceSpec(name=name, labels=labels or {}, task_template=template)
+    )
 
 
 def loader_of(*services, content: SnapshotContent = POSTGRES):
@@ -93,7 +95,9 @@ class CannedNode:
 
     def __init__(self, status: str, body: bytes) -> None:
         self.own, self._far = socket.socketpair()
-        self.own.sendall(f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
+        self.own.sendall(
+            f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+        )
 
     async def connect(self, _) -> AgentConnection:
         return AgentConnection(*await asyncio.open_connection(sock=self._far))

@@ -42,7 +42,10 @@ def user(image="postgres:17", volumes=None, *, programs=("postgres",), env=None,
     ("files", "expected"),
     [
         ("PG_VERSION base/1/PG_VERSION", [("postgres", "", True)]),
-        ("18/docker/PG_VERSION .psql_history lost+found/1 data/", [("postgres", "18/docker", True)]),
+        (
+            "18/docker/PG_VERSION .psql_history lost+found/1 data/",
+            [("postgres", "18/docker", True)],
+        ),
         ("pgdata/PG_VERSION uploads/cat.png", [("postgres", "pgdata", False)]),
         ("pgdata/PG_VERSION .env", [("postgres", "pgdata", False)]),
         ("17/PG_VERSION 18/PG_VERSION", [("postgres", "17", False), ("postgres", "18", False)]),
