@@ -16,7 +16,14 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent, Verdict
-from shoal.model.apps.versions import EDIT, ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState
+from shoal.model.apps.versions import (
+    EDIT,
+    ENGINE_API,
+    SHOAL_DEPLOY,
+    SHOAL_DOMAIN,
+    AppVersion,
+    VersionState,
+)
 from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, Conflict
 
@@ -134,9 +141,15 @@ class SettingsRollout:
         async def report(event: DeployEvent) -> None:
             if event.verdict is not None and not event.verdict.succeeded:
                 outcome = event.verdict.summary.partition("; run `shoal rollback")[0]
+                is_domain = self._source == SHOAL_DOMAIN
                 summary = (
                     f"{outcome}. The change stays stored, and each deploy and"
-                    " rollback applies it: correct it, or try again with `shoal env apply`"
+                    " rollback applies it: correct it, or "
+                    + (
+                        "see `shoal domain ls`"
+                        if is_domain
+                        else "try again with `shoal env apply`"
+                    )
                 )
                 event = DeployEvent(verdict=replace(event.verdict, summary=summary))
             await send(event)

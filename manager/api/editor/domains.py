@@ -10,7 +10,7 @@ from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import SettingsRollouts
 from manager.apps.domains import listing
-from manager.apps.node_versions import require_new_nodes
+from manager.apps.node_versions import require_new_managers, require_new_nodes
 from manager.apps.versions import missing_app
 from manager.ingress.status import ingress_status
 from shoal.common.engine_http.call import Call
@@ -26,11 +26,14 @@ class DomainHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._view = backend.operations.memory
+        self._ask_agent = partial(agent_http.get, backend.agents)
         self._rollouts = SettingsRollouts(backend)
 
     @handles(shoal_routes.DOMAIN_CHANGE)
     async def change(self, call: Call) -> web.StreamResponse:
         request = await call.body(DomainChange)
+        if request.add:  # an older manager would deploy the app without them
+            await require_new_managers(self._view, self._ask_agent, "shoal domain add")
         return await self._rollouts.apply_domains(call, call.parts["app"], request)
 
     @handles(shoal_routes.DOMAIN_LIST)
@@ -51,8 +54,9 @@ class DomainHandlers:
         request, access = await call.body(DashboardDomainRequest), self._backend.access
         await self._backend.operations.barrier.wait()
         access.domain.checked(request.domain)
-        ask = partial(agent_http.get, self._backend.agents)
-        await require_new_nodes(ask, list(self._view.nodes()), "a domain for the dashboard")
+        await require_new_nodes(
+            self._ask_agent, list(self._view.nodes()), "a domain for the dashboard"
+        )
         status = ingress_status(self._view)
         if status.configured and not status.on:
             raise FailedPrecondition("the ingress was turned off: run `shoal ingress on` first")

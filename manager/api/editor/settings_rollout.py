@@ -18,6 +18,7 @@ from shoal.common.engine_http.call import Call
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent
 from shoal.model.api.domains import DomainChange
+from shoal.model.apps.versions import SHOAL_DOMAIN
 
 _ROUTE_SECONDS = 30
 """How long a new domain may take to respond; its service is running already."""
@@ -61,7 +62,7 @@ class SettingsRollouts:
         check_email(request.email)
         edit = await domain_change(self._backend.operations, self._backend.clock, app, request)
         options = SettingsChange(timeout=request.timeout, confirmed=request.confirmed)
-        rollout = self._rollout(app, "shoal domain", options)
+        rollout = self._rollout(app, SHOAL_DOMAIN, options)
         try:
             await rollout.begin(edit.change, edit.removed)
         except UnconfirmedRisks as error:

@@ -95,6 +95,9 @@ def record_changes(
             _check_removable(app, specs.values(), name, before)
     new = {domain.name: domain for domain in add if _is_new(specs.values(), domain)}
     kept = {domain.name: domain for domain in before if domain.name not in remove}
+    for name, domain in new.items():  # repeating an admin's request changes nothing
+        if kept.get(name) == replace(domain, by_admin=True):
+            new[name] = kept[name]
     domains, record = tuple((kept | new).values()), view.keyed(AppDomains, app)
     if domains == before:
         return ()

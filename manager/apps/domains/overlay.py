@@ -51,6 +51,19 @@ def with_domains(view: View, target: Target) -> Target:
     return replace(target, app=app, settings_notices=tuple(notices))
 
 
+def untrusted_domains(view: View, target: Target) -> dict[str, str]:
+    """Describe, by service, a domain that no admin has added."""
+    return {
+        name: (
+            f"the domain {domain.name}, which a deployer has added. Remove it with"
+            " `shoal domain rm`, or add it again as an admin"
+        )
+        for domain in added_domains(view, target.app.name)
+        for name, service in target.app.services.items()
+        if not domain.by_admin and domain.service == short_name(service.spec)
+    }
+
+
 def _with_routes(
     spec: ServiceSpec, own: Sequence[DomainRoute], added: Sequence[DomainRoute]
 ) -> ServiceSpec:

@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from manager.apps.domains.changes import new_domains, parse_domains, record_changes, web_service
 from manager.apps.editing.edits import converted
 from manager.apps.stored_compose_files import KeptFiles
@@ -13,6 +15,7 @@ from manager.control.operations import Operations
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.compose.without_folder import KeptReader
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.domains import DomainChange
 from shoal.model.apps.compose_files import WrittenProject, app_owner
 from shoal.model.apps.domains import AddedDomain
@@ -51,6 +54,7 @@ async def domain_change(
         spec = web_service(specs, request.service)
         kept = KeptFiles(operations, clock).read(app_owner(app))
         added = new_domains(spec, routes, await asyncio.to_thread(_ports, kept, specs, spec))
+        added = [replace(domain, by_admin=not caller_is_limited()) for domain in added]
 
     def change(view: View) -> Sequence[Change]:
         return record_changes(view, app, current_specs(view, app), added, removed, clock.now())

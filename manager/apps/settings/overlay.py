@@ -6,7 +6,7 @@ from typing import TypeVar
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from manager.apps.domains.overlay import with_domains
+from manager.apps.domains.overlay import untrusted_domains, with_domains
 from manager.apps.readiness import IN_PROGRESS, update_state
 from manager.apps.service_source import ServiceSource
 from manager.apps.service_specs import named
@@ -52,7 +52,8 @@ def with_settings(view: View, sealer: Sealer, target: Target) -> Overlay:
     target = with_domains(view, overlay.target)
     if target.change is not None:
         target = _without_unchanged(view, target)
-    return replace(overlay, target=target)
+    untrusted = {**untrusted_domains(view, target), **overlay.untrusted}
+    return replace(overlay, target=target, untrusted=untrusted)
 
 
 def restored_spec(

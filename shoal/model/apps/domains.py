@@ -19,6 +19,7 @@ class AddedDomain(Struct, frozen=True, kw_only=True, gc=False):
     Attributes:
         port: as the user gave it; 0 to follow the service's port.
         usual_port: the service's port in the Compose file when the domain was added.
+        by_admin: an admin has added it, so it may expose a privileged service.
     """
 
     service: str
@@ -26,6 +27,7 @@ class AddedDomain(Struct, frozen=True, kw_only=True, gc=False):
     path: str = ""
     port: int = 0
     usual_port: int = 0
+    by_admin: bool = False
 
     @property
     def name(self) -> str:

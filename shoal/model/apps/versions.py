@@ -15,6 +15,7 @@ ENGINE_API = "docker"
 """The `source` of versions created through the Engine API."""
 SHOAL_DEPLOY = "shoal deploy"
 """The `source` of versions created by `shoal deploy`."""
+SHOAL_DOMAIN = "shoal domain"
 EDIT = "edit"
 """The `source` of versions created in the editor."""
 
