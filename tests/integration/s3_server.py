@@ -1,4 +1,4 @@
-"""rclone's S3 server on a loopback port; it checks every signature."""
+"""rclone's S3 server on a port of this machine; it checks every signature."""
 
 import re
 import subprocess
@@ -16,10 +16,10 @@ KEYS = Credentials(access_key="test", secret_key="test/secret+")
 
 
 @contextmanager
-def s3_server(tmp_path: Path) -> Iterator[Destination]:
+def s3_server(tmp_path: Path, address: str = "127.0.0.1") -> Iterator[Destination]:
     """Serve `tmp_path/bucket`; the destination is the folder `PREFIX` in it."""
     (tmp_path / "bucket").mkdir()
-    flags = ("--addr=127.0.0.1:0", f"--auth-key={KEYS.access_key},{KEYS.secret_key}")
+    flags = (f"--addr={address}:0", f"--auth-key={KEYS.access_key},{KEYS.secret_key}")
     command = (str(tool("rclone", "s3")), "serve", "s3", *flags, str(tmp_path))
     environment = {"HOME": str(tmp_path)}
     if b" s3 " not in subprocess.check_output((*command[:2], "--help"), env=environment):
@@ -29,7 +29,9 @@ def s3_server(tmp_path: Path) -> Iterator[Destination]:
     ) as server:
         try:
             assert server.stderr is not None
-            found = (re.search(r"http://127\.0\.0\.1:\d+", line) for line in server.stderr)
+            found = (
+                re.search(rf"http://{re.escape(address)}:\d+", line) for line in server.stderr
+            )
             yield Destination(
                 location=f"s3://bucket/{PREFIX}", endpoint=next(filter(None, found))[0]
             )
