@@ -7,8 +7,6 @@ the first deploy with a domain would show what other tests have done to the shar
 
 import os
 from collections.abc import Iterator
-from dataclasses import replace
-from difflib import unified_diff
 from functools import partial
 from pathlib import Path
 
@@ -16,16 +14,14 @@ import pytest
 
 from tests.e2e.cluster import ROOT, Cluster, eventually
 from tests.e2e.database_images import POSTGRES, import_postgres
+from tests.e2e.manual.following import follow, run_hidden
 from tests.e2e.manual.images import load_small_images
 from tests.e2e.manual.pages import (
-    Command,
-    ConsoleBlock,
+    TUTORIAL,
     FileBlock,
     HiddenCommand,
-    comparable,
     find_sequences,
     read_steps,
-    rewrite_block,
 )
 from tests.e2e.manual.terminal import Terminal
 from tests.tools import tool
@@ -92,7 +88,7 @@ def test_getting_started(
 
 @pytest.mark.parametrize(
     "pages",
-    [pages for pages in SEQUENCES if pages[0] != INSTALL],
+    [pages for pages in SEQUENCES if pages[0] not in (INSTALL, TUTORIAL)],
     ids=lambda pages: "+".join(page.stem for page in pages),
 )
 def test_page(
@@ -105,42 +101,3 @@ def test_page(
     if any(POSTGRES in file.text for file in files):
         import_postgres(manual_cluster, "m1")
     follow(pages, terminal, pytestconfig)
-
-
-def follow(pages: list[Path], terminal: Terminal, config: pytest.Config) -> None:
-    differences: list[str] = []
-    for page in pages:
-        for step in read_steps(page):
-            if isinstance(step, FileBlock):
-                step.write(terminal.directory)
-            elif isinstance(step, HiddenCommand):
-                run_hidden(terminal, step)
-            elif (commands := run_block(terminal, step)) != step.commands:
-                if config.getoption("rewrite_manual"):
-                    rewrite_block(page, step, commands)
-                else:
-                    shown, printed = ("".join(map(str, c)) for c in (step.commands, commands))
-                    differences += unified_diff(
-                        shown.splitlines(True), printed.splitlines(True), page.name, "printed"
-                    )
-    if differences:
-        pytest.fail("".join(differences) + "If this is right, run with --rewrite-manual.")
-
-
-def run_hidden(terminal: Terminal, command: HiddenCommand) -> None:
-    status, output = eventually(
-        lambda: terminal.run(command.line), lambda result: result[0] == 0 or not command.repeat
-    )
-    assert status == 0, f"{command.line}\n{output}"
-
-
-def run_block(terminal: Terminal, block: ConsoleBlock) -> list[Command]:
-    """Return the block's commands, with the real output wherever the page's differs."""
-    commands = []
-    for command in block.commands:
-        status, output = terminal.run(command.line, command.node)
-        must_fail = block.fails and command is block.commands[-1]
-        assert (status != 0) == must_fail, f"status {status} of {command.line}\n{output}"
-        same = comparable(output) == comparable(command.output)
-        commands.append(command if same else replace(command, output=output))
-    return commands

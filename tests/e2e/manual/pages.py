@@ -15,6 +15,9 @@ from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
 
+TUTORIAL = Path(__file__).resolve().parents[3] / "docs/getting-started/production.md"
+"""It creates its own cluster, in `tests/e2e/test_tutorial.py`."""
+
 _PART = re.compile(
     r'^```(?P<language>\w*)(?: title="(?P<file>[^"]+)")?\n(?P<text>.*?)^```$'
     r"|^<!-- (?P<directive>run:|wait:|fails) (?P<command>.*?) ?-->$",

@@ -10,8 +10,11 @@ from contextlib import suppress
 from pathlib import Path
 
 import pyte
+from typing_extensions import override
 
 from tests.e2e.cluster import Cluster
+from tests.e2e.ssh_hosts import Laptop
+from tests.integration.client.ssh_server import write_program
 
 _ROWS, _COLUMNS = 200, 110
 _LONGEST_LINE = 600
@@ -23,7 +26,7 @@ _SCRIPT = """
 set -eo pipefail
 trap '{{ export -p; echo "cd ${{PWD@Q}}"; }} >~/.session' EXIT
 . ~/.session
-export DOCKER_HOST={docker_host}
+{connect}
 {line}
 """
 
@@ -32,15 +35,14 @@ class Terminal:
     """A root shell on the nodes of a sandbox.
 
     Commands and output have the manual's IP addresses, join token and home directory in place
-    of the real ones. Every domain resolves to m1 for curl.
+    of the real ones; `real_values` takes further pairs. Every domain resolves to m1 for curl.
     """
 
     def __init__(self, cluster: Cluster, home: Path) -> None:
         self._cluster = cluster
         self._home = home
-        self._subnet = cluster.machine_address.removesuffix("1")
-        self._token = ""
         (home / ".session").touch()
+        self.real_values = {_EXAMPLE_SUBNET: cluster.machine_address.removesuffix("1")}
         address = cluster.hosts["m1"]["address"]
         (home / ".curlrc").write_text(f"resolve *:80:{address}\nresolve *:443:{address}\n")
 
@@ -50,17 +52,24 @@ class Terminal:
 
     def run(self, line: str, node: str = "") -> tuple[int, str]:
         """Return the exit status and the final screen. Questions are answered with `y`."""
-        host = self._cluster.hosts[node or "m1"]
-        line = line.replace(_EXAMPLE_SUBNET, self._subnet).replace(_EXAMPLE_TOKEN, self._token)
-        script = _SCRIPT.format(docker_host=host["docker_host"], line=line)
+        for example, real in self.real_values.items():
+            line = line.replace(example, real)
+        netns, connect = self._place(node)
+        script = _SCRIPT.format(connect=connect, line=line)
         status, output = self._run(
-            ["nsenter", f"--net=/run/netns/{host['netns']}", "bash", "-c", script]
+            ["nsenter", f"--net=/run/netns/{netns}", "bash", "-c", script]
         )
         for token in _TOKEN.findall(output):
-            self._token = token
+            self.real_values[_EXAMPLE_TOKEN] = token
             output = output.replace(token, _EXAMPLE_TOKEN)
-        output = output.replace(self._subnet, _EXAMPLE_SUBNET)
+        for example, real in reversed(self.real_values.items()):
+            output = output.replace(real, example)
         return status, output.replace(str(self._home), "/root")
+
+    def _place(self, node: str) -> tuple[str, str]:
+        """Return a command's network namespace, and the shell line that selects the cluster."""
+        host = self._cluster.hosts[node or "m1"]
+        return host["netns"], f"export DOCKER_HOST={host['docker_host']}"
 
     def _run(self, command: list[str]) -> tuple[int, str]:
         environment = {
@@ -84,6 +93,18 @@ class Terminal:
                 raise
             finally:
                 os.close(ours)
+
+
+class LaptopTerminal(Terminal):
+    """A shell with `ssh` and `shoal`, and no `docker`, in the network of the unused host w1."""
+
+    def __init__(self, cluster: Cluster, laptop: Laptop) -> None:
+        super().__init__(cluster, laptop.home)
+        write_program(laptop.home / "bin/docker", "echo docker is not installed; exit 127")
+
+    @override
+    def _place(self, node: str) -> tuple[str, str]:
+        return self._cluster.hosts["w1"]["netns"], "PATH=~/bin:$PATH"
 
 
 def _read_screen(terminal: int) -> str:

@@ -1,0 +1,47 @@
+"""From zero to production with `shoal` alone: a laptop, three bare hosts with sshd, and S3.
+
+With `--rewrite-manual`, output that differs is written into the page.
+"""
+
+import pytest
+
+from tests.e2e.database_images import import_postgres
+from tests.e2e.manual.following import follow
+from tests.e2e.manual.images import load_small_images
+from tests.e2e.manual.pages import TUTORIAL
+from tests.e2e.manual.terminal import LaptopTerminal
+from tests.e2e.mesh_cluster import running_mesh
+from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
+from tests.http_receiver import http_receiver
+from tests.integration.s3_server import KEYS, s3_server
+from tests.tools import tool
+
+pytestmark = [needs_ssh_hosts, pytest.mark.timeout(1200)]
+
+
+def test_tutorial_runs_with_shoal_alone(tmp_path, pytestconfig):
+    tool("traefik")
+    with (
+        running_mesh(3, 1, bare=True) as hosts,
+        ssh_hosts(hosts.plan) as laptop,
+        s3_server(tmp_path, hosts.machine_address) as s3,
+        http_receiver(hosts.machine_address) as ntfy,
+    ):
+        load_small_images(hosts)
+        import_postgres(hosts, "m1")
+        terminal = LaptopTerminal(hosts, laptop)
+        terminal.real_values |= {
+            "https://s3.example.com": s3.endpoint,
+            "s3://backups": "s3://bucket",
+            "ID=your-key-id": f"ID={KEYS.access_key}",
+            "KEY=your-secret-key": f"KEY={KEYS.secret_key}",
+            "https://ntfy.example.com": ntfy.url,
+            "ntfy.example.com": ntfy.url.removeprefix("http://"),
+        }
+
+        follow([TUTORIAL], terminal, pytestconfig)
+
+        assert (tmp_path / "bucket/shoal/volumes/notes_data/config").exists()
+        assert ntfy.requests
+        assert terminal.run("shoal exec web printenv MAIL_FROM") == (0, "notes@example.com\n")
+        assert terminal.run("curl -fsk -o /dev/null https://notes.example.com") == (0, "")
