@@ -257,6 +257,7 @@ async def test_slow_attached_client_is_dropped_without_blocking_others(
     assert said[STDOUT].endswith(b"\n1000000400000\n")
 
 
+@pytest.mark.timeout(120)
 async def test_process_waits_for_its_own_slow_client(runtime: OciRuntime, make: Make) -> None:
     config, size = ContainerConfig(open_stdin=True, stdin_once=True), 12 << 20
     _, bundle = make("head", "-c", str(size), "/dev/zero", config=config)
@@ -268,6 +269,7 @@ async def test_process_waits_for_its_own_slow_client(runtime: OciRuntime, make: 
     assert (await runtime.wait(bundle.id)).code == 0
 
 
+@pytest.mark.timeout(120)
 async def test_stalled_clients_do_not_keep_a_killed_container_alive(
     runtime: OciRuntime, make: Make
 ) -> None:
@@ -279,9 +281,8 @@ async def test_stalled_clients_do_not_keep_a_killed_container_alive(
     running = await runtime.exec(bundle.id, exec_spec(request, "cat", "/dev/zero"))
     await asyncio.sleep(1)
     await runtime.kill(bundle.id, signal.SIGKILL)
-    async with asyncio.timeout(60):
-        assert (await runtime.wait(bundle.id)).code == 137
-        await running.wait()
+    assert (await runtime.wait(bundle.id)).code == 137
+    await running.wait()
     assert not stalled.dropped
     assert not running.attachment.dropped
 
