@@ -73,10 +73,8 @@ def restored_spec(
 
 def _with_variables_and_secrets(view: View, sealer: Sealer, target: Target) -> Overlay:
     app = target.app
-    history, settings = (
-        SourceHistory(view, sealer, app.name),
-        read_settings(view, sealer, app.name),
-    )
+    history = SourceHistory(view, sealer, app.name)
+    settings = read_settings(view, sealer, app.name)
     running = history.running()
     sources = {name: source for name, source in running.items() if name not in target.removed}
     sources |= target.sources
@@ -112,7 +110,7 @@ def _with_variables_and_secrets(view: View, sealer: Sealer, target: Target) -> O
         untrusted={
             name: found
             for name, result in results.items()
-            if (found := _untrusted(refresher, result))
+            if (found := _untrusted(refresher, sources[name], result))
         },
     )
 
@@ -148,11 +146,11 @@ def _by_name(*groups: Iterable[T]) -> tuple[T, ...]:
     return tuple({spec.name: spec for group in groups for spec in group}.values())
 
 
-def _untrusted(refresher: Refresher, result: Refreshed) -> str:
+def _untrusted(refresher: Refresher, old: ServiceSource, result: Refreshed) -> str:
     settings, spec = refresher.settings, result.spec
-    names = refresher.finder.of(result.source, spec).names
+    uses = refresher.finder.of(old, spec)
     for name, entry in present(settings.variables).items():
-        if not entry.by_admin and (name in names or short_name(spec) in entry.services):
+        if not entry.by_admin and (name in uses.names or short_name(spec) in entry.services):
             return (
                 f"the variable {name}, which {entry.updated_by} has set as a deployer. Check"
                 f" it with `shoal env ls --reveal {name}`, and set it again as an admin"
@@ -164,6 +162,11 @@ def _untrusted(refresher: Refresher, result: Refreshed) -> str:
                 f"the secret {key}, which no admin has stored. Set it again as an admin, with"
                 f" `shoal secret set {key}`"
             )
+    if old.project.by_deployer and refresher.changed_names(old, result.source, uses):
+        return (
+            "new values through a Compose file that a deployer has deployed. Check the file,"
+            " add --no-deploy, and deploy it as an admin"
+        )
     return ""
 
 
@@ -195,6 +198,6 @@ def _differs(view: View, spec: ServiceSpec, running: ServiceSpec) -> bool:
     container = container_of(spec)
     ids = (
         *(one.secret_id for one in container.secrets),
-        *(c.config_id for c in container.configs),
+        *(one.config_id for one in container.configs),
     )
     return not all(ids) or spec != named(view, [running])[0]

@@ -11,7 +11,7 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.image_pinning import ImagePinner
 from manager.apps.planner import Action, DeployPlan
 from manager.apps.settings.overlay import Overlay, with_settings
-from manager.apps.settings.source_history import SourceHistory
+from manager.apps.settings.source_history import SourceHistory, Sources
 from manager.apps.target import Target
 from manager.apps.versions import current_number
 from manager.control.credentials import registry_auth_of
@@ -19,6 +19,7 @@ from manager.control.operations import Operations
 from manager.sidecars import linked_specs
 from manager.store.draft import Draft
 from manager.store.tables import Tables
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change
@@ -39,6 +40,11 @@ class SettingsPlan(Struct, frozen=True):
     async def of(
         cls, view: Tables, operations: Operations, ask: AskAgent, target: Target
     ) -> "SettingsPlan":
+        if caller_is_limited():
+            target = replace(
+                target, sources=await _of_deployer(view, operations, target.sources)
+            )
+
         def build() -> "SettingsPlan":
             changes = tuple(target.change(view)) if target.change is not None else ()
             after = Draft(view) if changes else view
@@ -108,3 +114,16 @@ class SettingsPlan(Struct, frozen=True):
                         f"service {short_name(step.spec)} has {shared}{found[0]}, so only"
                         f" admins may configure it, but it would get {setting}"
                     )
+
+
+async def _of_deployer(view: Tables, operations: Operations, sources: Sources) -> Sources:
+    """Mark a deployer's files, and keep them from privileged services.
+
+    Files that give the same spec today can give any other when an admin sets a variable.
+    """
+    return {
+        name: replace(source, project=replace(source.project, by_deployer=True))
+        for name, source in sources.items()
+        if (running := view.service_named(name)) is None
+        or not await operations.writer.privileges(running.spec)
+    }

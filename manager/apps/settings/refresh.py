@@ -39,6 +39,8 @@ from shoal.model.stack_labels import IMAGE_LABEL
 
 _READABLE = 0o444
 
+T = TypeVar("T", NetworkSpec, PayloadSpec)
+
 
 class Refreshed(Struct, frozen=True, kw_only=True):
     """A spec with the current settings, and the objects that change with it.
@@ -232,9 +234,6 @@ def _with_image_of(old: ServiceSpec, new: ServiceSpec) -> ServiceSpec:
         template = replace(template, placement=kept)
     new = replace(new, labels=labels, task_template=template)
     return with_container(new, image=image_of(old))
-
-
-T = TypeVar("T", NetworkSpec, PayloadSpec)
 
 
 def _new(

@@ -1,6 +1,7 @@
 """Stored secrets, and what deployers may do with an app's settings."""
 
 import pytest
+from msgspec.structs import replace
 
 from manager.gateway.listener import limit_writes
 from shoal.common.engine_http.callers import acting_as
@@ -95,6 +96,25 @@ async def test_secret_of_another_owner_is_not_taken_over(app: SettingsApp):
 
 
 @with_roles
+async def test_deployer_changes_no_setting_of_a_privileged_service(app: SettingsApp):
+    await app.deploy(PRIVILEGED)
+    await app.set(MODE="serve")
+    with acting_as(DEPLOYER):
+        assert (await app.set(LEVEL="debug")).succeeded
+        assert (await app.set_secret("web", key=b"mine")).succeeded
+        for change in (
+            lambda: app.set(MODE="sh"),
+            lambda: app.set(MODE="sh", no_deploy=True),
+            lambda: app.unset("MODE", no_deploy=True),
+            lambda: app.set("vpn", LD_PRELOAD="/x", no_deploy=True),
+            lambda: app.set_secret("vpn", other=b"x"),
+        ):
+            with pytest.raises(PermissionDenied, match="reaches service vpn, which has"):
+                await change()
+    assert app.container("vpn").args == ("serve",)
+
+
+@with_roles
 async def test_deployer_s_value_creates_no_privileged_service(app: SettingsApp):
     text = "services: {web: {image: web, cap_add: ['${CAP:-CHOWN}']}}"
     await app.deploy(text.replace(":-CHOWN", ":-"))
@@ -106,6 +126,32 @@ async def test_deployer_s_value_creates_no_privileged_service(app: SettingsApp):
         with pytest.raises(PermissionDenied, match="variable CAP, which ci has set"):
             await by_admin()
     assert not app.container("web").capability_add
+
+
+@with_roles
+async def test_admin_s_later_deploy_needs_the_admin_s_own_values(app: SettingsApp):
+    sidecar = PRIVILEGED + "  side: {image: a, network_mode: 'service:vpn', secrets: [key]}\n"
+    with acting_as(DEPLOYER):
+        await app.set(MODE="sh")
+        await app.set_secret(key=b"mine")
+    with pytest.raises(PermissionDenied, match=r"service vpn has .* variable MODE"):
+        await app.deploy(sidecar)
+    await app.set(MODE="sh")
+    with pytest.raises(PermissionDenied, match=r"namespace with shop_vpn.* secret key"):
+        await app.deploy(sidecar)
+    await app.set_secret(key=b"mine")
+    assert (await app.deploy(sidecar)).succeeded
+
+
+@with_roles
+async def test_secret_that_a_deployer_replaced_through_docker_is_not_trusted(app: SettingsApp):
+    await app.set_secret(key=b"of the admin")
+    (secret,) = app.cluster.memory.secrets()
+    with acting_as(DEPLOYER):
+        spec = PayloadSpec(labels=secret.labels, data=b"mine")
+        await app.operations.payloads.update_secret(secret.id, spec, secret.version)
+    with pytest.raises(PermissionDenied, match="secret key, which no admin has stored"):
+        await app.deploy(PRIVILEGED.replace("cap_add", "secrets: [key], cap_add"))
 
 
 @with_roles
@@ -121,3 +167,15 @@ async def test_deployer_s_value_names_no_file_outside_the_project(app: SettingsA
         with acting_as(DEPLOYER):
             await app.set(P="./in")
         assert (await app.load(files)).services
+
+
+@with_roles
+async def test_deployer_s_files_do_not_decide_what_an_admin_s_variable_does(app: SettingsApp):
+    await app.deploy(PRIVILEGED)
+    text = PRIVILEGED.replace("${MODE:-run}", "run${MODE:+ evil}")
+    with acting_as(replace(DEPLOYER, role="deployer")):
+        await app.deploy(text.replace('"web:1"', '"web:2", cap_add: ["${LEVEL:+SYS_ADMIN}"]'))
+    await app.set(MODE="serve")
+    assert app.container("vpn").args == ("serve",)
+    with pytest.raises(PermissionDenied, match="Compose file that a deployer has deployed"):
+        await app.set(LEVEL="debug")
