@@ -14,7 +14,13 @@ from manager.apps.version_notes import note_of
 from manager.store.codec import encode_object
 from manager.view import View
 from shoal.model.api.apps import HistoryEntry
-from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, short_name
+from shoal.model.apps.versions import (
+    ENGINE_API,
+    SHOAL_DOMAIN,
+    AppVersion,
+    VersionState,
+    short_name,
+)
 from shoal.model.changes import Change, Create, Delete
 from shoal.model.defaults import image_of, job_schedule
 from shoal.model.errors import InvalidArgument, NotFound
@@ -208,11 +214,14 @@ def _default_number(versions: Sequence[AppVersion], specs: Mapping[str, ServiceS
     last = versions[-1]
     if last.restores and last.state is VersionState.UNFINISHED:
         return last.number  # repeating the command finishes a rollback instead of undoing it
+    differs_in_domains = False  # a rollback keeps those
     for version in reversed(versions):
+        is_same = differs_in_domains or not _differs(version, specs)
         # After a failure, pick the last good version even if it is already running again.
-        is_other = last.state is not VersionState.DEPLOYED or _differs(version, specs)
+        is_other = last.state is not VersionState.DEPLOYED or not is_same
         if version.state is VersionState.DEPLOYED and is_other:
             return version.number
+        differs_in_domains = is_same and version.source == SHOAL_DOMAIN
     return 0
 
 

@@ -1,8 +1,8 @@
 """Describes a group of changes for the audit log. Pure.
 
 Changed fields are listed without values, except these, which cannot be secret: images, replica
-counts, roles, a user's apps, availability, a silence's expiry, and the mesh's public keys,
-addresses and join port.
+counts, roles, domains, a user's apps, availability, a silence's expiry, and the mesh's public
+keys, addresses and join port.
 """
 
 from collections.abc import Iterator
@@ -25,6 +25,7 @@ from shoal.model.alerts import AlertSilence
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
@@ -168,6 +169,8 @@ def _differences(before: StoredObject, after: StoredObject) -> str:
 def _public_values(stored: StoredObject) -> dict[str, str]:
     if isinstance(stored, Node):
         return {"role": stored.spec.role, "availability": stored.spec.availability}
+    if isinstance(stored, AppDomains):
+        return {"domains": " ".join(domain.name for domain in stored.domains)}
     if isinstance(stored, MeshMember):
         return {"address": stored.address, "public key": stored.public_key}
     if isinstance(stored, MeshSettings):

@@ -95,9 +95,9 @@ def record_changes(
             _check_removable(app, specs.values(), name, before)
     new = {domain.name: domain for domain in add if _is_new(specs.values(), domain)}
     kept = {domain.name: domain for domain in before if domain.name not in remove}
-    for name, domain in new.items():  # repeating an admin's request changes nothing
-        if kept.get(name) == replace(domain, by_admin=True):
-            new[name] = kept[name]
+    for name, domain in new.items():  # repeating a request changes only who vouches for it
+        if (old := kept.get(name)) and (old.service, old.port) == (domain.service, domain.port):
+            new[name] = replace(old, by_admin=old.by_admin or domain.by_admin)
     domains, record = tuple((kept | new).values()), view.keyed(AppDomains, app)
     if domains == before:
         return ()

@@ -20,6 +20,7 @@ from shoal.model.api.domains import DomainChange
 from shoal.model.apps.compose_files import WrittenProject, app_owner
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.records import Commit
+from shoal.model.apps.versions import SHOAL_DOMAIN
 from shoal.model.compose.domain_key import with_flag_domain
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import ClusterError
@@ -33,7 +34,7 @@ async def change(cluster: AppCluster, *add: str, **more: Any) -> Verdict:
     edit = await domain_change(made.operations, made.clock, APP, request)
     deployer = Deployer(made.operations, made.clock, cluster.answer)
     rollout = SettingsRollout(
-        made.operations, made.clock, deployer, APP, "domain", SettingsChange()
+        made.operations, made.clock, deployer, APP, SHOAL_DOMAIN, SettingsChange()
     )
     await rollout.begin(edit.change, edit.removed)
     cluster.events = []
@@ -98,6 +99,18 @@ async def test_added_domain_restarts_nothing_and_survives(cluster: AppCluster) -
 
 
 @simulated
+async def test_default_rollback_undoes_the_deploy_before_domain_changes(
+    cluster: AppCluster,
+) -> None:
+    await cluster.deploy(project(web="one"))
+    await cluster.deploy(project(web="two"))
+    await change(cluster, "a.test")
+    await change(cluster, "b.test")
+    await cluster.rollback()
+    assert (cluster.images(), domains(cluster)) == ({"web": "one"}, "a.test,b.test")
+
+
+@simulated
 async def test_flag_and_added_domains_are_kept_apart(cluster: AppCluster) -> None:
     await cluster.deploy(project(web=web(domain="file.test:80")))
     await cluster.deploy(project(web=with_flag_domain(web("two"), "flag.test:80")))
@@ -123,6 +136,7 @@ async def test_domain_takes_over_the_published_web_ports(cluster: AppCluster) ->
     await cluster.deploy(document)
     await change(cluster, "a.test")
     assert "the ingress takes over port 443" in cluster.notices
+    assert not (await change(cluster, "a.test")).changed
     assert not (await cluster.deploy(document)).changed
     assert "takes over" not in cluster.notices
     await cluster.rollback(1)
