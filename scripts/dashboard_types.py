@@ -15,15 +15,30 @@ ROOTS = {
     "access.api": ("AccessStatus",),
     "api.alerts": ("AlertsStatus",),
     "audit": ("Entries",),
-    "api.apps": ("DeployEvent", "HistoryEntry"),
+    "api.app_lifecycle": ("RunEvent", "RunRequest"),
+    "api.app_settings": ("SecretsChange", "SettingsList", "VariablesChange"),
+    "api.apps": ("AppRemoval", "DeployEvent", "HistoryEntry"),
     "api.charts": ("Charts",),
-    "api.hosts": ("HostForecast", "Inventory", "Pruned"),
+    "api.checklist": ("ChecklistStep",),
+    "api.domains": ("DomainChange", "DomainList"),
+    "api.hosts": ("ContainerList", "HostForecast", "Inventory", "Pruned"),
+    "api.new_apps": ("NewApp", "NewAppPreview"),
+    "api.tokens": ("CreatedToken", "TokenRequest", "TokenStatus"),
+    "api.volume_backups": (
+        "AppBackup",
+        "RestorePlan",
+        "RestoreRequest",
+        "RestoreStatus",
+        "VolumeBackupStatus",
+    ),
     "api.live_state": ("StateChange",),
+    "backup": ("BackupStatus",),
+    "ingress.api": ("IngressStatus",),
     "logs.search": ("LogPage",),
     "mesh_health.report": ("MeshHealth",),
     "api.services": ("Preview", "Source", "SpecVersion"),
 }
-"""The structs that the page reads, by module of `shoal.model`; nested ones are included."""
+"""The structs that the page reads or sends, by module of `shoal.model`, with nested ones."""
 
 _SCALARS: dict[type[inspect.Type], str] = {
     inspect.AnyType: "unknown",

@@ -5,7 +5,7 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -129,10 +129,16 @@ class Dashboard:
     def follow(self, label: str) -> None:
         self.main.get_by_role("link", name=label, exact=True).click()
 
-    def submit(self) -> None:
+    def fill(self, texts: Mapping[str, str] = {}, /, **more: str) -> None:
+        """Fill form fields by their labels."""
+        for label, text in {**texts, **more}.items():
+            fields = self.page.locator("input, textarea")
+            self.page.get_by_label(label, exact=True).and_(fields).fill(text)
+
+    def submit(self, timeout_ms: float = _TIMEOUT_MS) -> None:
         """Submit the open dialog and wait until it closes."""
         self.dialog.locator("[type=submit]").click()
-        expect(self.dialog).to_have_count(0)
+        expect(self.dialog).to_have_count(0, timeout=timeout_ms)
 
     def edit(self, old: str, new: str) -> None:
         editor = self.page.get_by_role("textbox", name="Compose file")

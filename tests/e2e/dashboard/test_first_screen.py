@@ -72,6 +72,9 @@ def test_every_view_fits_a_phone_labels_its_controls_and_escapes_html(
     for tab in ("", "/logs", "/charts", "/spec", "/versions", "/timeline"):
         check(f"/services/{name}{tab}", HOSTILE)
         check(f"/stacks/{quote(HOSTILE, safe='')}{tab}", HOSTILE if tab else name)
+    for tab in ("/environment", "/domains", "/backups"):
+        check(f"/stacks/{quote(HOSTILE, safe='')}{tab}", HOSTILE)
+    check("/new")
     check(f"/services/{quote(HOSTILE, safe='')}%", "Service not found")
     phone.press("Menu")
     phone.press("Switch theme")

@@ -56,7 +56,7 @@ def build(project: Path, kind: str) -> Path:
 
 def reword(checkout: Path, words: str) -> None:
     file = checkout / PAGE / "src/views/apps/Apps.tsx"
-    file.write_text(file.read_text().replace("No apps yet", words))
+    file.write_text(file.read_text().replace("Search apps", words))
 
 
 def test_wheel_built_from_sdist_serves_the_dashboard(
@@ -81,9 +81,9 @@ def test_wheel_built_from_sdist_serves_the_dashboard(
     try:
         installed.up(1, 0)
         dashboard = open_dashboard(sign_in_link(installed, "m1"))
-        expect(dashboard.main).to_contain_text("No services yet")
+        expect(dashboard.main).to_contain_text("Not ready for production")
         dashboard.go("/stacks")
-        expect(dashboard.main).to_contain_text("From the wheel")
+        expect(dashboard.main.get_by_role("searchbox", name="From the wheel")).to_be_visible()
         dashboard.page.close()
     finally:
         installed.sandbox("down")

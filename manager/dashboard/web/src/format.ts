@@ -51,3 +51,18 @@ export function matches(text: string, search: string): boolean {
 export function sum<T>(rows: T[], value: (row: T) => number): number {
   return rows.reduce((total, row) => total + value(row), 0);
 }
+
+/** Turns a message of the manager into a sentence. It may begin with a name, whose case is kept. */
+export function sentence(message: string): string {
+  const begun = message.replace(
+    /^(the|a|an|no|it|its|this|there|cannot|could)\b(?= )/,
+    (word) => word[0]?.toUpperCase() + word.slice(1),
+  );
+  return /^$|[.!?]$/.test(begun) ? begun : `${begun}.`;
+}
+
+/** Encodes text as UTF-8 in Base64, as the API takes the content of secrets and configs. */
+export function base64(content: string | Uint8Array): string {
+  const raw = typeof content === "string" ? new TextEncoder().encode(content) : content;
+  return btoa(Array.from(raw, (byte) => String.fromCharCode(byte)).join(""));
+}

@@ -1,4 +1,5 @@
 // The view and its filters are stored in the URL fragment, so every view has a link.
+import { isLimited } from "@/api/session";
 import { Store, useStore } from "@/store";
 
 export interface Place {
@@ -32,6 +33,9 @@ export function link(...parts: string[]): string {
   return `#/${parts.filter(Boolean).map(encodeURIComponent).join("/")}`;
 }
 
+/** A node's URL. Users who are limited to apps cannot open it, and get none. */
+export const nodeLink = (id: string) => (isLimited() ? undefined : link("hosts", id));
+
 export function navigate(url: string): void {
   location.hash = url;
 }
@@ -42,13 +46,22 @@ export function redirect(url: string): void {
   place.set(current());
 }
 
+function setQuery(name: string, value?: string): void {
+  const { parts, query } = current();
+  if (value === undefined) query.delete(name);
+  else query.set(name, value);
+  redirect(link(...parts) + (query.size ? `?${query}` : ""));
+}
+
+/** Removes a parameter from the URL, and returns whether it was there. */
+export function takeQuery(name: string): boolean {
+  const found = current().query.has(name);
+  if (found) setQuery(name);
+  return found;
+}
+
 /** Like `useState`, but stores the value in the URL's query. */
 export function useQuery(name: string, fallback = ""): [string, (value: string) => void] {
-  const set = (value: string) => {
-    const { parts, query } = current();
-    if (value === fallback) query.delete(name);
-    else query.set(name, value);
-    redirect(link(...parts) + (query.size ? `?${query}` : ""));
-  };
+  const set = (value: string) => setQuery(name, value === fallback ? undefined : value);
   return [useStore(place).query.get(name) ?? fallback, set];
 }

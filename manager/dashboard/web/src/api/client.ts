@@ -11,6 +11,8 @@ export class ApiError extends Error {
   }
 }
 
+const notResponding = () => new ApiError(0, `The manager at ${location.host} is not responding.`);
+
 /** path`/services/${name}?version=${n}` escapes each value. */
 export function path(texts: TemplateStringsArray, ...values: (string | number | boolean)[]): string {
   return String.raw({ raw: texts }, ...values.map(encodeURIComponent));
@@ -27,7 +29,7 @@ export async function request(
   if (body !== undefined && !(body instanceof Blob)) headers.set("Content-Type", "application/json");
   const sent = body instanceof Blob ? body : JSON.stringify(body);
   const response = await fetch(`/api${route}`, { method, headers, body: sent, signal }).catch((error) => {
-    throw signal?.aborted ? error : new ApiError(0, `The manager at ${location.host} is not responding.`);
+    throw signal?.aborted ? error : notResponding();
   });
   if (response.ok) return response;
   if (response.status === 401) endSession();
@@ -52,8 +54,20 @@ export const sleep = (ms: number) => new Promise((resume) => setTimeout(resume, 
 
 const ELECTION_MS = [300, 1000];
 
-/** Retries during a leader election. Writes are never retried, because they may have been applied. */
+const LONGEST_READ_MS = 120_000;
+
+/** Gives up on a manager that has died behind a proxy, which may keep the request open. */
 export async function get<T>(route: string, signal?: AbortSignal): Promise<T> {
+  const deadline = AbortSignal.timeout(LONGEST_READ_MS);
+  return getAfterElection<T>(route, AbortSignal.any(signal ? [signal, deadline] : [deadline])).catch(
+    (error) => {
+      throw deadline.aborted ? notResponding() : error;
+    },
+  );
+}
+
+/** Retries during a leader election. Writes are never retried, because they may have been applied. */
+async function getAfterElection<T>(route: string, signal: AbortSignal): Promise<T> {
   for (const pause of ELECTION_MS) {
     try {
       return await call<T>("GET", route, undefined, signal);

@@ -8,6 +8,8 @@ export interface Session {
   token: string;
   name: string;
   role: Role;
+  /** The apps that the user is limited to, if any. */
+  apps?: string[];
   expires: string;
   hasPassword: boolean;
 }
@@ -52,7 +54,8 @@ export function signOut(): Promise<void> {
 export async function refreshRole(): Promise<void> {
   const known = session.value;
   const now = await auth<Omit<Session, "token">>("session").catch(console.debug);
-  const changed = known && now && (now.role !== known.role || now.hasPassword !== known.hasPassword);
+  const rights = ({ role, apps, hasPassword }: Omit<Session, "token">) => [role, hasPassword, apps].join();
+  const changed = known && now && rights(now) !== rights(known);
   if (changed && session.value === known) beginSession({ ...known, ...now });
 }
 
@@ -60,3 +63,6 @@ export async function refreshRole(): Promise<void> {
 export function hasRole(role: Role): boolean {
   return session.value !== null && ROLES.indexOf(session.value.role) >= ROLES.indexOf(role);
 }
+
+/** Whether the user is limited to some apps, and so sees nothing of the cluster itself. */
+export const isLimited = () => Boolean(session.value?.apps?.length);

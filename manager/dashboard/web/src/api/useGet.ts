@@ -62,3 +62,27 @@ export function useReading(
   }, [subject, round]);
   return () => setRound((last) => last + 1);
 }
+
+/** Returns a number that changes every `ms` while the tab is visible. */
+function useTicks(ms: number | false): number {
+  const [ticks, setTicks] = useState(0);
+  useEffect(() => {
+    if (!ms) return;
+    const timer = setInterval(() => document.hidden || setTicks((last) => last + 1), ms);
+    return () => clearInterval(timer);
+  }, [ms]);
+  return ticks;
+}
+
+/** Like `useGet`, and also refetches every `ms` while the data is `unsettled`. */
+export function usePolled<T>(
+  route: string | null,
+  revision: unknown,
+  ms: number,
+  unsettled: (data: T) => boolean,
+): Fetched<T> {
+  const [isPolling, setPolling] = useState(false);
+  const fetched = useGet<T>(route, `${revision} ${useTicks(isPolling && ms)}`);
+  useEffect(() => setPolling(fetched.data !== undefined && unsettled(fetched.data)), [fetched.data]);
+  return fetched;
+}

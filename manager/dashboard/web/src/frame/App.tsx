@@ -7,11 +7,16 @@ import { place, type ViewProps } from "@/router";
 import { useStore } from "@/store";
 import { Empty, Notice, Page, Toasts } from "@/ui";
 import Login from "@/views/login/Login";
-import { VIEWS } from "@/views/table";
+import { mayOpen, VIEWS } from "@/views/table";
 import { Sidebar } from "./Sidebar";
 import { StaleNotice } from "./StaleNotice";
 import "./frame.css";
 
+/** The menu entries of views that have none of their own. */
+const PARENTS = new Map<string | undefined, string>([
+  ["tasks", "services"],
+  ["new", "stacks"],
+]);
 const ROWS = "tbody tr[aria-rowindex], article, .timeline li, .log-line";
 
 export function App() {
@@ -40,7 +45,7 @@ function Frame({ parts }: ViewProps) {
       <button class="skip" onClick={() => main.current?.focus()}>
         Skip to content
       </button>
-      <Sidebar current={parts[0] === "tasks" ? "services" : (parts[0] ?? "")} />
+      <Sidebar current={PARENTS.get(parts[0]) ?? parts[0] ?? ""} />
       <main ref={main} tabIndex={-1}>
         <StaleNotice />
         <CurrentView key={subject} parts={parts} />
@@ -65,6 +70,14 @@ function CurrentView({ parts: [name = "", ...parts] }: ViewProps) {
       <Page title="Page not found">
         <Empty>
           There is no page at this URL. <a href="#/">Go to the overview</a>
+        </Empty>
+      </Page>
+    );
+  if (!mayOpen(view))
+    return (
+      <Page title={view.title}>
+        <Empty>
+          Your account may not open this page. <a href="#/">Go to the overview</a>
         </Empty>
       </Page>
     );

@@ -1,10 +1,10 @@
 import { useState } from "preact/hooks";
 import { type Live, useLive } from "@/api/live";
-import { hasRole } from "@/api/session";
+import { isLimited } from "@/api/session";
 import { matches } from "@/format";
 import { link, navigate } from "@/router";
 import { Dialog, Empty, Icon, type IconName } from "@/ui";
-import { VIEWS } from "@/views/table";
+import { mayOpen, VIEWS } from "@/views/table";
 
 interface Target {
   name: string;
@@ -24,12 +24,10 @@ function targets({ services, nodes }: Live): Target[] {
     url: link(...parts),
   });
   return [
-    ...VIEWS.filter(({ needs }) => hasRole(needs ?? "viewer")).map(({ name, title, icon }) =>
-      target(title, "page", icon, name),
-    ),
+    ...VIEWS.filter(mayOpen).map(({ name, title, icon }) => target(title, "page", icon, name)),
     ...[...apps].map((name) => target(name, "app", "stack", "stacks", name)),
     ...services.map(({ Name }) => target(Name, "service", "service", "services", Name)),
-    ...nodes.map(({ ID, Name }) => target(Name, "node", "host", "hosts", ID)),
+    ...(isLimited() ? [] : nodes).map(({ ID, Name }) => target(Name, "node", "host", "hosts", ID)),
     ...services.map(({ Name }) => target(Name, "logs", "logs", "services", Name, "logs")),
   ];
 }

@@ -1,11 +1,11 @@
 import { useState } from "preact/hooks";
 import { useLive } from "@/api/live";
-import { hasRole, refreshRole, session, signOut } from "@/api/session";
+import { refreshRole, session, signOut } from "@/api/session";
 import { useReading } from "@/api/useGet";
 import { areKeysOn, shortcuts, switchKeys, useKey } from "@/keys";
 import { link } from "@/router";
 import { Badge, Dialog, Icon } from "@/ui";
-import { MENU } from "@/views/table";
+import { mayOpen, MENU } from "@/views/table";
 import { GoTo } from "./GoTo";
 import { switchTheme } from "./theme";
 
@@ -42,15 +42,13 @@ export function Sidebar({ current }: { current: string }) {
         {Object.entries(MENU).map(([heading, views]) => (
           <div role="group" aria-label={heading}>
             <small aria-hidden="true">{heading}</small>
-            {views
-              .filter(({ needs }) => hasRole(needs ?? "viewer"))
-              .map(({ name, title, icon }) => (
-                <a href={link(name)} aria-current={name === current ? "page" : undefined}>
-                  <Icon name={icon} />
-                  {title}
-                  {!name && <ProblemCount />}
-                </a>
-              ))}
+            {views.filter(mayOpen).map(({ name, title, icon }) => (
+              <a href={link(name)} aria-current={name === current ? "page" : undefined}>
+                <Icon name={icon} />
+                {title}
+                {!name && <ProblemCount />}
+              </a>
+            ))}
           </div>
         ))}
       </nav>

@@ -1,12 +1,13 @@
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { hasRole, type Role } from "@/api/session";
 import { messageOf } from "@/format";
 import { useKey } from "@/keys";
+import { takeQuery } from "@/router";
 import { FormDialog } from "./dialogs";
 import { toast } from "./toasts";
 
-interface ActionProps {
+export interface ActionProps {
   label: string;
   /** Users below this role do not see the button. The manager enforces the role too. */
   needs: Role;
@@ -18,13 +19,21 @@ interface ActionProps {
   title?: string;
   /** The toast to show on success. */
   done?: string;
-  kind?: "primary" | "danger";
+  kind?: "primary" | "danger" | "quiet";
   shortcut?: string;
+  /** The label of the dialog's button. Defaults to the label. */
+  submit?: string;
+  /** Hides the button, but not its open dialog: the action itself may make the button needless. */
+  hidden?: boolean;
+  /** A URL parameter that opens the dialog, so that other views can link to it. */
+  openedBy?: string;
 }
 
 /** A button that runs an action and reports the result. */
-export function ActionButton({ label, needs, run, confirm, title, done, kind, shortcut }: ActionProps) {
+export function ActionButton(props: ActionProps) {
+  const { label, needs, run, confirm, title, done, kind, shortcut, submit, hidden, openedBy } = props;
   const [phase, setPhase] = useState<"idle" | "asking" | "running">("idle");
+  useEffect(() => void (openedBy && takeQuery(openedBy) && setPhase("asking")), []);
   const act = async (fields: FormData) => {
     await run(fields);
     if (done) toast(done);
@@ -43,6 +52,7 @@ export function ActionButton({ label, needs, run, confirm, title, done, kind, sh
       <button
         type="button"
         class={kind}
+        hidden={hidden}
         aria-busy={phase === "running"}
         aria-description={title}
         aria-keyshortcuts={shortcut}
@@ -54,7 +64,7 @@ export function ActionButton({ label, needs, run, confirm, title, done, kind, sh
       {phase === "asking" && (
         <FormDialog
           title={title ?? label}
-          submit={label}
+          submit={submit ?? label}
           danger={kind === "danger"}
           onSubmit={act}
           onClose={() => setPhase("idle")}

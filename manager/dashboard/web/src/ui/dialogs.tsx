@@ -49,14 +49,27 @@ interface FormDialogProps extends DialogProps {
   submit: string;
   danger?: boolean;
   disabled?: boolean;
+  /** Success does not close the dialog, because it leads to a next step. */
+  staysOpen?: boolean;
   /** Receives the form fields. The dialog closes on success and shows the error on failure. */
   onSubmit: (fields: FormData) => Promise<unknown>;
 }
 
-export function FormDialog({ submit, danger, disabled, onSubmit, children, ...dialog }: FormDialogProps) {
+export function FormDialog({
+  submit,
+  danger,
+  disabled,
+  staysOpen,
+  onSubmit,
+  children,
+  ...dialog
+}: FormDialogProps) {
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState("");
   const form = useRef<HTMLFormElement>(null);
+  useLayoutEffect(() => {
+    if (error) form.current?.closest("dialog")?.scrollTo(0, form.current.scrollHeight);
+  }, [error]);
   const send = async (event: Event) => {
     event.preventDefault();
     if (busy) return;
@@ -64,7 +77,7 @@ export function FormDialog({ submit, danger, disabled, onSubmit, children, ...di
     setError("");
     try {
       await onSubmit(new FormData(event.target as HTMLFormElement));
-      if (form.current) dialog.onClose();
+      if (form.current && !staysOpen) dialog.onClose();
     } catch (failure) {
       if (form.current) setError(messageOf(failure));
       else toast(messageOf(failure), "bad"); // the user has closed the dialog
@@ -95,13 +108,21 @@ export function FormDialog({ submit, danger, disabled, onSubmit, children, ...di
   );
 }
 
-export function Field({ label, hint, children }: { label: string; hint?: string; children: VNode }) {
+export function Field({
+  label,
+  hint,
+  children,
+}: {
+  label: string;
+  hint?: ComponentChildren;
+  children: VNode;
+}) {
   const id = useId();
   return (
     <div class="field">
       <label>
         <span>{label}</span>
-        {cloneElement(children, { "aria-describedby": hint && id })}
+        {cloneElement(children, { "aria-describedby": hint ? id : undefined })}
       </label>
       {hint && (
         <small id={id} class="muted">
@@ -111,3 +132,44 @@ export function Field({ label, hint, children }: { label: string; hint?: string;
     </div>
   );
 }
+
+interface CheckboxProps {
+  label: string;
+  name?: string;
+  value?: string;
+  defaultChecked?: boolean;
+  onChange?: (checked: boolean) => void;
+}
+
+export function Checkbox({ label, onChange, ...input }: CheckboxProps) {
+  return (
+    <label class="checkbox">
+      <input type="checkbox" {...input} onChange={(event) => onChange?.(event.currentTarget.checked)} />
+      <span>{label}</span>
+    </label>
+  );
+}
+
+/** Buttons of which one is chosen. */
+export function Switch<T extends string>(props: {
+  label: string;
+  options: readonly T[];
+  chosen: T;
+  onChoose: (option: T) => void;
+}) {
+  return (
+    <div class="row" role="group" aria-label={props.label}>
+      {props.options.map((option) => (
+        <button type="button" aria-pressed={option === props.chosen} onClick={() => props.onChoose(option)}>
+          {option}
+        </button>
+      ))}
+    </div>
+  );
+}
+
+/** The text of a form field, without surrounding whitespace. */
+export const textOf = (fields: FormData, name: string) => String(fields.get(name) ?? "").trim();
+
+/** The values of the checked boxes with this name. */
+export const checkedOf = (fields: FormData, name: string) => fields.getAll(name).map(String);

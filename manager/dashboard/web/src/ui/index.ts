@@ -1,6 +1,6 @@
 // Shared UI components.
-export { ActionButton, Copy } from "./buttons";
-export { Dialog, Field, FormDialog } from "./dialogs";
+export { ActionButton, type ActionProps, Copy } from "./buttons";
+export { Checkbox, checkedOf, Dialog, Field, FormDialog, Switch, textOf } from "./dialogs";
 export { Icon, type IconName } from "./Icon";
 export { Card, Empty, Facts, Loaded, Notice, Page, Tabs } from "./layout";
 export { lazy } from "./lazy";

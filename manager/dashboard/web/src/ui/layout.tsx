@@ -44,10 +44,13 @@ export function Page({ title, parents, status, subtitle, actions, children }: Pa
 
 export function Card({
   title,
+  about,
   actions,
   children,
 }: {
   title?: string;
+  /** A sentence below the title. */
+  about?: ComponentChildren;
   actions?: ComponentChildren;
   children: ComponentChildren;
 }) {
@@ -55,7 +58,10 @@ export function Card({
     <section class="card" aria-label={title}>
       {(title || actions) && (
         <header>
-          {title && <h2>{title}</h2>}
+          <div class={about ? "about" : ""}>
+            {title && <h2>{title}</h2>}
+            {about && <p class="muted">{about}</p>}
+          </div>
           <div class="row">{actions}</div>
         </header>
       )}
@@ -127,9 +133,14 @@ export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
 export function Notice({ tone = "plain", children }: { tone?: Tone; children: ComponentChildren }) {
   return (
     <div class={`notice ${tone}`} role={tone === "bad" ? "alert" : "status"}>
-      {children}
+      {typeof children === "string" ? withCode(children) : children}
     </div>
   );
+}
+
+/** Shows the `commands` in a message of the manager as code. */
+export function withCode(message: string): ComponentChildren {
+  return message.split(/`([^`\n]+)`/).map((part, index) => (index % 2 ? <code>{part}</code> : part));
 }
 
 export function Empty({ children }: { children: ComponentChildren }) {

@@ -1,5 +1,6 @@
 import { Store, useStore } from "@/store";
 import { Icon } from "./Icon";
+import { withCode } from "./layout";
 
 interface Toast {
   text: string;
@@ -23,7 +24,7 @@ export function Toasts() {
       {useStore(toasts).map((shown) => (
         <div key={shown.text} class={`toast ${shown.tone}`}>
           <Icon name={shown.tone} />
-          <span>{shown.text}</span>
+          <span>{withCode(shown.text)}</span>
           <button class="quiet" aria-label="Dismiss" onClick={() => dismiss(shown)}>
             <Icon name="close" />
           </button>

@@ -1,7 +1,7 @@
 // All views, in menu order. `#/NAME/A/B` renders the view NAME with the parts A and B.
 // Names are part of URLs in bookmarks and alert messages, so they stay when a title changes.
 import type { ComponentType } from "preact";
-import type { Role } from "@/api/session";
+import { hasRole, isLimited } from "@/api/session";
 import type { ViewProps } from "@/router";
 import { type IconName, lazy } from "@/ui";
 import Overview from "./overview/Overview";
@@ -11,8 +11,8 @@ export interface View {
   title: string;
   icon: IconName;
   component: ComponentType<ViewProps>;
-  /** The lowest role that sees it in the menu. */
-  needs?: Role;
+  /** Who may open it: a lowest role, or `cluster` for users who are not limited to apps. */
+  needs?: "admin" | "deployer" | "cluster";
 }
 
 function view(
@@ -20,23 +20,28 @@ function view(
   title: string,
   icon: IconName,
   load: () => Promise<{ default: ComponentType<ViewProps> }>,
-  needs?: Role,
+  needs?: View["needs"],
 ): View {
   return { name, title, icon, component: lazy(load), needs };
 }
 
-function resource(title: keyof typeof import("./resources/Resources"), icon: IconName): View {
+function resource(
+  title: keyof typeof import("./resources/Resources"),
+  icon: IconName,
+  needs?: View["needs"],
+): View {
   const load = async () => ({ default: (await import("./resources/Resources"))[title] });
-  return view(title.toLowerCase(), title, icon, load);
+  return view(title.toLowerCase(), title, icon, load, needs);
 }
 
 /** The views, grouped by menu heading. */
 export const MENU: Record<string, View[]> = {
   Cluster: [
     { name: "", title: "Overview", icon: "pulse", component: Overview },
-    view("services", "Services", "service", () => import("./services/Services")),
     view("stacks", "Apps", "stack", () => import("./apps/Apps")),
-    view("hosts", "Nodes", "host", () => import("./nodes/Nodes")),
+    view("services", "Services", "service", () => import("./services/Services")),
+    view("containers", "Containers", "container", () => import("./resources/Containers"), "cluster"),
+    view("hosts", "Nodes", "host", () => import("./nodes/Nodes"), "cluster"),
   ],
   Monitoring: [
     view("logs", "Logs", "logs", () => import("./observe/LogsPage")),
@@ -45,16 +50,23 @@ export const MENU: Record<string, View[]> = {
     view("alerts", "Alerts", "bell", () => import("./alerts/Alerts")),
   ],
   Resources: [
-    resource("Images", "image"),
-    resource("Volumes", "volume"),
-    resource("Networks", "network"),
-    resource("Secrets", "secret"),
-    resource("Configs", "file"),
+    resource("Images", "image", "cluster"),
+    view("volumes", "Volumes", "volume", () => import("./resources/Volumes")),
+    resource("Networks", "network", "cluster"),
+    resource("Secrets", "secret", "cluster"),
+    resource("Configs", "file", "cluster"),
   ],
-  Settings: [view("users", "Users", "user", () => import("./users/Users"))],
+  Settings: [
+    view("domains", "Domains", "globe", () => import("./domains/Domains"), "cluster"),
+    view("backups", "Backups", "backup", () => import("./backups/Backups"), "admin"),
+    view("users", "Users", "user", () => import("./users/Users")),
+  ],
 };
 
 export const VIEWS: View[] = [
   ...Object.values(MENU).flat(),
   view("tasks", "Tasks", "service", () => import("./services/Tasks")),
+  view("new", "New app", "stack", () => import("./apps/NewApp"), "deployer"),
 ];
+
+export const mayOpen = ({ needs }: View) => (needs === "cluster" ? !isLimited() : hasRole(needs ?? "viewer"));

@@ -1,5 +1,18 @@
 // Generated from shoal.model.api.apps by `make dashboard`.
 
+export interface AppRemoval {
+  Services?: string[];
+  Objects?: string[];
+  Versions?: number;
+  KeptObjects?: string[];
+  KeptVolumes?: string[];
+  IsStopping?: boolean;
+  Volumes?: string[];
+  AnonymousVolumes?: string[];
+  VolumeNotes?: Record<string, string>;
+  IsIncomplete?: boolean;
+}
+
 export interface DeployEvent {
   Progress?: Progress | null;
   Notice?: string;

@@ -1,5 +1,23 @@
 // Generated from shoal.model.api.hosts by `make dashboard`.
 
+export interface ContainerList {
+  Containers: StandaloneContainer[];
+  Notices: string[];
+}
+
+export interface StandaloneContainer {
+  ID: string;
+  Name: string;
+  Node: string;
+  NodeName: string;
+  Image: string;
+  State: string;
+  Status: string;
+  CreatedAt: string;
+  Ports: string[];
+  Project: string;
+}
+
 export interface HostForecast {
   Services: ServiceForecast[];
   LosesQuorum: boolean;

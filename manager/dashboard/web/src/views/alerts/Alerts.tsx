@@ -1,6 +1,7 @@
 import { useEffect } from "preact/hooks";
 import { path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
+import { isLimited } from "@/api/session";
 import { useGet } from "@/api/useGet";
 import type { AlertStatus, AlertsStatus, SilenceStatus } from "@/api/wire/api.alerts";
 import { plural } from "@/format";
@@ -42,7 +43,7 @@ export default function Alerts() {
       <Loaded from={status}>
         {(data) => (
           <>
-            {!data.Channels.some(({ Kind }) => Kind !== "heartbeat") ? (
+            {!isLimited() && !data.Channels.some(({ Kind }) => Kind !== "heartbeat") ? (
               <Notice tone="warn">Alerts are not sent anywhere. An admin must add a channel.</Notice>
             ) : (
               cluster?.Quorum &&
@@ -59,7 +60,7 @@ export default function Alerts() {
               <AlertCard key={alert.ID} alert={alert} reload={reload} />
             ))}
             {data.Silences.length > 0 && <Silences silences={data.Silences} reload={reload} />}
-            <Channels status={data} reload={reload} />
+            {!isLimited() && <Channels status={data} reload={reload} />}
             {resolved.length > 0 && <Resolved alerts={resolved} />}
           </>
         )}

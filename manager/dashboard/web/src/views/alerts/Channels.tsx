@@ -74,6 +74,7 @@ export function Channels({ status, reload }: { status: AlertsStatus; reload: () 
             <ActionButton label="Edit settings" needs="admin" confirm={settings} run={configure} />
             <ActionButton
               label="Add channel"
+              openedBy="add"
               needs="admin"
               kind="primary"
               confirm={<ChannelFields />}

@@ -1,4 +1,4 @@
-// Apps without services. They keep their history until `shoal app rm`.
+// Apps without services. They keep their history until they are removed.
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
@@ -6,15 +6,16 @@ import { useGet } from "@/api/useGet";
 import type { AppStatus } from "@/api/wire/api.apps";
 import type { Source } from "@/api/wire/api.services";
 import { link } from "@/router";
-import { Card, Empty, Loaded, Notice } from "@/ui";
+import { Card, Empty, Loaded, Notice, Page } from "@/ui";
 import { AppVersions } from "@/views/spec/Versions";
+import { RemoveApp } from "./RemoveApp";
 
-function useApps() {
-  return useGet<AppStatus[]>("/shoal/v1/apps?all=1", new Set(useLive().services.map(({ App }) => App)).size);
+function useAllApps() {
+  return useGet<AppStatus[]>("/shoal/v1/apps?all=1", useLive().revisions?.Objects);
 }
 
 export function RemovedApps() {
-  const removed = (useApps().data ?? []).filter(({ Services }) => !Services?.length);
+  const removed = (useAllApps().data ?? []).filter(({ Services }) => !Services?.length);
   if (!removed.length) return null;
   return (
     <p class="row muted">
@@ -29,25 +30,24 @@ export function RemovedApps() {
 }
 
 export function RemovedApp({ name }: { name: string }) {
+  const apps = useAllApps();
+  const isKnown = apps.data?.some(({ Name }) => Name === name);
   return (
-    <Loaded from={useApps()}>
-      {(apps) =>
-        apps.some(({ Name }) => Name === name) ? (
-          <>
-            <Notice>
-              <span>
-                This app has no services. Roll back to a version to restore them.{" "}
-                <code>shoal app rm {name}</code> deletes its history.
-              </span>
-            </Notice>
-            <AppVersions app={name} />
-            {hasRole("deployer") && <Files name={name} />}
-          </>
-        ) : (
-          <Empty>App not found. It may have been removed.</Empty>
-        )
-      }
-    </Loaded>
+    <Page title={name} parents={[["Apps", link("stacks")]]} actions={isKnown && <RemoveApp name={name} />}>
+      <Loaded from={apps}>
+        {() =>
+          isKnown ? (
+            <>
+              <Notice>This app has no services. Roll back to a version to restore them.</Notice>
+              <AppVersions app={name} />
+              {hasRole("deployer") && <Files name={name} />}
+            </>
+          ) : (
+            <Empty>App not found. It may have been removed.</Empty>
+          )
+        }
+      </Loaded>
+    </Page>
   );
 }
 

@@ -6,7 +6,7 @@ import { hasRole } from "@/api/session";
 import { useGet } from "@/api/useGet";
 import { plural } from "@/format";
 import { useQuery } from "@/router";
-import { Copy, Dialog, Loaded } from "@/ui";
+import { Copy, Dialog, Loaded, Switch } from "@/ui";
 
 const ROLES = ["Worker", "Manager"] as const;
 type NodeRole = (typeof ROLES)[number];
@@ -21,26 +21,20 @@ export function AddNode() {
       </button>
       {open && (
         <Dialog title="Add a node" onClose={() => setOpen("")}>
-          <Instructions />
+          <Instructions first={open === "manager" ? "Manager" : "Worker"} />
         </Dialog>
       )}
     </>
   );
 }
 
-function Instructions() {
+function Instructions({ first }: { first: NodeRole }) {
   const { cluster, nodes } = useLive();
-  const [role, setRole] = useState<NodeRole>("Worker");
+  const [role, setRole] = useState(first);
   const managers = nodes.filter((node) => node.Role === "manager").length;
   return (
     <div class="column">
-      <div class="row" role="group" aria-label="Role">
-        {ROLES.map((option) => (
-          <button aria-pressed={option === role} onClick={() => setRole(option)}>
-            {option}
-          </button>
-        ))}
-      </div>
+      <Switch label="Role" options={ROLES} chosen={role} onChoose={setRole} />
       {cluster?.HasMesh ? <AddCommand role={role} /> : <JoinCommand role={role} />}
       {role === "Manager" && (
         <p class="muted">The cluster has {plural(managers, "manager")}. Keep an odd number of managers.</p>

@@ -1,15 +1,18 @@
-// The overview page: current problems, then a summary of the cluster.
+// The overview page: current problems, the checklist, the apps, then a summary of the cluster.
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { type Live, useLive } from "@/api/live";
+import { isLimited } from "@/api/session";
 import type { NodeRow, ServiceRow } from "@/api/wire/api.live_state";
 import { bytes, plural, sum } from "@/format";
 import { link } from "@/router";
-import { Card, Copy, Icon, Meter } from "@/ui";
+import { Card, Icon, Meter, type Tone } from "@/ui";
 import { CpuUsed } from "@/views/nodes/CpuUsed";
 import { NodeState } from "@/views/nodes/NodeState";
 import { ServiceTable } from "@/views/services/ServiceTable";
 import { serviceTone, worstFirst } from "@/views/services/states";
+import { AppTiles } from "./AppTiles";
+import { Checklist, type Steps, useChecklist } from "./Checklist";
 import { ProblemList } from "./ProblemList";
 
 const FIRST_SERVICES = 12;
@@ -18,38 +21,49 @@ const isReady = (node: NodeRow) => node.State === "ready";
 
 export default function Overview() {
   const live = useLive();
-  const { problems, nodes, services, cluster } = live;
-  const shownNodes = nodes.toSorted((a, b) => Number(isReady(a)) - Number(isReady(b))).slice(0, FIRST_NODES);
-  const firstSteps = (
-    <div class="column first-steps">
-      No services yet. Run this command in a directory with a Compose file:
-      <Copy text="shoal deploy" />
-    </div>
-  );
+  const checklist = useChecklist();
+  const { problems, services } = live;
   return (
     <>
-      <Verdict {...live} />
+      <Verdict live={live} checklist={checklist} />
       <ProblemList problems={problems} />
-      <Totals {...live} />
-      <section class="node-tiles" aria-label="Nodes">
-        {shownNodes.map((node) => (
-          <NodeTile key={node.ID} node={node} isLeader={node.ID === cluster?.Leader} />
-        ))}
-      </section>
-      {nodes.length > FIRST_NODES && <a href={link("hosts")}>All {nodes.length} nodes</a>}
-      <Card
-        title="Services"
-        actions={
-          services.length > FIRST_SERVICES && <a href={link("services")}>All {services.length} services</a>
-        }
-      >
-        <ServiceTable services={worstFirst(services).slice(0, FIRST_SERVICES)} empty={firstSteps} />
-      </Card>
+      <Checklist {...checklist} />
+      <AppTiles />
+      {!isLimited() && <Cluster {...live} />}
+      {services.length > 0 && (
+        <Card
+          title="Services"
+          actions={
+            services.length > FIRST_SERVICES && <a href={link("services")}>All {services.length} services</a>
+          }
+        >
+          <ServiceTable services={worstFirst(services).slice(0, FIRST_SERVICES)} />
+        </Card>
+      )}
     </>
   );
 }
 
-function verdictOf({ problems, services, broken }: Live): ["good" | "warn" | "bad", string, string] {
+function Cluster(live: Live) {
+  const { nodes, cluster } = live;
+  const shown = nodes.toSorted((a, b) => Number(isReady(a)) - Number(isReady(b))).slice(0, FIRST_NODES);
+  return (
+    <div class="section">
+      <header class="row spread">
+        <h2>Cluster</h2>
+        {nodes.length > FIRST_NODES && <a href={link("hosts")}>All {nodes.length} nodes</a>}
+      </header>
+      <Totals {...live} />
+      <section class="node-tiles" aria-label="Nodes">
+        {shown.map((node) => (
+          <NodeTile key={node.ID} node={node} isLeader={node.ID === cluster?.Leader} />
+        ))}
+      </section>
+    </div>
+  );
+}
+
+function verdictOf({ problems, services, broken }: Live, openSteps: number): [Tone, string, string] {
   const warnings = problems.filter(({ Severity }) => Severity === "warning").length;
   const errors = problems.length - warnings;
   if (errors)
@@ -61,6 +75,12 @@ function verdictOf({ problems, services, broken }: Live): ["good" | "warn" | "ba
   if (warnings)
     return ["warn", plural(warnings, "warning"), "No errors, but something needs your attention."];
   if (broken) return ["warn", "State unknown", "There were no problems when the manager last responded."];
+  if (openSteps)
+    return [
+      "busy",
+      "Not ready for production",
+      `No problems right now, but ${plural(openSteps, "step")} of the setup ${openSteps > 1 ? "are" : "is"} left.`,
+    ];
   const changing = services.filter((service) => serviceTone(service) === "busy").length;
   return [
     "good",
@@ -69,12 +89,12 @@ function verdictOf({ problems, services, broken }: Live): ["good" | "warn" | "ba
   ];
 }
 
-function Verdict(live: Live) {
-  const [tone, title, sentence] = verdictOf(live);
+function Verdict({ live, checklist }: { live: Live; checklist: Steps }) {
+  const [tone, title, sentence] = verdictOf(live, checklist.open);
   useEffect(() => void (document.title = `${title} · Shoal`), [title]);
   return (
-    <div class={`verdict ${tone}`} role="status">
-      <Icon name={tone} />
+    <div class={`verdict ${tone} ${tone === "good" && checklist.loading ? "loading" : ""}`} role="status">
+      <Icon name={tone === "busy" || tone === "plain" ? "list" : tone} />
       <div>
         <h1>{title}</h1>
         <p class="muted">{sentence}</p>

@@ -4,7 +4,7 @@ import { call } from "@/api/client";
 import { useLive } from "@/api/live";
 import { hasRole, type Role } from "@/api/session";
 import type { Action, Problem, Request } from "@/api/wire/api.live_state";
-import { link } from "@/router";
+import { link, nodeLink } from "@/router";
 import { Ago, Badge, Copy, Field, FormDialog, Notice, toast } from "@/ui";
 import "./overview.css";
 
@@ -84,7 +84,7 @@ function ProblemCard({ problem, onChoose }: { problem: Problem; onChoose: (choic
 
 function Evidence({ problem: { Services, Hosts, ExitCode, TaskID } }: { problem: Problem }) {
   const { nodes } = useLive();
-  const names = (noun: string, all: string[], url: (name: string) => string) =>
+  const names = (noun: string, all: string[], url: (name: string) => string | undefined) =>
     all.length > 0 && (
       <span class="row">
         {all.length > 1 ? `${noun}s` : noun}{" "}
@@ -102,7 +102,7 @@ function Evidence({ problem: { Services, Hosts, ExitCode, TaskID } }: { problem:
         </span>
       )}
       {names("Service", Services, (name) => link("services", name))}
-      {names("Node", Hosts, (name) => link("hosts", nodes.find(({ Name }) => Name === name)?.ID ?? ""))}
+      {names("Node", Hosts, (name) => nodeLink(nodes.find(({ Name }) => Name === name)?.ID ?? ""))}
       {TaskID && names("Task", [TaskID.slice(0, 8)], () => link("tasks", TaskID))}
     </div>
   );

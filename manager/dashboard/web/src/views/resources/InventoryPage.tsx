@@ -6,7 +6,7 @@ import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { Inventory, InventoryItem } from "@/api/wire/api.hosts";
 import { bytes, compareNames } from "@/format";
-import { link, useQuery } from "@/router";
+import { link, nodeLink, useQuery } from "@/router";
 import { ActionButton, Ago, type Column, Loaded, Notice, Page, Search, Table, useSearch } from "@/ui";
 
 export type Row = InventoryItem & { nodeNames: string[] };
@@ -44,7 +44,7 @@ export const NODES: Column<Row> = {
   title: "Nodes",
   sort: (row) => row.nodeNames.join(),
   cell: ({ nodeNames }) =>
-    nodeNames.length ? <Names all={nodeNames} url={(name) => link("hosts", name)} /> : "cluster",
+    nodeNames.length ? <Names all={nodeNames} url={(name) => nodeLink(name)} /> : "cluster",
 };
 export const DRIVER: Column<Row> = { title: "Driver", minor: true, cell: (row) => row.Detail };
 export const SIZE: Column<Row> = {

@@ -1,7 +1,8 @@
-// The views of images, volumes, networks, secrets and configs.
+// The views of images, networks, secrets and configs.
 import { path, post } from "@/api/client";
 import { hasRole } from "@/api/session";
 import { useGet } from "@/api/useGet";
+import { base64 } from "@/format";
 import { link, navigate, type ViewProps } from "@/router";
 import { ActionButton, Badge, Dialog, Field, Loaded } from "@/ui";
 import { DRIVER, NODES, InventoryPage, type Row, SIZE } from "./InventoryPage";
@@ -18,10 +19,6 @@ export function Images() {
       loss="If it is not in a registry, you will have to build it again."
     />
   );
-}
-
-export function Volumes() {
-  return <InventoryPage title="Volumes" columns={[NODES, DRIVER]} loss="Its data will be lost." />;
 }
 
 export function Networks() {
@@ -84,8 +81,7 @@ function Content({ id }: { id: string }) {
 
 function Create({ kind, reload }: { kind: "secret" | "config"; reload: () => void }) {
   const create = (fields: FormData) => {
-    const content = new TextEncoder().encode(String(fields.get("content")));
-    const Data = btoa(Array.from(content, (byte) => String.fromCharCode(byte)).join(""));
+    const Data = base64(String(fields.get("content")));
     return post(`/${kind}s/create`, { Name: String(fields.get("name")).trim(), Data }).then(reload);
   };
   const form = (

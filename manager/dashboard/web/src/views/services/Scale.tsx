@@ -9,7 +9,7 @@ import { Risks } from "@/views/spec/Risks";
 const risksPath = (id: string, replicas: number) =>
   path`/shoal/v1/services/${id}/risks?replicas=${`${replicas}`}`;
 
-export function Scale({ service }: { service: ServiceRow }) {
+export function Scale({ service, shortcut }: { service: ServiceRow; shortcut?: string }) {
   const { ID, Name } = service;
   const scale = async (fields: FormData) => {
     const Replicas = Number(fields.get("replicas"));
@@ -23,7 +23,7 @@ export function Scale({ service }: { service: ServiceRow }) {
       label="Scale"
       title={`Scale ${Name}`}
       needs="deployer"
-      shortcut="s"
+      shortcut={shortcut}
       done={`Scaling ${Name}`}
       confirm={<Fields service={service} />}
       run={scale}

@@ -89,7 +89,7 @@ function Actions({ service }: { service: ServiceRow }) {
   const route = path`/shoal/v1/services/${ID}`;
   return (
     <>
-      {Mode === "replicated" && <Scale service={service} />}
+      {Mode === "replicated" && <Scale service={service} shortcut="s" />}
       <ActionButton
         label="Restart"
         title={`Restart ${Name}`}

@@ -38,8 +38,15 @@ const COLUMNS: Column<ServiceRow>[] = [
   },
 ];
 
-export function ServiceTable({ services, empty }: { services: ServiceRow[]; empty?: ComponentChildren }) {
-  return <Table label="Services" rows={services} columns={COLUMNS} rowKey={({ ID }) => ID} empty={empty} />;
+interface Props {
+  services: ServiceRow[];
+  empty?: ComponentChildren;
+  action?: (service: ServiceRow) => ComponentChildren;
+}
+
+export function ServiceTable({ services, empty, action }: Props) {
+  const columns = action ? [...COLUMNS, { title: "", right: true, cell: action }] : COLUMNS;
+  return <Table label="Services" rows={services} columns={columns} rowKey={({ ID }) => ID} empty={empty} />;
 }
 
 function Replicas({ service }: { service: ServiceRow }) {

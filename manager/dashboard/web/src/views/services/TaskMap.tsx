@@ -1,7 +1,7 @@
 import { useLive } from "@/api/live";
 import type { TaskRow } from "@/api/wire/api.live_state";
 import { plural } from "@/format";
-import { link } from "@/router";
+import { link, nodeLink } from "@/router";
 import { hasEnded, taskName, taskState, taskTone } from "./states";
 
 const MAX_SQUARES = 48;
@@ -23,7 +23,7 @@ export function TaskMap({ tasks }: { tasks: TaskRow[] }) {
           own && (
             <li key={ID}>
               <div class="row spread">
-                {ID ? <a href={link("hosts", ID)}>{Name}</a> : Name}{" "}
+                {ID ? <a href={nodeLink(ID)}>{Name}</a> : Name}{" "}
                 <small class="muted">{plural(own.length, "task")}</small>
               </div>
               <div class="squares" aria-hidden="true">

@@ -3,7 +3,7 @@ import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
 import type { TaskRow } from "@/api/wire/api.live_state";
 import { compareNames } from "@/format";
-import { link, useQuery } from "@/router";
+import { link, nodeLink, useQuery } from "@/router";
 import { Ago, Card, type Column, Search, Table, useSearch } from "@/ui";
 import { hasEnded, TaskState, taskName } from "./states";
 
@@ -30,7 +30,7 @@ const COLUMNS: Column<Row>[] = [
     width: "16%",
     sort: (task) => task.node,
     cell: (task) =>
-      task.node ? <a href={link("hosts", task.NodeID)}>{task.node}</a> : <span class="muted">none</span>,
+      task.node ? <a href={nodeLink(task.NodeID)}>{task.node}</a> : <span class="muted">none</span>,
   },
   { title: "State", width: "124px", sort: (task) => task.State, cell: (task) => <TaskState task={task} /> },
   {

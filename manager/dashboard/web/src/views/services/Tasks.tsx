@@ -1,6 +1,6 @@
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
-import { link, type ViewProps } from "@/router";
+import { link, nodeLink, type ViewProps } from "@/router";
 import { Ago, Empty, Facts, Notice, Page, Tabs } from "@/ui";
 import { Files, Logs, Shell, Stats } from "./embedded";
 import { TaskState, taskName } from "./states";
@@ -36,7 +36,7 @@ function TaskPage({ id, tab }: { id: string; tab: string }) {
   const container = task.ContainerID;
   const isRunning = container && ["starting", "running"].includes(task.State);
   const facts = {
-    Node: node && <a href={link("hosts", task.NodeID)}>{node}</a>,
+    Node: node && <a href={nodeLink(task.NodeID)}>{node}</a>,
     Since: <Ago time={task.Since} />,
     "Desired state": task.DesiredState !== task.State && task.DesiredState,
     "Exit code": task.ExitCode,

@@ -9,8 +9,16 @@ export const Shell = lazy(() => import("@/views/observe/Shell"));
 export const Files = lazy(() => import("@/views/observe/Files"));
 export const Timeline = lazy(() => import("@/views/timeline/Timeline"));
 
-/** The tabs of a service or app page. Only the name of the first differs. */
-export function tabsAfter(first: string): Record<string, string> {
+/** The tabs of a service or app page. `own` are those that only this kind of page has. */
+export function tabsAfter(first: string, own = {}): Record<string, string> {
   const spec = hasRole("deployer") && { spec: "Compose file" };
-  return { "": first, logs: "Logs", charts: "Charts", ...spec, versions: "Versions", timeline: "Activity" };
+  return {
+    "": first,
+    logs: "Logs",
+    charts: "Charts",
+    ...own,
+    ...spec,
+    versions: "Versions",
+    timeline: "Activity",
+  };
 }

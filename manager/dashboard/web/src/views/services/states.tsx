@@ -10,6 +10,7 @@ const SERVICE_TONES: Record<string, Tone> = {
   "rolling back": "warn",
   updating: "busy",
   starting: "busy",
+  stopping: "busy",
   running: "good",
 };
 const WORST_FIRST: Tone[] = ["bad", "warn", "busy", "good", "plain"];

@@ -6,13 +6,14 @@ import "./spec.css";
 interface Props {
   label: string;
   text: string;
+  placeholder?: string;
   /** The service to scroll to. */
   startAt?: string;
   onEdit: (text: string) => void;
   onSubmit: () => void;
 }
 
-export function CodeEditor({ label, text, startAt, onEdit, onSubmit }: Props) {
+export function CodeEditor({ label, text, placeholder, startAt, onEdit, onSubmit }: Props) {
   const area = useRef<HTMLTextAreaElement>(null);
   useKey("e", "Edit", () => area.current?.focus());
   const frame = useRef<HTMLDivElement>(null);
@@ -42,6 +43,7 @@ export function CodeEditor({ label, text, startAt, onEdit, onSubmit }: Props) {
           ref={area}
           aria-label={label}
           value={text}
+          placeholder={placeholder}
           spellcheck={false}
           autocapitalize="off"
           onKeyDown={onKeyDown}

@@ -1,10 +1,10 @@
 // A dialog that previews a change, applies it and shows its progress.
-import { useRef, useState } from "preact/hooks";
-import { call, readLines, request } from "@/api/client";
-import type { DeployEvent, Progress, Verdict } from "@/api/wire/api.apps";
+import { useRef } from "preact/hooks";
+import { call } from "@/api/client";
 import type { PlannedChange, Preview, Request } from "@/api/wire/api.services";
 import { messageOf, plural } from "@/format";
 import { Badge, FormDialog, Notice, toast } from "@/ui";
+import { ChangeProgress, useChanges } from "./progress";
 import { Risks } from "./Risks";
 import "./spec.css";
 
@@ -16,23 +16,23 @@ interface Props {
   onClose: () => void;
 }
 
+const STREAMED = /^\/shoal\/v1\/(apps|services)\/[^/]+\/(edit|rollback|verify|new)$/;
 const LINE_TONES: Record<string, string> = { "+": "good", "-": "bad", "@": "muted" };
 
 export function Review({ title, submit, preview, onDone, onClose }: Props) {
   const { Changes, Notices, Difference, Requests, Risks: risks = [] } = preview;
-  const [steps, setSteps] = useState<Record<string, Progress>>({});
-  const [notes, setNotes] = useState<string[]>([]);
+  const changes = useChanges();
   const sent = useRef(0); // a retry continues with the request that failed
   const shown = useRef<HTMLUListElement>(null);
+  const send = ({ Method, Path, Body }: Request) =>
+    STREAMED.test(Path)
+      ? changes.send(Method, Path, Body)
+      : call(Method, Path, Body).then(() => "Change submitted");
   const apply = async () => {
     let summary = "";
-    const show = ({ Progress: step, Notice: note }: DeployEvent) => {
-      if (step) setSteps((all) => ({ ...all, [`${step.Kind} ${step.Name}`]: step }));
-      if (note && !Notices.includes(note)) setNotes((all) => [...new Set([...all, note])]);
-    };
     try {
       for (const change of Requests.slice(sent.current)) {
-        summary = await send(change, show);
+        summary = await send(change);
         sent.current++;
       }
     } catch (error) {
@@ -41,7 +41,7 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
         `${messageOf(error)}\n${sent.current} of ${Requests.length} changes were applied before the error.`,
       );
     }
-    if (preview.Verify) summary = await send(preview.Verify, show);
+    if (preview.Verify) summary = await send(preview.Verify);
     toast(Changes.length ? summary : "The file was saved");
     if (shown.current) onDone();
   };
@@ -75,17 +75,7 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
           ))}
         </figure>
       )}
-      <ul class="effects" aria-label="Progress" aria-live="polite">
-        {Object.values(steps).map(({ Name, State, Detail, Done, Failed }) => (
-          <li class="row">
-            <Badge tone={Failed ? "bad" : Done ? "good" : "busy"}>{State}</Badge> <strong>{Name}</strong>{" "}
-            <span class="muted">{Detail}</span>
-          </li>
-        ))}
-      </ul>
-      {notes.map((note) => (
-        <Notice>{note}</Notice>
-      ))}
+      <ChangeProgress changes={changes} known={Notices} />
     </FormDialog>
   );
 }
@@ -114,26 +104,4 @@ function Effect({ Kind, Name, Action, Fields, Restarts, Unplaced, Reason, Obstac
       ))}
     </li>
   );
-}
-
-/** Sends one change and returns its summary. A streamed change fails unless its verdict reports success. */
-async function send({ Method, Path, Body }: Request, onEvent: (event: DeployEvent) => void): Promise<string> {
-  if (!/^\/shoal\/v1\/(apps|services)\/[^/]+\/(edit|rollback|verify)$/.test(Path)) {
-    await call(Method, Path, Body);
-    return "Change submitted";
-  }
-  let verdict: Verdict | undefined;
-  await readLines<DeployEvent>(await request(Method, Path, Body), (event) => {
-    onEvent(event);
-    verdict ??= event.Verdict ?? undefined;
-  });
-  if (!verdict)
-    throw new Error(
-      "The connection to the manager was lost. Try again to continue where the change stopped.",
-    );
-  if (verdict.Succeeded) return verdict.Summary;
-  const failures = (verdict.Failures ?? []).map(
-    ({ Service, Message, Outcome }) => `${Service}: ${Message}${Outcome ? `\n${Outcome}` : ""}`,
-  );
-  throw new Error([verdict.Summary, ...failures].join("\n"));
 }

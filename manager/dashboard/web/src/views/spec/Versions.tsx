@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { get, path } from "@/api/client";
 import { useLive } from "@/api/live";
 import { type Fetched, useGet } from "@/api/useGet";
-import type { HistoryEntry } from "@/api/wire/api.apps";
+import type { Commit, HistoryEntry } from "@/api/wire/api.apps";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import type { Preview, SpecVersion } from "@/api/wire/api.services";
 import { imageName } from "@/format";
@@ -14,7 +14,17 @@ import { Review } from "./Review";
 export function AppVersions({ app }: { app: string }) {
   const route = path`/shoal/v1/apps/${app}`;
   const columns: Column<HistoryEntry>[] = [
-    { title: "Source", minor: true, cell: ({ Source }) => <code>{Source}</code> },
+    { title: "Commit", minor: true, cell: ({ Commit }) => Commit && <CommitLine {...Commit} /> },
+    {
+      title: "By",
+      minor: true,
+      cell: ({ Person, Source }) => (
+        <>
+          {Person && <div>{Person}</div>}
+          <small class="muted">{Source}</small>
+        </>
+      ),
+    },
     { title: "Created", minor: true, cell: ({ CreatedAt }) => <Ago time={CreatedAt} /> },
   ];
   const history = useGet<HistoryEntry[]>(`${route}/history`, useLive().revisions?.Objects);
@@ -101,5 +111,18 @@ function Label({ entry: { Version, Current, State } }: { entry: Entry }) {
       {Current && <Badge tone="good">current</Badge>}
       {State && State !== "deployed" && <Badge tone={State === "failed" ? "bad" : "plain"}>{State}</Badge>}
     </div>
+  );
+}
+
+function CommitLine({ ID, Message, Author, IsDirty }: Commit) {
+  return (
+    <>
+      <div>{Message}</div>
+      <small class="muted">
+        <code title={ID}>{ID.slice(0, 7)}</code>
+        {Author && ` · ${Author}`}
+        {IsDirty && " · with uncommitted changes"}
+      </small>
+    </>
   );
 }

@@ -6,6 +6,8 @@ import { useGet } from "@/api/useGet";
 import type { AccessStatus, OidcSettings, UserStatus } from "@/api/wire/access.api";
 import { dateAndTime } from "@/format";
 import { ActionButton, Badge, Card, type Column, Copy, Facts, Field, Loaded, Page, Table } from "@/ui";
+import { AppChoice, chosenApps } from "@/views/apps/AppChoice";
+import { Tokens } from "./Tokens";
 
 const ROLES: Record<Role, string> = {
   viewer: "Can view status and logs, but not secrets",
@@ -13,16 +15,20 @@ const ROLES: Record<Role, string> = {
   admin: "Has full access, equivalent to root on every host",
 };
 
+function userOf(fields: FormData) {
+  const { name, role, password } = Object.fromEntries(fields);
+  return { name, role, password, Apps: role === "admin" ? [] : chosenApps(fields) };
+}
+
 export default function Users() {
   const access = useGet<AccessStatus>(
     hasRole("admin") ? "/shoal/v1/access" : null,
     useLive().revisions?.Objects,
   );
-  const add = (fields: FormData) =>
-    post("/shoal/v1/access/users", Object.fromEntries(fields)).then(access.reload);
+  const add = (fields: FormData) => post("/shoal/v1/access/users", userOf(fields)).then(access.reload);
   return (
     <Page
-      title="Users"
+      title={hasRole("admin") ? "Users and tokens" : "Account"}
       actions={
         <ActionButton
           label="Add user"
@@ -48,6 +54,7 @@ export default function Users() {
                   empty="No users yet. Add one to sign in with a password."
                 />
               </Card>
+              <Tokens />
               <Card title="Remote Docker access">
                 <p class="muted">
                   Run this command to create a client certificate. It also prints how to create a Docker
@@ -64,7 +71,7 @@ export default function Users() {
   );
 }
 
-function Account({ name, role, expires, hasPassword }: Session) {
+function Account({ name, role, apps, expires, hasPassword }: Session) {
   const fields = (
     <>
       <Field label="Current password">
@@ -95,6 +102,7 @@ function Account({ name, role, expires, hasPassword }: Session) {
         facts={{
           Name: name,
           Role: role,
+          Apps: apps?.join(", "),
           Permissions: ROLES[role],
           "Signed in until": dateAndTime(expires),
         }}
@@ -113,7 +121,7 @@ function columns(reload: () => void): Column<UserStatus>[] {
           title={`Edit ${user.name}`}
           needs="admin"
           confirm={<UserFields user={user} />}
-          run={(fields) => post(route, Object.fromEntries(fields)).then(reload)}
+          run={(fields) => post(route, userOf(fields)).then(reload)}
         />{" "}
         <ActionButton
           label="Remove"
@@ -131,6 +139,7 @@ function columns(reload: () => void): Column<UserStatus>[] {
   return [
     { title: "Name", cell: (user) => user.name, sort: (user) => user.name },
     { title: "Role", cell: (user) => <Badge>{user.role}</Badge>, sort: (user) => user.role },
+    { title: "Apps", cell: (user) => user.Apps.join(", ") || <span class="muted">all</span>, minor: true },
     { title: "Password", cell: (user) => (user.hasPassword ? "set" : "none"), minor: true },
     { title: "Certificate", cell: certificate, minor: true },
     { title: "Actions", cell: actions, right: true },
@@ -173,6 +182,9 @@ function UserFields({ user }: { user?: UserStatus }) {
       >
         <input name="password" type="password" autocomplete="new-password" required={!user} />
       </Field>
+      {role !== "admin" && (
+        <AppChoice all="All apps, and the cluster's nodes and resources" present={user?.Apps} />
+      )}
     </>
   );
 }

@@ -1,0 +1,37 @@
+// Generated from shoal.model.api.app_settings by `make dashboard`.
+
+export interface SecretsChange {
+  NoDeploy?: boolean;
+  Timeout?: number;
+  Confirmed?: string[] | null;
+  Set?: Record<string, string>;
+  Remove?: string[];
+  Services?: string[];
+}
+
+export interface SettingsList {
+  Variables: Setting[];
+  Secrets: Setting[];
+}
+
+export interface Setting {
+  Name: string;
+  Value: string | null;
+  Services: string[];
+  NamedServices: string[];
+  Pending: string[];
+  UpdatedAt: string;
+  UpdatedBy: string;
+  ByAdmin: boolean;
+}
+
+export interface VariablesChange {
+  NoDeploy?: boolean;
+  Timeout?: number;
+  Confirmed?: string[] | null;
+  Set?: Record<string, string>;
+  Unset?: string[];
+  Dotenv?: string;
+  DotenvName?: string;
+  Services?: string[];
+}

@@ -1,0 +1,39 @@
+// Generated from shoal.model.api.new_apps by `make dashboard`.
+
+export interface NewApp {
+  Text: string;
+  Image: string;
+  Port: number;
+  Domain: string;
+  Service: string;
+  Email: string;
+  Username: string;
+  Password: string;
+  Timeout: number;
+}
+
+export interface NewAppPreview {
+  Text: string;
+  MissingVariables: string[];
+  MissingSecrets: string[];
+  Changes: PlannedChange[];
+  Notices: string[];
+  Risks: RiskyChange[];
+}
+
+export interface PlannedChange {
+  Kind: string;
+  Name: string;
+  Action: string;
+  Fields?: string[];
+  Restarts?: number;
+  Unplaced?: number;
+  Reason?: string;
+  Obstacles?: string[];
+}
+
+export interface RiskyChange {
+  Kind: string;
+  Service: string;
+  Message: string;
+}

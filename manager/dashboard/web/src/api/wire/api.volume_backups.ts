@@ -1,0 +1,119 @@
+// Generated from shoal.model.api.volume_backups by `make dashboard`.
+
+export interface AppBackup {
+  ID: string;
+  TakenAt: string;
+  Reason: string;
+  Volumes: SavedVolume[];
+}
+
+export interface SavedVolume {
+  Volume: string;
+  Node: string;
+  Snapshot: string;
+  Method: string;
+  Size: number;
+}
+
+export interface RestorePlan {
+  App: string;
+  FromApp: string;
+  Volumes: PlannedVolume[];
+  Services: string[];
+  Effects: string[];
+}
+
+export interface PlannedVolume {
+  Source: string;
+  Volume: string;
+  Node: string;
+  LostNode: string;
+  Snapshot: string;
+  TakenAt: string;
+  Method: string;
+  Size: number;
+}
+
+export interface RestoreRequest {
+  FromApp: string;
+  At: string | null;
+  Backup: string;
+  Volumes: string[];
+  Lost: boolean;
+  Node: string;
+  SkipBackup: boolean;
+  Snapshots: string[];
+  Source: BackupSource | null;
+}
+
+export interface BackupSource {
+  Destination: Destination;
+  Credentials: Credentials;
+}
+
+export interface Destination {
+  Location?: string;
+  Endpoint?: string;
+  Region?: string;
+  CA?: string;
+}
+
+export interface Credentials {
+  Passphrase?: string;
+  AccessKey?: string;
+  SecretKey?: string;
+  SessionToken?: string;
+}
+
+export interface RestoreStatus {
+  ID: string;
+  App: string;
+  State: "running" | "waiting" | "done" | "failed";
+  StartedAt: string;
+  Steps: string[];
+  Error: string;
+  Undo: string;
+}
+
+export interface VolumeBackupStatus {
+  Now: string;
+  Cron: string;
+  Selection: VolumeSelection | null;
+  Volumes: VolumeBackup[];
+  Uncovered: UncoveredData[];
+}
+
+export interface VolumeSelection {
+  Apps: string[];
+  Retention: Retention;
+}
+
+export interface Retention {
+  Hourly: number;
+  Daily: number;
+  Weekly: number;
+  Monthly: number;
+}
+
+export interface VolumeBackup {
+  App: string;
+  Volume: string;
+  Node: string;
+  Services: string[];
+  State: "ok" | "waiting" | "failed" | "overdue" | "damaged" | "paused" | "unscheduled" | "excluded";
+  Message: string;
+  IsBusy: boolean;
+  LastAt: string | null;
+  NextAt: string | null;
+  VerifiedAt: string | null;
+  Method: string;
+  Size: number;
+  Added: number;
+}
+
+export interface UncoveredData {
+  App: string;
+  Service: string;
+  Mount: string;
+  Reason: string;
+}

@@ -1,0 +1,24 @@
+// Generated from shoal.model.backup by `make dashboard`.
+
+export interface BackupStatus {
+  Schedule: ScheduleSpec | null;
+  DueAt: string | null;
+  IsDue: boolean;
+  LastAt: string | null;
+  LastLocation: string;
+  Error: string;
+  Overdue: string;
+}
+
+export interface ScheduleSpec {
+  Cron: string;
+  Destination: Destination;
+  Keep: number;
+}
+
+export interface Destination {
+  Location?: string;
+  Endpoint?: string;
+  Region?: string;
+  CA?: string;
+}

@@ -1,0 +1,41 @@
+// Generated from shoal.model.ingress.api by `make dashboard`.
+
+export interface IngressStatus {
+  On: boolean;
+  Configured: boolean;
+  Spec: IngressSpec;
+  Hosts: IngressHost[];
+  Routes: RouteStatus[];
+  Problems: RouteProblem[];
+  HasMesh: boolean;
+}
+
+export interface IngressSpec {
+  Email?: string;
+  AcmeDirectory?: string;
+  AcmeCA?: string;
+  DNSHook?: string;
+  NodeLabel?: string;
+  Traefik?: string;
+  TraefikArguments?: string[];
+}
+
+export interface IngressHost {
+  Name: string;
+  Address: string;
+  State: string;
+  Message: string;
+  PublicAddresses: string[];
+  IsChecking: boolean;
+}
+
+export interface RouteStatus {
+  URL: string;
+  Service: string;
+  Tasks: number;
+}
+
+export interface RouteProblem {
+  Service: string;
+  Message: string;
+}

@@ -1,0 +1,49 @@
+// The buttons at the top of an app's page.
+import { path } from "@/api/client";
+import { Icon } from "@/ui";
+import { ChangeButton } from "@/views/spec/progress";
+import { RemoveApp } from "./RemoveApp";
+import { RunCommand } from "./RunCommand";
+import type { App } from "./summary";
+
+export function AppActions(app: App) {
+  const { name, services } = app;
+  const url = services.flatMap(({ Urls }) => Urls).find((candidate) => /^https?:\/\/[^*]+$/.test(candidate));
+  const stopped = services.filter(({ State }) => ["stopped", "stopping"].includes(State));
+  const isUp = services.some((service) => !stopped.includes(service) && service.State !== "completed");
+  const change = (label: string, isOffered: boolean, effect: string, kind?: "primary") => (
+    <ChangeButton
+      key={label}
+      label={label}
+      title={`${label} ${name}`}
+      kind={kind}
+      hidden={!isOffered}
+      route={path`/shoal/v1/apps/${name}/${label.toLowerCase()}`}
+      body={() => ({})}
+      confirm={<p>{effect}</p>}
+    />
+  );
+  return (
+    <>
+      {url && isUp && (
+        <a class="button" href={url} target="_blank" rel="noreferrer">
+          Open <Icon name="outside" />
+        </a>
+      )}
+      <RunCommand {...app} />
+      {change(
+        "Start",
+        stopped.length > 0,
+        "This starts the stopped services, in the order of their dependencies.",
+        "primary",
+      )}
+      {change("Restart", isUp, "This replaces every task, using each service's update settings.")}
+      {change(
+        "Stop",
+        isUp,
+        "The app is offline until you start or deploy it. Its volumes, settings and versions are kept.",
+      )}
+      <RemoveApp name={name} />
+    </>
+  );
+}

@@ -1,0 +1,250 @@
+// Creates an app from a pasted Compose file or from an image.
+import { useRef, useState } from "preact/hooks";
+import { path, post } from "@/api/client";
+import type { NewApp as Request, NewAppPreview } from "@/api/wire/api.new_apps";
+import { messageOf } from "@/format";
+import { link, navigate } from "@/router";
+import { Card, Field, FormDialog, Notice, Page, Switch, textOf } from "@/ui";
+import { DomainField, EmailField } from "@/views/domains/DomainRows";
+import { FileButton, SecretField, secretOf, textOfFile, VERBATIM } from "@/views/settings/fields";
+import { CodeEditor } from "@/views/spec/CodeEditor";
+import { useChanges } from "@/views/spec/progress";
+import { Review } from "@/views/spec/Review";
+import { useApps } from "./summary";
+
+const SOURCES = ["Compose file", "Image"] as const;
+const EXAMPLE = `# Paste your Compose file here
+services:
+  web:
+    image: nginx:alpine`;
+
+interface Draft {
+  name: string;
+  body: Partial<Request>;
+  preview: NewAppPreview;
+}
+
+const routeOf = (name: string) => path`/shoal/v1/apps/${name}`;
+const isComplete = ({ MissingVariables, MissingSecrets }: NewAppPreview) =>
+  !MissingVariables.length && !MissingSecrets.length;
+
+export default function NewApp() {
+  const [source, setSource] = useState<(typeof SOURCES)[number]>("Compose file");
+  const [name, setName] = useState("");
+  const [text, setText] = useState("");
+  const [check, setCheck] = useState<{ busy?: boolean; error?: string; draft?: Draft }>({});
+  const form = useRef<HTMLFormElement>(null);
+  const changes = useChanges();
+  const exists = useApps().some((app) => app.name === name);
+  const fail = (error: unknown) => setCheck({ error: messageOf(error) });
+  const preview = async (body: Draft["body"]) => ({
+    name,
+    body,
+    preview: await post<NewAppPreview>(`${routeOf(name)}/new/preview`, body),
+  });
+  const review = async (fields: FormData) => {
+    const body: Partial<Request> = {
+      Text: source === "Image" ? "" : text,
+      Image: textOf(fields, "Image"),
+      Port: Number(fields.get("Port")),
+      Domain: textOf(fields, "Domain"),
+      Service: textOf(fields, "Service"),
+      Email: textOf(fields, "Email"),
+      Username: textOf(fields, "Username"),
+      Password: String(fields.get("Password")),
+    };
+    const draft = await preview(body); // first, because it refuses the name of an existing app
+    const Dotenv = textOf(fields, "Dotenv");
+    if (!Dotenv) return draft;
+    await changes.send("POST", `${routeOf(name)}/variables`, {
+      Dotenv,
+      Services: source === "Image" ? ["web"] : [],
+      NoDeploy: true,
+    });
+    return preview(body);
+  };
+  const submit = (event: Event) => {
+    event.preventDefault();
+    if (check.busy || !form.current) return;
+    setCheck({ busy: true });
+    review(new FormData(form.current)).then((draft) => setCheck({ draft }), fail);
+  };
+  const { draft } = check;
+  const close = () => setCheck({});
+  return (
+    <Page title="New app" parents={[["Apps", link("stacks")]]}>
+      <form ref={form} class="new-app" onSubmit={submit}>
+        <Card>
+          <Field label="Name" hint="Lower-case letters, digits, - and _. Its services are named after it.">
+            <input
+              value={name}
+              placeholder="shop"
+              required
+              {...VERBATIM}
+              onInput={(event) => setName(event.currentTarget.value.trim())}
+            />
+          </Field>
+          {exists && !draft && (
+            <Notice tone="warn">
+              The app <a href={link("stacks", name)}>{name}</a> exists. Change it on its own page.
+            </Notice>
+          )}
+          <div class="row spread">
+            <Switch label="Source" options={SOURCES} chosen={source} onChoose={setSource} />
+            {source === "Compose file" && (
+              <FileButton onChoose={(file) => file && textOfFile(file).then(setText, fail)} />
+            )}
+          </div>
+          {source === "Image" ? (
+            <ImageFields />
+          ) : (
+            <CodeEditor
+              label="Compose file"
+              text={text}
+              placeholder={EXAMPLE}
+              onEdit={setText}
+              onSubmit={() => form.current?.requestSubmit()}
+            />
+          )}
+          <Options key="options" isImage={source === "Image"} />
+          {check.error && <Notice tone="bad">{check.error}</Notice>}
+          <div class="row spread">
+            <small class="muted">
+              Every service needs an image. To build one, use <code>shoal deploy</code>.
+            </small>
+            <button type="submit" class="primary" aria-busy={check.busy}>
+              Review
+            </button>
+          </div>
+        </Card>
+      </form>
+      {draft && !isComplete(draft.preview) && (
+        <MissingValues
+          {...draft}
+          onClose={close}
+          onStored={() => preview(draft.body)}
+          onNext={(next) => setCheck({ draft: next })}
+        />
+      )}
+      {draft && isComplete(draft.preview) && (
+        <Review
+          title={`Create ${draft.name}`}
+          submit="Deploy"
+          preview={{
+            ...draft.preview,
+            Difference: [],
+            Verify: null,
+            Requests: [{ Method: "POST", Path: `${routeOf(draft.name)}/new`, Body: draft.body }],
+          }}
+          onClose={close}
+          onDone={() => navigate(link("stacks", draft.name))}
+        />
+      )}
+    </Page>
+  );
+}
+
+function ImageFields() {
+  return (
+    <div class="fields">
+      <Field label="Image">
+        <input name="Image" placeholder="ghcr.io/acme/shop:1.4" required {...VERBATIM} />
+      </Field>
+      <Field label="Container port" hint="Without a domain, it is published on every node.">
+        <input name="Port" type="number" min={1} max={65535} placeholder="8080" />
+      </Field>
+    </div>
+  );
+}
+
+function Options({ isImage }: { isImage: boolean }) {
+  return (
+    <>
+      <details>
+        <summary>Domain</summary>
+        <div class="column">
+          <DomainField hint="Point its DNS records to your nodes. You can also add it later." />
+          {!isImage && (
+            <Field label="Service" hint="Leave empty for the file's web service.">
+              <input name="Service" {...VERBATIM} />
+            </Field>
+          )}
+          <EmailField key="email" />
+        </div>
+      </details>
+      <details>
+        <summary>Variables</summary>
+        <div class="column">
+          <Field
+            label="Variables"
+            hint={`In the format of a .env file. They ${isImage ? "become the container's environment" : "replace ${NAME} in the Compose file"}.`}
+          >
+            <textarea name="Dotenv" class="mono" rows={4} placeholder="KEY=value" {...VERBATIM} />
+          </Field>
+        </div>
+      </details>
+      <details>
+        <summary>Private registry</summary>
+        <div class="column">
+          <div class="fields">
+            <Field label="Username">
+              <input name="Username" {...VERBATIM} />
+            </Field>
+            <Field label="Password or token">
+              <input name="Password" type="password" autocomplete="new-password" />
+            </Field>
+          </div>
+        </div>
+      </details>
+    </>
+  );
+}
+
+interface MissingProps extends Draft {
+  onStored: () => Promise<Draft>;
+  onNext: (draft: Draft) => void;
+  onClose: () => void;
+}
+
+/** May take two rounds, because the manager can find the secrets only once the file has its variables. */
+function MissingValues({ name, preview, onStored, onNext, onClose }: MissingProps) {
+  const { MissingVariables: variables, MissingSecrets: secrets } = preview;
+  const changes = useChanges();
+  const store = async (fields: FormData) => {
+    const values = {
+      variables: variables.map((variable) => [variable, fields.get(`variable ${variable}`)]),
+      secrets: await Promise.all(
+        secrets.map(async (secret) => [secret, await secretOf(fields, `secret ${secret}`)]),
+      ),
+    };
+    for (const [kind, entries] of Object.entries(values))
+      if (entries.length)
+        await changes.send("POST", `${routeOf(name)}/${kind}`, {
+          Set: Object.fromEntries(entries),
+          NoDeploy: true,
+        });
+    const next = await onStored();
+    const empty = next.preview.MissingVariables.filter((variable) => variables.includes(variable));
+    if (empty.length) throw new Error(`The file needs a value for ${empty.join(", ")}.`);
+    onNext(next);
+  };
+  return (
+    <FormDialog
+      title="The file needs these values"
+      submit="Continue"
+      staysOpen
+      onSubmit={store}
+      onClose={onClose}
+    >
+      <p class="muted">They are stored encrypted. You can change them later in the app's Environment tab.</p>
+      {variables.map((variable) => (
+        <Field key={variable} label={variable}>
+          <input name={`variable ${variable}`} class="mono" {...VERBATIM} />
+        </Field>
+      ))}
+      {secrets.map((secret) => (
+        <SecretField key={secret} name={`secret ${secret}`} label={secret} />
+      ))}
+    </FormDialog>
+  );
+}

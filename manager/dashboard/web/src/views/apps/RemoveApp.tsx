@@ -1,0 +1,103 @@
+// Removes an app, after showing what the manager would delete and keep.
+import { useState } from "preact/hooks";
+import { call, path } from "@/api/client";
+import { useGet } from "@/api/useGet";
+import type { AppRemoval } from "@/api/wire/api.apps";
+import { plural } from "@/format";
+import { link, navigate } from "@/router";
+import { ActionButton, Checkbox, Field, Loaded, Notice, textOf, toast } from "@/ui";
+
+export function RemoveApp({ name }: { name: string }) {
+  const run = async (fields: FormData) => {
+    const withVolumes = fields.has("Volumes");
+    if (withVolumes && textOf(fields, "Name") !== name) throw new Error(`Type ${name} to delete its data.`);
+    const removal = await call<AppRemoval>(
+      "DELETE",
+      path`/shoal/v1/apps/${name}?volumes=${Number(withVolumes)}`,
+    );
+    const kept = keptVolumes(removal);
+    toast(
+      `Removed ${name}${kept.length ? `. Volumes kept: ${kept.join(", ")}` : ""}`,
+      removal.IsIncomplete ? "bad" : "good",
+    );
+    navigate(link("stacks"));
+  };
+  return (
+    <ActionButton
+      label="Remove"
+      title={`Remove ${name}`}
+      needs="deployer"
+      kind="danger"
+      confirm={<Effects name={name} />}
+      run={run}
+    />
+  );
+}
+
+const keptVolumes = ({ KeptVolumes = [], VolumeNotes = {} }: AppRemoval) =>
+  KeptVolumes.map((volume) => (VolumeNotes[volume] ? `${volume} (${VolumeNotes[volume]})` : volume));
+
+function Effects({ name }: { name: string }) {
+  const [withVolumes, setWithVolumes] = useState(false);
+  const removal = useGet<AppRemoval>(path`/shoal/v1/apps/${name}/removal`);
+  const full = useGet<AppRemoval>(withVolumes ? path`/shoal/v1/apps/${name}/removal?volumes=1` : null);
+  return (
+    <Loaded from={removal}>
+      {({
+        Services = [],
+        Objects = [],
+        Versions = 0,
+        KeptObjects = [],
+        KeptVolumes = [],
+        AnonymousVolumes = [],
+      }) => (
+        <>
+          <p>This deletes the app with its variables, secrets and domains, and cannot be undone:</p>
+          <ul>
+            {Services.length > 0 && (
+              <li>
+                {plural(Services.length, "service")}: {Services.join(", ")}
+              </li>
+            )}
+            {Objects.length > 0 && <li>{Objects.join(", ")}</li>}
+            <li>{plural(Versions, "version")}</li>
+          </ul>
+          {AnonymousVolumes.length > 0 && (
+            <Notice tone="bad">
+              The data in these anonymous volumes will be lost: {AnonymousVolumes.join("; ")}.
+            </Notice>
+          )}
+          {KeptObjects.length > 0 && (
+            <p class="muted">Kept, because others use them: {KeptObjects.join(", ")}.</p>
+          )}
+          {KeptVolumes.length > 0 && (
+            <>
+              {!withVolumes && <p>Its volumes are kept: {KeptVolumes.join(", ")}.</p>}
+              <Checkbox
+                key="volumes"
+                name="Volumes"
+                label="Also delete its volumes"
+                onChange={setWithVolumes}
+              />
+            </>
+          )}
+          {withVolumes && (
+            <Loaded from={full}>
+              {(data) => (
+                <>
+                  {Boolean(data.Volumes?.length) && (
+                    <Notice tone="bad">The data in {data.Volumes?.join(", ")} will be lost.</Notice>
+                  )}
+                  {keptVolumes(data).length > 0 && <p class="muted">Kept: {keptVolumes(data).join(", ")}.</p>}
+                  <Field label={`Type ${name} to confirm`}>
+                    <input name="Name" autocapitalize="off" autocomplete="off" required />
+                  </Field>
+                </>
+              )}
+            </Loaded>
+          )}
+        </>
+      )}
+    </Loaded>
+  );
+}

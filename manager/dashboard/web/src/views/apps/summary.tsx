@@ -1,0 +1,66 @@
+// An app as the live state shows it: all services with the same namespace label, from any client.
+import { useMemo } from "preact/hooks";
+import { useLive } from "@/api/live";
+import { hasRole } from "@/api/session";
+import type { ServiceRow } from "@/api/wire/api.live_state";
+import { sum } from "@/format";
+import { link } from "@/router";
+import { ServiceState, worstFirst } from "@/views/services/states";
+
+export interface App {
+  name: string;
+  services: ServiceRow[];
+}
+
+export function useApps(): App[] {
+  const { services } = useLive();
+  return useMemo(() => {
+    const groups = Map.groupBy(services, ({ App }) => App);
+    return [...groups].filter(([name]) => name).map(([name, services]) => ({ name, services }));
+  }, [services]);
+}
+
+export const changedAt = ({ services }: App) =>
+  Math.max(...services.map(({ UpdatedAt }) => Date.parse(UpdatedAt)));
+export const endpointsOf = ({ services }: App) => [
+  ...new Set([...services.flatMap(({ Urls }) => Urls), ...services.flatMap(({ Ports }) => Ports)]),
+];
+
+export function tasksOf({ services }: App): string {
+  const lasting = services.filter(({ Mode }) => !Mode.includes("job"));
+  return `${sum(lasting, ({ Running }) => Running)}/${sum(lasting, ({ Desired }) => Desired)}`;
+}
+
+/** The service that stands for the app's state. A finished job does not hide that the app is stopped. */
+export function worstService({ services }: App): ServiceRow | undefined {
+  const isJob = ({ Mode }: ServiceRow) => Number(Mode.includes("job"));
+  return worstFirst(services.toSorted((a, b) => isJob(a) - isJob(b)))[0];
+}
+
+export function AppState(app: App) {
+  const worst = worstService(app);
+  return worst ? <ServiceState service={worst} /> : null;
+}
+
+export function NewAppLink() {
+  if (!hasRole("deployer")) return null;
+  return (
+    <a class="button primary" href={link("new")}>
+      New app
+    </a>
+  );
+}
+
+export function NoApps() {
+  if (!hasRole("deployer")) return <>No apps yet.</>;
+  return (
+    <>
+      No apps yet. <a href={link("new")}>Paste a Compose file or name an image</a>, or run{" "}
+      <code>shoal deploy</code> in your project.
+    </>
+  );
+}
+
+/** The names of the app's services in its Compose file. */
+export const serviceNames = ({ name, services }: App) =>
+  services.map(({ Name }) => (Name.startsWith(`${name}_`) ? Name.slice(name.length + 1) : Name));

@@ -1,0 +1,166 @@
+// The backups of one app's volumes.
+import { useState } from "preact/hooks";
+import { path, post } from "@/api/client";
+import { hasRole } from "@/api/session";
+import { useGet } from "@/api/useGet";
+import type { AppBackup, VolumeBackupStatus } from "@/api/wire/api.volume_backups";
+import { bytes, dateAndTime, sum } from "@/format";
+import { link } from "@/router";
+import { ActionButton, Ago, Badge, Card, type Column, Loaded, Notice, Table } from "@/ui";
+import { RestoreDialog } from "./RestoreDialog";
+import { RestoreProgress, useRestore } from "./RestoreProgress";
+import { useVolumeBackups, VolumeStates } from "./VolumeStates";
+
+export default function AppBackups({ name }: { name: string }) {
+  const route = path`/shoal/v1/apps/${name}/backups`;
+  const status = useVolumeBackups(`${route}/status`);
+  const restore = useRestore(name);
+  const { Cron, Selection, Volumes = [] } = status.data ?? {};
+  // Reading the storage is slow, so only a finished backup or restore repeats it.
+  const finished = [restore.data?.State, ...Volumes.map(({ LastAt }) => LastAt)].join();
+  const backups = useGet<AppBackup[]>(Cron ? route : null, finished);
+  const [chosen, choose] = useState<{ backup?: AppBackup }>();
+  const columns: Column<AppBackup>[] = [
+    { title: "Taken", cell: ({ TakenAt }) => dateAndTime(TakenAt) },
+    {
+      title: "Age",
+      minor: true,
+      cell: ({ TakenAt }) => (
+        <span class="muted">
+          <Ago time={TakenAt} />
+        </span>
+      ),
+    },
+    { title: "Reason", cell: ({ Reason }) => <Badge>{Reason}</Badge> },
+    {
+      title: "Volumes",
+      minor: true,
+      cell: (backup) => backup.Volumes.map(({ Volume }) => Volume).join(", "),
+    },
+    {
+      title: "Size",
+      minor: true,
+      right: true,
+      cell: (backup) => bytes(sum(backup.Volumes, ({ Size }) => Size)),
+    },
+    {
+      title: "",
+      right: true,
+      cell: (backup) => (
+        <button
+          aria-description={`Backup of ${dateAndTime(backup.TakenAt)}`}
+          onClick={() => choose({ backup })}
+        >
+          Restore…
+        </button>
+      ),
+    },
+  ];
+  const next = Volumes.find(({ NextAt }) => NextAt)?.NextAt;
+  const about = Selection && (
+    <>
+      Schedule: <code>{Cron}</code>.
+      {next && (
+        <>
+          {" "}
+          The next backup is <Ago time={next} />.
+        </>
+      )}
+    </>
+  );
+  return (
+    <>
+      <RestoreProgress restore={restore} />
+      <Card
+        title="Volumes"
+        about={about}
+        actions={status.data && <BackUp route={route} status={status.data} reload={status.reload} />}
+      >
+        <Loaded from={status}>
+          {(data) => (
+            <>
+              {!Selection && Volumes.length > 0 && <Unscheduled hasSchedule={Boolean(Cron)} />}
+              <VolumeStates status={data} />
+            </>
+          )}
+        </Loaded>
+      </Card>
+      {status.data && (Cron || hasRole("admin")) && (
+        <Card title="Backups" actions={<button onClick={() => choose({})}>Restore by time…</button>}>
+          <Loaded from={Cron ? backups : { ...backups, data: [] }}>
+            {(rows) => (
+              <Table
+                label="Backups"
+                rows={rows}
+                columns={columns}
+                rowKey={({ ID }) => ID}
+                empty="No backups yet."
+              />
+            )}
+          </Loaded>
+        </Card>
+      )}
+      {chosen && (
+        <RestoreDialog
+          app={name}
+          backup={chosen.backup}
+          onClose={() => choose(undefined)}
+          onStarted={restore.reload}
+        />
+      )}
+    </>
+  );
+}
+
+function Unscheduled({ hasSchedule }: { hasSchedule: boolean }) {
+  return (
+    <Notice tone="warn">
+      No schedule covers this app's volumes.{" "}
+      {!hasRole("admin") ? (
+        "Ask an admin to schedule backups."
+      ) : (
+        <a href={`${link("backups")}?schedule=1`}>
+          {hasSchedule ? "Add them to the schedule" : "Schedule backups"}
+        </a>
+      )}
+    </Notice>
+  );
+}
+
+function BackUp({
+  route,
+  status,
+  reload,
+}: {
+  route: string;
+  status: VolumeBackupStatus;
+  reload: () => void;
+}) {
+  if (!status.Cron || !status.Volumes.length) return null;
+  return (
+    <>
+      {status.Volumes.some(({ State }) => State === "paused") && (
+        <ActionButton
+          label="Resume backups"
+          needs="deployer"
+          kind="danger"
+          confirm={
+            <p>
+              Backups of the new volume will, over time, displace those of the earlier one. If you need the
+              earlier data, restore it first.
+            </p>
+          }
+          run={() => post(route, { Fresh: true }).then(reload)}
+        />
+      )}
+      <ActionButton
+        key="now"
+        label="Back up now"
+        needs="deployer"
+        kind="primary"
+        done="The backup has started"
+        run={() => post(route, {}).then(reload)}
+      />
+    </>
+  );
+}

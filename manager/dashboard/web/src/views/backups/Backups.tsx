@@ -1,0 +1,220 @@
+// The backup schedule of the cluster, and the last backup of every volume.
+import { useState } from "preact/hooks";
+import { call, post, remove } from "@/api/client";
+import { useLive } from "@/api/live";
+import { useGet } from "@/api/useGet";
+import type { VolumeSelection } from "@/api/wire/api.volume_backups";
+import type { BackupStatus, ScheduleSpec } from "@/api/wire/backup";
+import { messageOf, sentence } from "@/format";
+import {
+  ActionButton,
+  Ago,
+  Badge,
+  Card,
+  Checkbox,
+  Empty,
+  Facts,
+  Field,
+  Loaded,
+  Notice,
+  Page,
+  textOf,
+} from "@/ui";
+import { AppChoice, chosenApps } from "@/views/apps/AppChoice";
+import { StorageFields, storageOf } from "./storage";
+import { useVolumeBackups, VolumeStates } from "./VolumeStates";
+
+const SCHEDULE = "/shoal/v1/backup/schedule";
+const VOLUMES = "/shoal/v1/backup/volumes";
+const PERIODS = ["Hourly", "Daily", "Weekly", "Monthly"] as const;
+
+export default function Backups() {
+  const status = useGet<BackupStatus>("/shoal/v1/backup", useLive().revisions?.Objects);
+  const volumes = useVolumeBackups(VOLUMES);
+  const reload = () => [status, volumes].forEach((fetched) => fetched.reload());
+  const selection = volumes.data?.Selection;
+  const choose = status.data?.Schedule && volumes.data && (
+    <ActionButton
+      label="Choose volumes"
+      openedBy="schedule"
+      submit="Save"
+      needs="admin"
+      confirm={<SelectionFields present={selection} />}
+      run={(fields) => selectVolumes(fields).then(reload)}
+    />
+  );
+  return (
+    <Page title="Backups">
+      <Loaded from={status}>
+        {(data) => <Schedule status={data} selection={selection} reload={reload} />}
+      </Loaded>
+      <Card title="Volumes" about="To restore a volume, open its app's Backups tab." actions={choose}>
+        <Loaded from={volumes}>{(data) => <VolumeStates status={data} withApps />}</Loaded>
+      </Card>
+    </Page>
+  );
+}
+
+function selectVolumes(fields: FormData): Promise<unknown> {
+  if (fields.has("NoVolumes")) return remove(VOLUMES);
+  const kept = PERIODS.filter((period) => textOf(fields, period)).map((period) => [
+    period,
+    Number(fields.get(period)),
+  ]);
+  return call("PUT", VOLUMES, {
+    Apps: chosenApps(fields),
+    Retention: Object.fromEntries(kept),
+  } satisfies VolumeSelection);
+}
+
+interface ScheduleProps {
+  status: BackupStatus;
+  selection?: VolumeSelection | null;
+  reload: () => void;
+}
+
+function Schedule({ status, selection, reload }: ScheduleProps) {
+  const { Schedule: spec, LastAt, DueAt, IsDue, Overdue } = status;
+  const save = async (fields: FormData) => {
+    if (fields.get("Passphrase") !== fields.get("Again")) throw new Error("The two passphrases differ.");
+    const { Destination, Credentials } = storageOf(fields);
+    const Spec = { Cron: textOf(fields, "Cron"), Keep: Number(fields.get("Keep")), Destination };
+    await post(SCHEDULE, { Spec, Credentials });
+    if (fields.has("Volumes"))
+      await call("PUT", VOLUMES, {}).catch((error) => {
+        throw new Error(`The schedule was saved, but it covers no volumes: ${messageOf(error)}`);
+      });
+    reload();
+  };
+  const actions = (
+    <>
+      {spec && (
+        <>
+          <ActionButton
+            label="Back up now"
+            needs="admin"
+            done="The backup has started"
+            run={() => post(`${SCHEDULE}/run`).then(reload)}
+          />
+          <ActionButton
+            label="Turn off"
+            title="Turn off scheduled backups"
+            needs="admin"
+            kind="danger"
+            confirm={
+              <p>
+                No more backups are taken. Those in {spec.Destination.Location} stay, and you need the
+                passphrase to restore them.
+              </p>
+            }
+            run={() => remove(SCHEDULE).then(reload)}
+          />
+        </>
+      )}
+      <ActionButton
+        key="edit"
+        label={spec ? "Edit schedule" : "Schedule backups"}
+        submit="Save"
+        needs="admin"
+        kind={spec ? undefined : "primary"}
+        openedBy={spec ? undefined : "schedule"}
+        done="Saved the schedule. The first backup starts now"
+        confirm={<ScheduleFields present={spec} />}
+        run={save}
+      />
+    </>
+  );
+  return (
+    <Card
+      title="Schedule"
+      about="Encrypted backups of the cluster's state and of the apps' volumes."
+      actions={actions}
+    >
+      {Overdue && <Notice tone="bad">{sentence(Overdue)}</Notice>}
+      {spec ? (
+        <Facts
+          facts={{
+            When: <code>{spec.Cron}</code>,
+            Storage: <code>{spec.Destination.Location}</code>,
+            Volumes:
+              selection === null ? (
+                <Badge tone="warn">none</Badge>
+              ) : (
+                selection && (selection.Apps.join(", ") || "All apps")
+              ),
+            "Last backup": LastAt ? <Ago time={LastAt} /> : "never",
+            Next: IsDue ? "now" : <Ago time={DueAt} />,
+            "Cluster backups kept": spec.Keep,
+            "Volume backups kept":
+              selection &&
+              PERIODS.map((period) => `${selection.Retention[period]} ${period.toLowerCase()}`).join(", "),
+          }}
+        />
+      ) : (
+        <Empty>No backups are scheduled. If a disk fails, the data on it is lost.</Empty>
+      )}
+    </Card>
+  );
+}
+
+function ScheduleFields({ present }: { present: ScheduleSpec | null }) {
+  return (
+    <>
+      <StorageFields present={present?.Destination} />
+      <div class="fields">
+        <Field label="When" hint="@hourly, @daily, or cron in UTC">
+          <input name="Cron" defaultValue={present?.Cron ?? "@hourly"} autocapitalize="off" required />
+        </Field>
+        <Field label="Cluster backups to keep">
+          <input name="Keep" type="number" min={1} defaultValue={`${present?.Keep ?? 14}`} required />
+        </Field>
+        <Field label="Passphrase">
+          <input name="Passphrase" type="password" autocomplete="new-password" required />
+        </Field>
+        <Field label="Repeat the passphrase">
+          <input name="Again" type="password" autocomplete="new-password" required />
+        </Field>
+      </div>
+      <Notice tone="warn">
+        {present && "Enter the same passphrase as before. "}Keep the passphrase outside the cluster. Nobody
+        can restore a backup without it.
+      </Notice>
+      {!present && <Checkbox name="Volumes" label="Also back up the volumes of all apps" defaultChecked />}
+    </>
+  );
+}
+
+function SelectionFields({ present }: { present?: VolumeSelection | null }) {
+  const [isOff, setOff] = useState(false);
+  return (
+    <>
+      {!isOff && (
+        <>
+          <AppChoice all="All apps, also future ones" present={present?.Apps} />
+          <p class="muted">Keep the last backup of so many hours, days, weeks and months:</p>
+          <div class="fields narrow">
+            {PERIODS.map((period) => (
+              <Field label={period}>
+                <input
+                  name={period}
+                  type="number"
+                  min={0}
+                  defaultValue={`${present?.Retention[period] ?? ""}`}
+                  placeholder="default"
+                />
+              </Field>
+            ))}
+          </div>
+        </>
+      )}
+      {present && (
+        <Checkbox
+          key="off"
+          name="NoVolumes"
+          label="Stop backing up volumes. Existing backups stay."
+          onChange={setOff}
+        />
+      )}
+    </>
+  );
+}

@@ -1,0 +1,94 @@
+// Volumes with the age and the state of their last backup.
+import { useLive } from "@/api/live";
+import { type Fetched, usePolled } from "@/api/useGet";
+import type { VolumeBackup, VolumeBackupStatus } from "@/api/wire/api.volume_backups";
+import { bytes, sentence } from "@/format";
+import { link } from "@/router";
+import { Ago, Badge, type Column, Notice, Table, type Tone } from "@/ui";
+
+const BUSY_MS = 2000;
+const STATES: Record<VolumeBackup["State"], [Tone, string]> = {
+  ok: ["good", "backed up"],
+  waiting: ["busy", "waiting"],
+  failed: ["bad", "failed"],
+  overdue: ["bad", "overdue"],
+  damaged: ["bad", "damaged"],
+  paused: ["warn", "paused"],
+  unscheduled: ["warn", "not scheduled"],
+  excluded: ["plain", "excluded"],
+};
+
+export function useVolumeBackups(route: string | null): Fetched<VolumeBackupStatus> {
+  const { revisions, problems } = useLive();
+  const isBusy = ({ Volumes }: VolumeBackupStatus) => Volumes.some(({ IsBusy }) => IsBusy);
+  return usePolled(route, `${revisions?.Objects} ${problems.length}`, BUSY_MS, isBusy);
+}
+
+export function BackupState({ State, IsBusy }: VolumeBackup) {
+  const [tone, text] =
+    IsBusy && ["ok", "waiting"].includes(State) ? (["busy", "backing up"] as const) : STATES[State];
+  return <Badge tone={tone}>{text}</Badge>;
+}
+
+const APP: Column<VolumeBackup> = {
+  title: "App",
+  minor: true,
+  sort: ({ App }) => App,
+  cell: ({ App }) => App && <a href={link("stacks", App, "backups")}>{App}</a>,
+};
+const never = <span class="muted">never</span>;
+const COLUMNS: Column<VolumeBackup>[] = [
+  { title: "Node", minor: true, sort: ({ Node }) => Node, cell: ({ Node }) => Node },
+  { title: "State", sort: ({ State }) => State, cell: (volume) => <BackupState {...volume} /> },
+  {
+    title: "Last backup",
+    sort: ({ LastAt }) => LastAt ?? "",
+    cell: ({ LastAt }) => (LastAt ? <Ago time={LastAt} /> : never),
+  },
+  {
+    title: "Verified",
+    minor: true,
+    cell: ({ LastAt, VerifiedAt }) =>
+      VerifiedAt ? <Ago time={VerifiedAt} /> : LastAt && <span class="muted">not yet</span>,
+  },
+  { title: "Method", minor: true, cell: ({ Method }) => Method },
+  {
+    title: "Size",
+    minor: true,
+    right: true,
+    sort: ({ Size }) => Size,
+    cell: ({ LastAt, Size }) => LastAt && bytes(Size),
+  },
+];
+
+export function VolumeStates({ status, withApps }: { status: VolumeBackupStatus; withApps?: boolean }) {
+  const name: Column<VolumeBackup> = {
+    title: "Volume",
+    sort: ({ Volume }) => Volume,
+    cell: ({ Volume }) => Volume,
+  };
+  const troubled = status.Volumes.filter(
+    ({ State, Message }) => Message && ["failed", "overdue", "damaged", "paused"].includes(State),
+  );
+  return (
+    <>
+      {troubled.map(({ Volume, State, Message }) => (
+        <Notice tone={STATES[State][0]}>
+          <strong>{Volume}:</strong> {sentence(Message)}
+        </Notice>
+      ))}
+      {status.Uncovered.map(({ Service, Mount, Reason }) => (
+        <Notice>
+          Backups do not cover {Mount} of {Service}. {sentence(Reason)}
+        </Notice>
+      ))}
+      <Table
+        label="Volumes"
+        rows={status.Volumes}
+        columns={withApps ? [name, APP, ...COLUMNS] : [name, ...COLUMNS]}
+        rowKey={({ Volume, Node }) => `${Volume} ${Node}`}
+        empty={withApps ? "No app has a volume." : "This app has no volumes, so there is no data to back up."}
+      />
+    </>
+  );
+}

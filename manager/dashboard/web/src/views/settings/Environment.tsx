@@ -1,0 +1,296 @@
+// An app's variables and secrets. A variable's value is fetched only when the user asks for it.
+import type { ComponentChildren } from "preact";
+import { useRef, useState } from "preact/hooks";
+import { get, path } from "@/api/client";
+import { useLive } from "@/api/live";
+import { useGet } from "@/api/useGet";
+import type { SecretsChange, Setting, SettingsList, VariablesChange } from "@/api/wire/api.app_settings";
+import { messageOf } from "@/format";
+import { ActionButton, Ago, Badge, Card, type Column, Field, Loaded, Table, textOf, toast } from "@/ui";
+import { type App, serviceNames } from "@/views/apps/summary";
+import { ChangeButton } from "@/views/spec/progress";
+import {
+  FileButton,
+  NoDeploy,
+  optionsOf,
+  SecretField,
+  ServiceChoice,
+  secretOf,
+  textOfFile,
+  VERBATIM,
+} from "./fields";
+import "./settings.css";
+
+interface Props {
+  route: string;
+  services: string[];
+  settings: Setting[];
+  reload: () => void;
+}
+
+export default function Environment(app: App) {
+  const route = path`/shoal/v1/apps/${app.name}`;
+  const list = useGet<SettingsList>(`${route}/settings`, useLive().revisions?.Objects);
+  const shared = { route, services: serviceNames(app), reload: list.reload };
+  return (
+    <Loaded from={list}>
+      {({ Variables: variables, Secrets: secrets }) => {
+        const pending = [...new Set([...variables, ...secrets].flatMap(({ Pending }) => Pending))];
+        return (
+          <div class="settings">
+            <div class="row spread notice warn" hidden={!pending.length}>
+              <span role="status">Stored changes have not reached {pending.join(", ")} yet.</span>
+              <ChangeButton
+                label="Apply"
+                title="Apply the stored changes"
+                route={`${route}/variables`}
+                body={() => ({})}
+                confirm={<p>This replaces the tasks of the services that use them.</p>}
+                onEnd={list.reload}
+              />
+            </div>
+            <Variables {...shared} settings={variables} />
+            <Secrets {...shared} settings={secrets} />
+          </div>
+        );
+      }}
+    </Loaded>
+  );
+}
+
+function columnsOf(
+  value: Column<Setting>[],
+  buttons: (setting: Setting) => ComponentChildren,
+): Column<Setting>[] {
+  return [
+    { title: "Name", width: "24%", sort: ({ Name }) => Name, cell: ({ Name }) => <code>{Name}</code> },
+    ...value,
+    {
+      title: "Used by",
+      width: "14%",
+      minor: true,
+      cell: ({ Services, Pending }) => (
+        <>
+          {Services.join(", ") || <span class="muted">no service</span>}{" "}
+          {Pending.length > 0 && <Badge tone="warn">pending</Badge>}
+        </>
+      ),
+    },
+    {
+      title: "Updated",
+      width: "19%",
+      minor: true,
+      sort: ({ UpdatedAt }) => Date.parse(UpdatedAt),
+      cell: ({ UpdatedAt, UpdatedBy }) => (
+        <span class="muted">
+          <Ago time={UpdatedAt} />
+          {UpdatedBy && <small> by {UpdatedBy}</small>}
+        </span>
+      ),
+    },
+    { title: "", width: "190px", right: true, cell: (setting) => <div class="row">{buttons(setting)}</div> },
+  ];
+}
+
+function Removal({
+  setting: { Name, Services },
+  ...change
+}: {
+  setting: Setting;
+  route: string;
+  body: () => object;
+  onEnd: () => void;
+}) {
+  const effect = Services.length ? `, and replaces the tasks of ${Services.join(", ")}` : "";
+  return (
+    <ChangeButton
+      {...change}
+      label="Remove"
+      title={`Remove ${Name}`}
+      kind="danger"
+      confirm={<p>This deletes the stored value{effect}. A rollback does not bring it back.</p>}
+    />
+  );
+}
+
+function Variables({ route, services, settings, reload }: Props) {
+  const change = { route: `${route}/variables`, onEnd: reload };
+  const choice = <ServiceChoice legend="Also put it into the environment of" services={services} />;
+  const edit = (setting?: Setting) => (
+    <ChangeButton
+      {...change}
+      label={setting ? "Edit" : "Add variable"}
+      title={setting && `Edit ${setting.Name}`}
+      submit="Save"
+      kind={setting ? undefined : "primary"}
+      body={(fields): VariablesChange => ({
+        Set: { [setting?.Name ?? textOf(fields, "Name")]: String(fields.get("Value")) },
+        ...optionsOf(fields),
+      })}
+      confirm={
+        <>
+          {!setting && (
+            <Field label="Name">
+              <input name="Name" class="mono" placeholder="MAIL_FROM" required {...VERBATIM} />
+            </Field>
+          )}
+          <Field
+            label={setting ? "New value" : "Value"}
+            hint="Services that name it as ${NAME} in the Compose file get it."
+          >
+            <textarea name="Value" class="mono" rows={2} required={Boolean(setting)} {...VERBATIM} />
+          </Field>
+          {choice}
+          <NoDeploy />
+        </>
+      }
+    />
+  );
+  const actions = (
+    <>
+      <ChangeButton
+        {...change}
+        label="Import .env"
+        submit="Import"
+        body={(fields): VariablesChange => ({ Dotenv: String(fields.get("Dotenv")), ...optionsOf(fields) })}
+        confirm={
+          <>
+            <DotenvField />
+            <ServiceChoice legend="Also put them into the environment of" services={services} />
+            <NoDeploy />
+          </>
+        }
+      />
+      {edit()}
+    </>
+  );
+  const value: Column<Setting> = {
+    title: "Value",
+    cell: (setting) => <Value key={setting.UpdatedAt} route={route} name={setting.Name} />,
+  };
+  const buttons = (setting: Setting) => [
+    edit(setting),
+    <Removal {...change} setting={setting} body={() => ({ Unset: [setting.Name] })} />,
+  ];
+  return (
+    <Card
+      title="Variables"
+      about="Stored encrypted. They override the Compose file's defaults and .env, and survive deploys and rollbacks."
+      actions={actions}
+    >
+      <Table
+        label="Variables"
+        rows={settings}
+        columns={columnsOf([value], buttons)}
+        rowKey={({ Name }) => Name}
+        empty="No variables yet."
+      />
+    </Card>
+  );
+}
+
+function Value({ route, name }: { route: string; name: string }) {
+  const [value, setValue] = useState<string>();
+  const reveal = async () => {
+    const { Variables } = await get<SettingsList>(route + path`/settings/values?name=${name}`);
+    setValue(Variables.find(({ Name }) => Name === name)?.Value ?? "");
+  };
+  return (
+    <div class="row value">
+      {value === undefined ? (
+        <span class="muted" role="img" aria-label="hidden">
+          ••••••••
+        </span>
+      ) : value ? (
+        <code>{value}</code>
+      ) : (
+        <em class="muted">empty</em>
+      )}
+      <ActionButton
+        label={value === undefined ? "Show" : "Hide"}
+        title={name}
+        kind="quiet"
+        needs="deployer"
+        run={value === undefined ? reveal : () => setValue(undefined)}
+      />
+    </div>
+  );
+}
+
+function DotenvField() {
+  const area = useRef<HTMLTextAreaElement>(null);
+  const read = async (file: File) => {
+    const text = await textOfFile(file);
+    if (area.current) area.current.value = text;
+  };
+  return (
+    <div class="column tight">
+      <Field label="Variables">
+        <textarea
+          ref={area}
+          name="Dotenv"
+          class="mono"
+          rows={8}
+          placeholder={"KEY=value\nOTHER_KEY=other value"}
+          required
+          {...VERBATIM}
+        />
+      </Field>
+      <div class="row">
+        <FileButton
+          onChoose={(file) => file && read(file).catch((error) => toast(messageOf(error), "bad"))}
+        />
+      </div>
+    </div>
+  );
+}
+
+function Secrets({ route, services, settings, reload }: Props) {
+  const change = { route: `${route}/secrets`, onEnd: reload };
+  const edit = (setting?: Setting) => (
+    <ChangeButton
+      {...change}
+      label={setting ? "Replace" : "Add secret"}
+      title={setting && `Replace ${setting.Name}`}
+      submit="Save"
+      body={async (fields): Promise<SecretsChange> => ({
+        Set: { [setting?.Name ?? textOf(fields, "Name")]: await secretOf(fields, "Content") },
+        ...optionsOf(fields),
+      })}
+      confirm={
+        <>
+          {!setting && (
+            <Field label="Name">
+              <input name="Name" class="mono" placeholder="db_password" required {...VERBATIM} />
+            </Field>
+          )}
+          <SecretField name="Content" label="Content" />
+          <ServiceChoice legend="Also mount it in" services={services} />
+          <NoDeploy />
+        </>
+      }
+    />
+  );
+  const buttons = (setting: Setting) => [
+    edit(setting),
+    <Removal {...change} setting={setting} body={() => ({ Remove: [setting.Name] })} />,
+  ];
+  return (
+    <Card
+      title="Secrets"
+      about="Files in /run/secrets of the services that list them. Their content is never shown again."
+      actions={edit()}
+    >
+      <Table
+        label="Secrets"
+        rows={settings}
+        columns={columnsOf(
+          [{ title: "Content", minor: true, cell: () => <span class="muted">not shown</span> }],
+          buttons,
+        )}
+        rowKey={({ Name }) => Name}
+        empty="No secrets yet."
+      />
+    </Card>
+  );
+}

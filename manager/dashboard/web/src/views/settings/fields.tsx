@@ -1,0 +1,101 @@
+// Form fields for variables and secrets.
+import { useRef, useState } from "preact/hooks";
+import { base64 } from "@/format";
+import { Checkbox, checkedOf, Field, toast } from "@/ui";
+
+/** Keeps browsers from changing, storing or sending away what is typed. */
+export const VERBATIM = {
+  autocapitalize: "off",
+  autocomplete: "off",
+  autocorrect: "off",
+  spellcheck: false,
+} as const;
+const MAX_FILE_BYTES = 1 << 20;
+
+/** A secret's content: typed, generated, or read from a file. Read it with `secretOf`. */
+export function SecretField({ name, label }: { name: string; label: string }) {
+  const area = useRef<HTMLTextAreaElement>(null);
+  const [file, setFile] = useState("");
+  const generate = () => {
+    const random = crypto.getRandomValues(new Uint8Array(16));
+    if (area.current)
+      area.current.value = Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  };
+  return (
+    <div class="column tight" role="group" aria-label={`Secret ${label}`}>
+      <Field label={label}>
+        <textarea
+          ref={area}
+          name={name}
+          class="mono"
+          rows={2}
+          placeholder={file && `The content of ${file}`}
+          disabled={Boolean(file)}
+          required
+          {...VERBATIM}
+        />
+      </Field>
+      <div class="row">
+        <button type="button" disabled={Boolean(file)} onClick={generate}>
+          Generate
+        </button>
+        <FileButton name={`file ${name}`} onChoose={(chosen) => setFile(chosen?.name ?? "")} />
+      </div>
+    </div>
+  );
+}
+
+export async function secretOf(fields: FormData, name: string): Promise<string> {
+  const file = fields.get(`file ${name}`);
+  return base64(
+    file instanceof File && file.name ? new Uint8Array(await file.arrayBuffer()) : String(fields.get(name)),
+  );
+}
+
+export function FileButton({ name, onChoose }: { name?: string; onChoose: (file?: File) => void }) {
+  const choose = (input: HTMLInputElement) => {
+    const file = input.files?.[0];
+    if (!file || file.size <= MAX_FILE_BYTES) return onChoose(file);
+    input.value = "";
+    onChoose(undefined);
+    toast(`${file.name} is larger than 1 MiB.`, "bad");
+  };
+  return (
+    <label class="button file">
+      Choose a file…
+      <input class="unseen" type="file" name={name} onChange={(event) => choose(event.currentTarget)} />
+    </label>
+  );
+}
+
+/** Reads a text file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it. */
+export async function textOfFile(file: File): Promise<string> {
+  const raw = new Uint8Array(await file.arrayBuffer());
+  const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[raw.slice(0, 2).join()] ?? "utf-8";
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(raw).replaceAll("\r\n", "\n");
+  } catch {
+    throw new Error(`${file.name} is not text in UTF-8 or UTF-16.`);
+  }
+}
+
+/** Chooses the services that get a setting although the Compose file does not give it to them. */
+export function ServiceChoice({ legend, services }: { legend: string; services: string[] }) {
+  return (
+    <fieldset class="inline">
+      <legend>{legend}</legend>
+      {services.map((service) => (
+        <Checkbox key={service} name="Services" value={service} label={service} />
+      ))}
+    </fieldset>
+  );
+}
+
+export function NoDeploy() {
+  return <Checkbox name="NoDeploy" label="Only store it; apply it with the next deploy" />;
+}
+
+export const optionsOf = (fields: FormData) => ({
+  Services: checkedOf(fields, "Services"),
+  NoDeploy: fields.has("NoDeploy"),
+});

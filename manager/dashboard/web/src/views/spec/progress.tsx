@@ -1,0 +1,89 @@
+// Sends a change that the manager answers with a stream of deploy events, and shows its progress.
+import type { ComponentChildren } from "preact";
+import { useEffect, useMemo } from "preact/hooks";
+import { readLines, request } from "@/api/client";
+import type { DeployEvent, Progress, Verdict } from "@/api/wire/api.apps";
+import { Store, useStore } from "@/store";
+import { ActionButton, type ActionProps, Badge, Notice, toast } from "@/ui";
+import "./spec.css";
+
+interface Seen {
+  steps: Record<string, Progress>;
+  notes: string[];
+}
+
+const NOTHING: Seen = { steps: {}, notes: [] };
+
+export class Changes extends Store<Seen> {
+  /** Returns the verdict's summary. Fails unless the verdict reports success. */
+  async send(method: string, route: string, body: unknown): Promise<string> {
+    let verdict: Verdict | undefined;
+    await readLines<DeployEvent>(await request(method, route, body), (event) => {
+      const { Progress: step, Notice: note } = event;
+      const { steps, notes } = this.value;
+      if (step) this.set({ notes, steps: { ...steps, [`${step.Kind} ${step.Name}`]: step } });
+      if (note) this.set({ steps, notes: [...new Set([...notes, note])] });
+      verdict ??= event.Verdict ?? undefined;
+    });
+    if (!verdict)
+      throw new Error(
+        "The connection to the manager was lost. Try again to continue where the change stopped.",
+      );
+    if (verdict.Succeeded) return verdict.Summary;
+    const failures = (verdict.Failures ?? []).map(
+      ({ Service, Message, Outcome }) => `${Service}: ${Message}${Outcome ? `\n${Outcome}` : ""}`,
+    );
+    throw new Error([verdict.Summary, ...failures].join("\n"));
+  }
+}
+
+export const useChanges = () => useMemo(() => new Changes(NOTHING), []);
+
+/** `known` are notices that the dialog already shows. */
+export function ChangeProgress({ changes, known = [] }: { changes: Changes; known?: string[] }) {
+  const { steps, notes } = useStore(changes);
+  useEffect(() => {
+    changes.set(NOTHING);
+  }, [changes]);
+  return (
+    <>
+      <ul class="effects" aria-label="Progress" aria-live="polite">
+        {Object.values(steps).map(({ Name, State, Detail, Done, Failed }) => (
+          <li class="row">
+            <Badge tone={Failed ? "bad" : Done ? "good" : "busy"}>{State}</Badge> <strong>{Name}</strong>{" "}
+            <span class="muted">{Detail}</span>
+          </li>
+        ))}
+      </ul>
+      {notes
+        .filter((note) => !known.includes(note))
+        .map((note) => (
+          <Notice>{note}</Notice>
+        ))}
+    </>
+  );
+}
+
+interface ChangeProps extends Omit<ActionProps, "run" | "needs" | "done"> {
+  route: string;
+  body: (fields: FormData) => unknown;
+  confirm: ComponentChildren;
+  /** Called after success and after failure, because a failed rollout also changes something. */
+  onEnd?: () => void;
+}
+
+/** A button whose dialog stays open until the change has rolled out. */
+export function ChangeButton({ route, body, confirm, onEnd, ...button }: ChangeProps) {
+  const changes = useChanges();
+  const run = async (fields: FormData) => {
+    changes.set(NOTHING);
+    toast(await changes.send("POST", route, await body(fields)).finally(onEnd));
+  };
+  const dialog = (
+    <>
+      {confirm}
+      <ChangeProgress changes={changes} />
+    </>
+  );
+  return <ActionButton {...button} needs="deployer" confirm={dialog} run={run} />;
+}
