@@ -8,6 +8,7 @@ from typing import Any
 
 from scripts.benchmarks import (
     api,
+    backups,
     binds,
     build,
     dashboard,
@@ -69,14 +70,18 @@ def main() -> int:
     build_parser = benchmarks.add_parser("build")
     for flag, default in (("files", 5000), ("rounds", 9)):
         build_parser.add_argument(f"--{flag}", type=int, default=default)
-    _add_image_flags(benchmarks.add_parser("image"))
-    _add_binds_flags(benchmarks.add_parser("binds"))
     benchmarks.add_parser("stalls").add_argument(
         "--parts", nargs="+", choices=stalls.PARTS, default=list(stalls.PARTS)
     )
-    _add_dashboard_flags(benchmarks.add_parser("dashboard"))
-    _add_ingress_flags(benchmarks.add_parser("ingress"))
-    _add_mesh_flags(benchmarks.add_parser("mesh"))
+    for name, add_flags in (
+        ("image", _add_image_flags),
+        ("binds", _add_binds_flags),
+        ("backups", _add_backups_flags),
+        ("dashboard", _add_dashboard_flags),
+        ("ingress", _add_ingress_flags),
+        ("mesh", _add_mesh_flags),
+    ):
+        add_flags(benchmarks.add_parser(name))
     arguments = parser.parse_args()
     print(json.dumps(_MEASURES[arguments.what](arguments)))
     return 0
@@ -97,6 +102,15 @@ def _add_mesh_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--loss-seconds", type=partial(_number_in, range(1, 86_401)), default=600
     )
+
+
+def _add_backups_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = backups.__doc__, argparse.RawTextHelpFormatter
+    parser.add_argument(
+        "--parts", nargs="+", choices=backups.PARTS, default=list(backups.PARTS)
+    )
+    size = partial(_number_in, range(1, 100_001))
+    parser.add_argument("--megabytes", nargs="+", type=size, default=[250, 1000])
 
 
 def _add_image_flags(parser: argparse.ArgumentParser) -> None:
@@ -169,6 +183,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),
     "build": lambda arguments: build.build(arguments.files, arguments.rounds),
     "image": lambda arguments: image.image(arguments.replicas, arguments.megabytes),
+    "backups": lambda arguments: backups.backups(arguments.parts, arguments.megabytes),
     "binds": lambda arguments: binds.binds(arguments.megabytes, arguments.files),
     "schedule": lambda arguments: schedule.schedule(
         arguments.tasks, arguments.nodes, arguments.more, arguments.passes

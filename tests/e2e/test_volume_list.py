@@ -23,6 +23,8 @@ def test_volumes_of_all_nodes_are_listed_and_removed(cluster: Cluster) -> None:
         listed = json.loads(shoal(cluster, "m2", "volume", "ls", "--app=attic", "--json"))
         assert [(row["Hostname"], row["Name"]) for row in listed] == list(volumes)
         assert (listed[2]["Size"], listed[2]["Containers"]) == (5000, ["attic-user"])
+        rows = [row.split() for row in shoal(cluster, "m1", "volume", "ls").splitlines()]
+        assert ["attic_other", "-", "w1", "0", "B", "unused", "-"] in rows
 
         def refused(*arguments: str) -> str:
             return shoal(cluster, "m1", "volume", "rm", *arguments, status=1)
