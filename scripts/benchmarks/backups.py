@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from scripts.benchmarks.host import wait_until
-from tests.e2e.cluster import Cluster, build_images, container_of
+from tests.e2e.cluster import ROOT, Cluster, container_of
 from tests.e2e.database_images import POSTGRES, import_postgres
 
 MEGABYTE = 1_000_000
@@ -169,7 +169,7 @@ PARTS: dict[str, Callable[[_Bench, int], Figures]] = {
 
 def backups(parts: Sequence[str], sizes: Sequence[int]) -> dict[str, Any]:
     """Return the figures of each part, for each size in MB on a new cluster."""
-    build_images()
+    subprocess.run([str(ROOT / "scripts" / "images")], check=True, stdout=sys.stderr)
     return {f"{megabytes} MB": _measure(parts, megabytes) for megabytes in sizes}
 
 
