@@ -95,7 +95,12 @@ class RestoreJob:
 
     async def _replace_all(self) -> None:
         """Replace all volumes together; before the first deploy, each dump when it can be."""
-        view, restore = self._view, self._restore
+        view, restore, cluster = self._view, self._restore, self._view.cluster()
+        if cluster is not None and cluster.forced_at and cluster.forced_at > restore.created_at:
+            # The record may be from a backup of the store, and the restore long finished.
+            raise FailedPrecondition(
+                "the restore was not continued after the cluster's recovery"
+            )
         if restore.has_stopped or undeployed(view, restore.pending):
             await RestoreHolds(self._tools, restore, restore.pending).acquire()
         while pending := self._restore.pending:
@@ -205,6 +210,12 @@ class RestoreJob:
             nodes = ("", volume.node_id, volume.lost_node)
             if target and (target.volume != volume.volume or target.node_id not in nodes):
                 raise Conflict(f"volume {volume.name} has moved to {target.hostname} meanwhile")
+            for user in (await self._tools.node_volumes.use(*_place(volume))).users:
+                if not user.service:  # a hold stops only tasks
+                    raise Conflict(
+                        f"container {user.name} on {volume.hostname} uses volume {volume.name}:"
+                        " stop it first"
+                    )
 
     def _target(self, volume: RestoredVolume) -> AppVolume:
         return AppVolume(

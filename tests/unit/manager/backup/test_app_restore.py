@@ -9,7 +9,7 @@ from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_backups import BackupSource, RestoreRequest
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.audit import Caller, CallerKind
-from shoal.model.changes import Delete
+from shoal.model.changes import Delete, Update
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, PermissionDenied
 from shoal.model.volumes.locations import OutdatedCopy, VolumeClaim
 from tests.simulation.virtual_time import run_virtually
@@ -121,6 +121,17 @@ def test_new_leader_finishes_the_restore_and_keeps_the_way_back(step: str, pause
         assert contents(apps) == ["later rows", "later photos"]
 
     run()
+
+
+@simulated
+async def test_restored_cluster_does_not_repeat_a_restore_from_its_backup(apps) -> None:
+    await changed_since_backup(apps)
+    await apps.begin_restore(skip_backup=True)
+    await asyncio.sleep(1)
+    await apps.manager.write(Update(replace(apps.memory.cluster(), forced_at=apps.now())))
+    await apps.change_leader()
+    assert "not continued" in (await apps.restored()).error
+    assert contents(apps) == ["later rows", "later photos"]
 
 
 @simulated
