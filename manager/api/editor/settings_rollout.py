@@ -1,5 +1,6 @@
 """Answers a request that changes an app's settings with the events of its rollout."""
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
@@ -84,7 +85,14 @@ async def lasting_stream(
     call: Call, notices: Iterable[str] = ()
 ) -> tuple[web.StreamResponse, Send]:
     """Start a response with these notices. Sending to it never fails, so the work goes on."""
-    stream = await call.stream("application/json")
+
+    async def discard(_: DeployEvent) -> None:
+        await asyncio.sleep(0)
+
+    try:
+        stream = await call.stream("application/json")
+    except ConnectionError:  # the client has left while the change was being stored
+        return web.StreamResponse(), discard
 
     async def send(event: DeployEvent) -> None:
         with suppress(ConnectionError):

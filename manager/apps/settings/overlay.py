@@ -16,7 +16,7 @@ from manager.apps.settings.source_history import SourceHistory, Sources
 from manager.apps.settings.stored import Settings, present, read_settings
 from manager.apps.spec_entries import container_of
 from manager.apps.target import Target, with_running_services
-from manager.apps.versions import kept_versions
+from manager.apps.versions import current_specs, kept_versions
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.settings import secret_name
@@ -101,6 +101,13 @@ def _with_variables_and_secrets(view: View, sealer: Sealer, target: Target) -> O
             safe = kept.applied_to(spec, sources[spec.name], results[spec.name])
             results[spec.name] = replace(results[spec.name], spec=safe)
         notices += kept.notices()
+        restored = {name: result.spec for name, result in results.items()}
+        running_specs = named(view, current_specs(view, app.name).values())
+        if notices and restored == {spec.name: spec for spec in running_specs}:
+            notices.append(
+                "nothing else differs: `shoal env set` and `shoal secret set` change those, and"
+                f" `shoal history {app.name}` lists earlier versions to roll back to"
+            )
     return Overlay(
         target=_with_results(target, results, notices),
         sources=sources | {name: result.source for name, result in results.items()},

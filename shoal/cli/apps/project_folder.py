@@ -46,7 +46,7 @@ class ProjectFolder:
         try:
             project = load_project(options, self._files)
         except InvalidArgument as error:
-            raise without_values(error, stored) from None
+            raise without_values(_with_advice(error) if stored else error, stored) from None
         local, used = self._found.variables, project.variables.stored
         if names := sorted(name for name in used if local.get(name, used[name]) != used[name]):
             warning = (
@@ -55,3 +55,13 @@ class ProjectFolder:
             )
             project = replace(project, warnings=(*project.warnings, warning))
         return project
+
+
+def _with_advice(error: InvalidArgument) -> InvalidArgument:
+    """Explain that stored variables do not stand in for a service's missing `env_file`."""
+    if ".env_file[" not in error.field or "cannot read" not in str(error):
+        return error
+    return InvalidArgument(
+        f"{error}. To deploy without it, store its variables with `shoal env import FILE"
+        " --service SERVICE`, and remove it from env_file"
+    )

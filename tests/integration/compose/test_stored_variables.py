@@ -123,6 +123,16 @@ async def test_checkout_without_env_file_keeps_everything_without_risks(app: Set
     assert (await app.deploy(SHOP.replace(":1", ":2"), confirmed=())).succeeded
     assert app.env("db") == {"POSTGRES_PASSWORD": "new-password"}
     assert app.env("cache") == {"SIZE": "1g"}
+    with pytest.raises(InvalidArgument, match=r"cannot read \.env.*shoal env import FILE"):
+        await app.deploy(SHOP + "    env_file: .env\n")
+
+
+@with_app
+async def test_rollback_of_a_variable_alone_changes_nothing_and_says_why(app: SettingsApp):
+    await app.deploy(SHOP, OLD)
+    await app.set(PASSWORD="new-password")
+    assert not (await app.rollback()).changed
+    assert "nothing else differs: `shoal env set`" in app.notices
 
 
 @with_app
