@@ -36,12 +36,13 @@ def test_tutorial_runs_with_shoal_alone(tmp_path, pytestconfig):
             "ID=your-key-id": f"ID={KEYS.access_key}",
             "KEY=your-secret-key": f"KEY={KEYS.secret_key}",
             "https://ntfy.example.com": ntfy.url,
-            "ntfy.example.com": ntfy.url.removeprefix("http://"),
+            "@hourly": "@yearly",  # no backup may come between the DROP TABLE and the restore
         }
 
         follow([TUTORIAL], terminal, pytestconfig)
 
         assert (tmp_path / "bucket/shoal/volumes/notes_data/config").exists()
         assert ntfy.requests
-        assert terminal.run("shoal exec web printenv MAIL_FROM") == (0, "notes@example.com\n")
+        web = hosts.call("m1", "/services/notes_web")["Spec"]["TaskTemplate"]["ContainerSpec"]
+        assert "MAIL_FROM=notes@example.com" in web["Env"]
         assert terminal.run("curl -fsk -o /dev/null https://notes.example.com") == (0, "")

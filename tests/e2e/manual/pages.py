@@ -36,7 +36,8 @@ _VARYING = {
     r"^[a-z]{12}(?=  )": "ID",
     r"\b\d+ keys\b": "KEYS",
     r"^(\S+) on [mw]\d:": r"\1 on NODE:",
-    r"(volume \S+) on [mw]\d with": r"\1 on NODE with",
+    r"(?i:(volume \S+|\w+_data)( on)? +[mw]\d\b)": r"\1 on NODE",
+    r"\b\d{8}-\d{6}\b|\bshoal-[a-z]{12}(?=-DATE)|\bshoal-ID(?=-DATE)": "BACKUP",
     r"\b(10|172)\.\d+\.\d+\.\d+\b": "IP",
 }
 _TASK = re.compile(r"\b[a-z][\w-]*\.[mw]?\d+\b")
