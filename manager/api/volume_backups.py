@@ -1,6 +1,7 @@
 """Volume backups and restores of apps: HTTP handlers over `manager.backup.volumes`."""
 
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 
 from aiohttp import web
@@ -13,6 +14,7 @@ from manager.backup.schedule import check_destination
 from manager.backup.volumes import restore_plan, restore_requests, restore_rights, selection
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
+from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.storages import Storages
 from shoal.common.engine_http.call import Call
@@ -38,14 +40,14 @@ class VolumeBackupHandlers:
         self._operations = backend.operations
         self._memory = backend.operations.memory
         self._now = backend.clock.now
+        self._storages = Storages(self._memory, self._operations.sealer, self._open)
 
-    @property
-    def _storages(self) -> Storages:
+    def _open(
+        self, source: BackupSource, mark: str
+    ) -> AbstractAsyncContextManager[Repositories]:
         if self._backend.backups is None:
             raise Unimplemented("this manager has no access to backups")
-        return Storages(
-            self._memory, self._operations.sealer, self._backend.backups.open_volumes
-        )
+        return self._backend.backups.open_volumes(source, mark)
 
     @handles(shoal_routes.VOLUME_BACKUPS_STATUS, shoal_routes.APP_BACKUP_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:

@@ -27,6 +27,7 @@ from manager.backup.volumes.status import record_of
 from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
+from manager.view import is_stopped
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
@@ -140,7 +141,8 @@ class RestoreJob:
 
     def _services(self, volumes: Sequence[RestoredVolume]) -> list[str]:
         users = (services_using(self._view, volume.volume) for volume in volumes)
-        return sorted({service.spec.name for service in chain.from_iterable(users)})
+        services = chain.from_iterable(users)
+        return sorted({s.spec.name for s in services if not is_stopped(self._view, s)})
 
     async def _wait_for_deploy(self, volumes: Sequence[RestoredVolume]) -> None:
         """Create the held volumes, so that their first tasks wait on the right nodes."""

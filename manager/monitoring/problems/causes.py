@@ -11,6 +11,7 @@ from msgspec import Struct
 from manager.apps.readiness import trouble_of
 from manager.monitoring.problems.facts import TaskOutput
 from manager.monitoring.problems.wording import capitalized, listed, sentences, size
+from manager.orchestration.scheduler.volume_holds import HELD
 from shoal.model.api.problems import ProblemKind
 from shoal.model.defaults import image_registry
 from shoal.model.formats.image_reference import parse_reference
@@ -103,6 +104,11 @@ def _waiting(task: Task) -> Cause:
     if error.startswith(("waits for volume", "no host has all its volumes")):
         return Cause(
             ProblemKind.NO_HOST, "it is waiting for the node that has its volume", said
+        )
+    if error.startswith(HELD):
+        reason = f"{said}. It starts when the restore, move or backup of that volume ends"
+        return Cause(
+            ProblemKind.BELOW_REPLICAS, "its volume is being copied", sentences(reason)
         )
     if error.startswith("waits for host path"):
         return Cause(

@@ -10,6 +10,7 @@ from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
+from manager.orchestration.scheduler.volume_holds import HELD
 from manager.view import View, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
@@ -76,6 +77,8 @@ def _host_to_blame(
         is_full = trouble.cause.kind is ProblemKind.DISK_FILLING and task.node_id in filling
         is_cut_off = not task.ended and any(node.id == task.node_id for node in lost)
         return task.node_id if is_full or is_cut_off else None
+    if task is not None and task.status.err.startswith(HELD):
+        return None
     if standing.tasks.lacks_nodes or (task and task.status.state is TaskState.PENDING):
         return next(
             (node.id for node in lost if would_take(node, standing.service, task)), None

@@ -141,6 +141,8 @@ async def test_cancelled_restore_releases_the_services(apps) -> None:
     with pytest.raises(Conflict, match="--cancel"):
         await apps.begin_restore()
     await apps.restored(when=has_step("Backing up"))
+    await asyncio.sleep(15)
+    assert apps.problems()["service/shop_db"].title.endswith("its volume is being copied")
     await apps.call(apps.handlers.cancel)
     assert not apps.memory.all_keyed(VolumeHold)
     await asyncio.sleep(MINUTE)
