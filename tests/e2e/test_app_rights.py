@@ -294,10 +294,21 @@ def test_service_may_use_its_own_apps_objects_and_no_others(world: World) -> Non
     own = json.loads(user.send("GET", "/services/shop_web").text)
     target = f"/services/shop_web/update?version={own['Version']['Index']}"
     assert user.send("POST", target, own["Spec"] | {"Labels": {LABEL: VICTIM}}).status == 403
+    # An update instead of a creation: https://github.com/portainer/portainer/issues/1762
+    assert user.send("POST", target, mounting(KEPT_VOLUME) | {"Name": "shop_web"}).status == 403
+    for kind in ("secrets", "configs", "networks"):
+        for name, app in ((f"{VICTIM}_new", OWN), ("shop_new", VICTIM)):
+            body = {"Name": name, "Labels": {LABEL: app}, "Data": "YQ=="}
+            body = body | {"Driver": "overlay"} if kind == "networks" else body
+            assert user.send("POST", f"/{kind}/create", body).status == 403, (kind, name)
+    local = {"Name": "shop_local", "Labels": {LABEL: OWN}}
+    assert user.send("POST", "/networks/create", local | {"Driver": "bridge"}).status == 403
     assert world.state() == before
 
 
 def test_compose_file_cannot_name_another_apps_objects(world: World) -> None:
+    """See https://github.com/portainer/portainer/issues/11835."""
+
     def plan(kind: str, definition: Mapping[str, Any]) -> Answer:
         mount = {"type": "volume", "source": "it", "target": "/it"}
         used = {"volume": [mount], "network": {"it": {}}}.get(kind, [{"source": "it"}])
