@@ -53,7 +53,7 @@ class AppLimits:
         self._changes = changes
         self._after = Draft(view)
         self._after.apply(c for c in changes if isinstance(c.object, Labelled))
-        self._known = known_apps(view)
+        self._known = known_apps(view) if caller_apps() else set()
         self._volumes = VolumeRights(view, hosts, self._known)
 
     async def admit(self) -> list[Change]:

@@ -1,4 +1,4 @@
-"""A token of the app `shop`, beside an app whose names and contents all have a marker."""
+"""A token of the app `kiosk`, beside an app whose names and contents all have a marker."""
 
 import http.client
 import json
@@ -14,7 +14,7 @@ from shoal.model.access.token_format import parse_token
 from tests.e2e.cluster import Cluster
 
 MARKER = "mark7"
-OWN, VICTIM = "shop", f"shop_{MARKER}"  # its names are also valid for objects of `shop`
+OWN, VICTIM = "kiosk", f"kiosk_{MARKER}"  # its names are also valid for objects of `kiosk`
 CONTENT = f"{MARKER}content"  # no request has it
 _COMPOSE = """
 services:

@@ -33,7 +33,7 @@ from tests.e2e.limited_user import (
 pytestmark = [pytest.mark.e2e, pytest.mark.root, pytest.mark.timeout(600)]
 
 LABEL = "com.docker.stack.namespace"
-KEPT_VOLUME = "shop_gone_data"  # of a removed app, shop_gone
+KEPT_VOLUME = "kiosk_gone_data"  # of a removed app, kiosk_gone
 ENTRIES = {entry.route: entry for entry in (*HOST, *CLUSTER)}
 RESOLVING = (shoal_routes.DOMAIN_LIST,)  # they would ask a name server of this machine
 FINITE = {
@@ -113,7 +113,7 @@ def world(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     )
     try:
         as_root(cluster, "deploy", "--yes", cwd=write_project(root / VICTIM, MARKER, CONTENT))
-        cluster.docker("w1", "volume", "create", f"--label={LABEL}=shop_gone", KEPT_VOLUME)
+        cluster.docker("w1", "volume", "create", f"--label={LABEL}=kiosk_gone", KEPT_VOLUME)
         broken = (
             "--name",
             f"{VICTIM}_stuck",
@@ -143,7 +143,12 @@ def world(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         as_root(cluster, "token", "rm", f"{OWN}-ci", f"{VICTIM}-ci")
         cluster.run("w1", "volume", "rm", KEPT_VOLUME)
         for host in cluster.hosts:
-            cluster.run(host, "rmi", "-f", f"{OWN}-web", f"{VICTIM}-web")
+            cluster.run(
+                host,
+                "rmi",
+                "-f",
+                *(f"{a}-{key}" for a in (OWN, VICTIM) for key in ("web", "job")),
+            )
 
 
 def test_token_uses_the_everyday_commands_on_its_app(world: World) -> None:
@@ -159,23 +164,23 @@ def test_token_uses_the_everyday_commands_on_its_app(world: World) -> None:
     assert "owntext" in shoal("logs")
     assert "owntext" in shoal("run", "web", "cat", "/run/secrets/key")
     assert OWN in shoal("status")
-    assert "shop-ci" in shoal("history")
+    assert "kiosk-ci" in shoal("history")
 
 
 def test_token_works_with_the_docker_cli(world: World, tmp_path: Path) -> None:
     docker, stack = world.user.docker, tmp_path / "stack.yaml"
-    assert succeeds(docker("service", "ls", "--format={{.Name}}")).split() == ["shop_web"]
+    assert succeeds(docker("service", "ls", "--format={{.Name}}")).split() == ["kiosk_web"]
     assert succeeds(docker("ps", "--format={{.ID}}")).split() == [
         world.own["container"][0][:12]
     ]
-    assert "owntext" in succeeds(docker("service", "logs", "shop_web"))
+    assert "owntext" in succeeds(docker("service", "logs", "kiosk_web"))
     service = {"image": "busybox", "secrets": ["more"], "deploy": {"replicas": 0}}
     stack.write_text(
         json.dumps({"services": {"more": service}, "secrets": {"more": {"file": str(stack)}}})
     )
     succeeds(docker("stack", "deploy", "-d", "-c", str(stack), OWN))
-    succeeds(docker("service", "rm", "shop_more"))
-    succeeds(docker("secret", "rm", "shop_more"))
+    succeeds(docker("service", "rm", "kiosk_more"))
+    succeeds(docker("secret", "rm", "kiosk_more"))
     assert docker("stack", "deploy", "-d", "-c", str(stack), "blog").returncode
 
 
@@ -193,7 +198,7 @@ def test_revoked_token_loses_its_streams_and_is_told_why(world: World, tmp_path:
     user = User(
         world.cluster, as_root(world.cluster, "token", "create", "old", "-a", OWN), tmp_path
     )
-    with user.open("GET", "/services/shop_web/logs?follow=1&stdout=1") as stream:
+    with user.open("GET", "/services/kiosk_web/logs?follow=1&stdout=1") as stream:
         assert b"owntext" in stream.readline()
         as_root(world.cluster, "token", "rm", "old")
         with pytest.raises(Exception, match=r"IncompleteRead|reset|EOF"):
@@ -202,7 +207,7 @@ def test_revoked_token_loses_its_streams_and_is_told_why(world: World, tmp_path:
     assert "the token old in SHOAL_TOKEN was revoked" in refused.stderr
 
 
-def service_with(name: str = "shop_new", app: str = OWN, **parts: Any) -> dict[str, Any]:
+def service_with(name: str = "kiosk_new", app: str = OWN, **parts: Any) -> dict[str, Any]:
     template = {
         "ContainerSpec": {"Image": "busybox", **parts.pop("container", {})},
         **parts.pop("task", {}),
@@ -217,7 +222,7 @@ def service_with(name: str = "shop_new", app: str = OWN, **parts: Any) -> dict[s
 
 
 def crossing_services(other: Mapping[str, list[str]], name: str) -> Iterator[dict[str, Any]]:
-    """Yield services of `shop` that use an app's objects; `name` is in its routing labels."""
+    """Yield services of `kiosk` that use an app's objects; `name` is in its routing labels."""
     file = {"Name": "file", "UID": "0", "GID": "0", "Mode": 292}
     for network in other["network"]:
         yield service_with(task={"Networks": [{"Target": network}]})
@@ -261,7 +266,7 @@ def test_service_may_use_its_own_apps_objects_and_no_others(world: World) -> Non
     for spec in crossing_services(world.own, "own"):
         created = user.send("POST", "/services/create", spec)
         assert created.status == 201, (spec, created)
-        assert user.send("DELETE", "/services/shop_new").status == 200
+        assert user.send("DELETE", "/services/kiosk_new").status == 200
 
     def mounting(volume: str, **labels: str) -> dict[str, Any]:
         mount = {
@@ -284,24 +289,26 @@ def test_service_may_use_its_own_apps_objects_and_no_others(world: World) -> Non
         service_with(labels={"traefik.http.routers.r.rule": "Host(`new.test`)", **backend}),
         mounting(KEPT_VOLUME, **{LABEL: OWN}),
         mounting("blog_data"),
-        mounting("shop_new", **{LABEL: VICTIM}),
-        mounting('shop_{{index .Service.Labels "x"}}'),
+        mounting("kiosk_new", **{LABEL: VICTIM}),
+        mounting('kiosk_{{index .Service.Labels "x"}}'),
     ):
         answer = user.send("POST", "/services/create", spec)
         is_taken_domain = answer.status == 400 and "belongs to service (hidden)" in answer.text
         assert answer.status == 403 or is_taken_domain, (spec, answer)
         assert not world.leaks(json.dumps(spec), answer), (spec, answer)
-    own = json.loads(user.send("GET", "/services/shop_web").text)
-    target = f"/services/shop_web/update?version={own['Version']['Index']}"
+    own = json.loads(user.send("GET", "/services/kiosk_web").text)
+    target = f"/services/kiosk_web/update?version={own['Version']['Index']}"
     assert user.send("POST", target, own["Spec"] | {"Labels": {LABEL: VICTIM}}).status == 403
     # An update instead of a creation: https://github.com/portainer/portainer/issues/1762
-    assert user.send("POST", target, mounting(KEPT_VOLUME) | {"Name": "shop_web"}).status == 403
+    assert (
+        user.send("POST", target, mounting(KEPT_VOLUME) | {"Name": "kiosk_web"}).status == 403
+    )
     for kind in ("secrets", "configs", "networks"):
-        for name, app in ((f"{VICTIM}_new", OWN), ("shop_new", VICTIM)):
+        for name, app in ((f"{VICTIM}_new", OWN), ("kiosk_new", VICTIM)):
             body = {"Name": name, "Labels": {LABEL: app}, "Data": "YQ=="}
             body = body | {"Driver": "overlay"} if kind == "networks" else body
             assert user.send("POST", f"/{kind}/create", body).status == 403, (kind, name)
-    local = {"Name": "shop_local", "Labels": {LABEL: OWN}}
+    local = {"Name": "kiosk_local", "Labels": {LABEL: OWN}}
     assert user.send("POST", "/networks/create", local | {"Driver": "bridge"}).status == 403
     assert world.state() == before
 
@@ -338,24 +345,24 @@ def test_build_reads_and_renames_no_image_or_cache_of_another_app(
     before, images = world.state(), world.victim["image"]
 
     def build(
-        dockerfile: str, *flags: str, tag: str = "shop-try"
+        dockerfile: str, *flags: str, tag: str = "kiosk-try"
     ) -> subprocess.CompletedProcess[str]:
         (tmp_path / "Dockerfile").write_text(dockerfile)
         done = world.user.docker("build", "-t", tag, *flags, str(tmp_path))
         assert CONTENT not in done.stdout + done.stderr
         return done
 
-    assert "owntext" in succeeds(build("FROM shop-web\nRUN cat /text"))
+    assert "owntext" in succeeds(build("FROM kiosk-web\nRUN cat /text"))
     for image in (*images[:2], *images[3:]):
         assert "not one of your apps" in build(f"FROM {image}\nRUN cat /text").stderr, image
     copying = f"FROM busybox\nCOPY --from={images[1]} /text /\nRUN cat /text"
     assert "not one of your apps" in build(copying).stderr
-    for tag in (images[1], "busybox", "blog-web", "registry.test/shop-web"):
-        assert "may not name an image" in build("FROM shop-web\nENV A=1", tag=tag).stderr, tag
+    for tag in (images[1], "busybox", "blog-web", "registry.test/kiosk-web"):
+        assert "may not name an image" in build("FROM kiosk-web\nENV A=1", tag=tag).stderr, tag
     network = f"--network={world.victim['network'][1]}"
     assert "a named network" in build("FROM busybox\nRUN true", network).stderr
     assert world.state() == before
-    world.cluster.docker("m1", "rmi", "shop-try")
+    world.cluster.docker("m1", "rmi", "kiosk-try")
 
 
 def test_apps_of_two_tokens_share_no_cache_mount_or_step(world: World, tmp_path: Path) -> None:
@@ -501,7 +508,8 @@ def table(world: World) -> Iterator[tuple[Row, int | None]]:
     for route in ROUTES:
         names = names_for(route, world.victim)
         if route not in usable or route.app_scope is Scope.APP:
-            yield row(route, names[0]), 403
+            # Without a slash, `{id*}` would match the route that has `{id}`.
+            yield row(route, names[0] + "/x" * ("*}" in route.pattern)), 403
         else:
             is_filtered = route.app_scope in (Scope.OPEN, Scope.LIST, Scope.HANDLER)
             yield from ((row(route, name), None if is_filtered else 404) for name in names)
@@ -512,7 +520,9 @@ def table(world: World) -> Iterator[tuple[Row, int | None]]:
         if route.app_scope in (Scope.APP, Scope.HANDLER):
             yield from ((request, None) for request in rows_with_second_names(route, world))
         if route.method == "GET":
-            yield row(route, names_for(route, world.own)[0]), None
+            # Backups are not scheduled, which is an error for their list.
+            status = None if route is shoal_routes.APP_BACKUP_LIST else 200
+            yield row(route, names_for(route, world.own)[0]), status
 
 
 def test_no_route_shows_or_changes_another_app(world: World) -> None:
