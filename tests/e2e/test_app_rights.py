@@ -513,6 +513,8 @@ def table(world: World) -> Iterator[tuple[Row, int | None]]:
         else:
             is_filtered = route.app_scope in (Scope.OPEN, Scope.LIST, Scope.HANDLER)
             yield from ((row(route, name), None if is_filtered else 404) for name in names)
+    history = world.cluster.call("m1", shoal_routes.APP_HISTORY.path(app=OWN))
+    newest = max(entry["Version"] for entry in history)
     # These change the own app, and at last remove it.
     for route in sorted(usable, key=lambda r: (r.method != "GET", r.method == "DELETE")):
         if route.hijacks or route in RESOLVING:
@@ -522,7 +524,9 @@ def table(world: World) -> Iterator[tuple[Row, int | None]]:
         if route.method == "GET":
             # Backups are not scheduled, which is an error for their list.
             status = None if route is shoal_routes.APP_BACKUP_LIST else 200
-            yield row(route, names_for(route, world.own)[0]), status
+            request = row(route, names_for(route, world.own)[0])
+            target = request.target.replace(f"{OWN}/versions/1/", f"{OWN}/versions/{newest}/")
+            yield request._replace(target=target), status
 
 
 def test_no_route_shows_or_changes_another_app(world: World) -> None:

@@ -57,7 +57,8 @@ class TokenEndpoint(Struct, frozen=True, kw_only=True):
     addresses: tuple[tuple[str, int], ...]
 
 
-Endpoint = UnixEndpoint | SshEndpoint | TlsEndpoint | TokenEndpoint
+HostEndpoint = UnixEndpoint | SshEndpoint | TlsEndpoint
+Endpoint = HostEndpoint | TokenEndpoint
 
 
 def find_token(url: str, context: str, environment: Mapping[str, str]) -> TokenEndpoint | None:
@@ -90,7 +91,7 @@ def find_default_cluster(
     return SavedClusters.load(environment).default_cluster
 
 
-def find_endpoint(url: str, context: str, environment: Mapping[str, str]) -> Endpoint:
+def find_endpoint(url: str, context: str, environment: Mapping[str, str]) -> HostEndpoint:
     """Return the endpoint for the values of `-H` and `--context`, which may be empty."""
     config = DockerConfig.load(environment)
     if not url and not context:
@@ -127,7 +128,7 @@ def ssh_endpoint(destination: str) -> SshEndpoint:
     )
 
 
-def _parse(url: str, certificates: Path, *, skip_verify: bool) -> Endpoint:
+def _parse(url: str, certificates: Path, *, skip_verify: bool) -> HostEndpoint:
     if url.lower().startswith("unix://"):
         return UnixEndpoint(url=url, path=url[len("unix://") :] or DEFAULT_SOCKET)
     try:
