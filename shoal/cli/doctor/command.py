@@ -47,7 +47,7 @@ def run(arguments: argparse.Namespace) -> int:
         if not isinstance(endpoint, UnixEndpoint):
             raise InvalidArgument(
                 "the checks read a host's files, which the API does not serve: use"
-                f" -H ssh://USER@{endpoint.host}, or `shoal status` for the cluster's problems"
+                " -H ssh://USER@HOST, or `shoal status` for the cluster's problems"
             )
         flags["run"] = flags["run"] or os.path.dirname(endpoint.path)
     json_output, quiet = flags.pop("json"), flags.pop("quiet")
