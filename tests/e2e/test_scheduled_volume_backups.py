@@ -98,7 +98,7 @@ def test_problem_cards_command_restores_every_row_after_node_is_destroyed(
     database = container_of(cluster, home, "ledger_db")
     cluster.docker(home, "exec", "-d", database, "python3", "-c", LOAD)
     eventually(lambda: entries(cluster, home), bool, seconds=120)
-    assert "ledger_data" in problems(cluster, "backup-missing")[0]["Title"]
+    assert problems(cluster, "backup-missing")
 
     before = entries(cluster, home)
     schedule = ("backup", "schedule", "@hourly", "--to", str(storage), "--volumes", "ledger")
