@@ -6,9 +6,9 @@ scripts in `/docker-entrypoint-initdb.d` on a temporary server, and then starts 
 
 import io
 import shutil
+import subprocess
 import tarfile
 import tempfile
-from collections.abc import Mapping
 from pathlib import Path
 from textwrap import dedent
 
@@ -110,9 +110,8 @@ def import_image(
     root: Path,
     entrypoint: str,
     changes: tuple[str, ...],
-    directories: Mapping[str, Path] | None = None,
 ) -> None:
-    """Import an archive with an entrypoint and further directories, unless the host has it."""
+    """Import an archive with an entrypoint, unless the host has it."""
     if cluster.docker(host, "images", "-q", name):
         return
     with tempfile.NamedTemporaryFile(dir=root.parent) as file:
@@ -122,7 +121,6 @@ def import_image(
             member = tarfile.TarInfo("usr/bin/entrypoint")
             member.size, member.mode = len(script), 0o755
             archive.addfile(member, io.BytesIO(script))
-            for target, source in (directories or {}).items():
-                archive.add(source, target)
         flags = [f"--change={change}" for change in ('ENTRYPOINT ["entrypoint"]', *changes)]
-        cluster.docker(host, "import", *flags, file.name, name)
+        docker = ("docker", "-H", cluster.hosts[host]["docker_host"])
+        subprocess.run([*docker, "import", *flags, file.name, name], check=True, timeout=600)

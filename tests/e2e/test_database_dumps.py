@@ -181,7 +181,7 @@ async def test_load_has_no_network_and_replaces_the_volume_only_when_swapped(ben
     assert bench.inside("own", shown).split() == ["network", "rows", "2000000", "lo"]
 
     for command, message in (
-        ("kill 1; sleep 1000", "exited with 7: terminated"),
+        ("while kill 1; do sleep 1; done", "exited with 7: terminated"),
         ("cat >/v/rows; echo row 7 is bad >&2; false", "exit code 1: row 7 is bad"),
         ("head -n 5 >/v/rows", "ended before it had read the whole dump"),
     ):

@@ -47,7 +47,7 @@ from shoal.model.volumes.snapshot_content import DumpFormat
 
 _SERVER_WAIT_SECONDS = 600
 _STOP_SECONDS = 120
-_EXIT_SECONDS = 2
+_EXIT_SECONDS = 1
 _BEGINNING_BYTES = 4 << 20
 _LOG_LINES = 20
 
@@ -168,9 +168,7 @@ class DumpLoading:
                 script = self._script(container, beginning)
                 await script.write(_joined(beginning, dump))
         except (FailedPrecondition, Conflict):
-            with suppress(TimeoutError):  # a container that exits ends the script first
-                async with asyncio.timeout(_EXIT_SECONDS):
-                    await self._engine.wait(container.id)
+            await self._wait_if_exiting(container)
             await self._check_running(container)  # then its log has the cause
             raise
         return script.warnings
@@ -200,6 +198,14 @@ class DumpLoading:
                     f" {await self._last_output(container)}"
                 )
             await container.next_change()
+
+    async def _wait_if_exiting(self, container: Container) -> None:
+        """Let the engine notice an exit of the container, which ends its script first."""
+        await asyncio.sleep(_EXIT_SECONDS)
+        with suppress(Conflict, NotFound):
+            if await self._engine.runtime.pids(container.id):
+                return
+        await self._engine.wait(container.id)
 
     async def _check_running(self, container: Container) -> None:
         if not (state := container.state).running:

@@ -17,6 +17,7 @@ _VARIABLE = re.compile(r"\$\{(\w+)[^}]*\}|\$(\w+)")
 _CONNECT = r"""
 client=$(program redis-cli valkey-cli)
 checker=$(program redis-check-rdb valkey-check-rdb)
+or_files="or save the files with the label shoal.backup.dump=false"
 given=${REDISCLI_AUTH:-${VALKEYCLI_AUTH:-}}
 configured() {
     [ ! -r "$SHOAL_CONFIG" ] || tr -d '\r' <"$SHOAL_CONFIG" |
@@ -38,8 +39,8 @@ connect() {
         *) return 1 ;;
         esac
     done
-    [ "$reason" = PONG ] || fail "the password is unknown: put it into REDIS_PASSWORD"
-    [ -d "$directory" ] || fail "the server does not allow CONFIG GET, which a restore needs"
+    [ "$reason" = PONG ] || fail "the password is unknown: set REDIS_PASSWORD, $or_files"
+    [ -d "$directory" ] || fail "a restore needs the command CONFIG: allow it, $or_files"
 }
 """
 
