@@ -94,7 +94,7 @@ GROUPS = {
             "shoal.cli.install.uninstall",
             "uninstall Shoal from this host; keeps the data",
         ),
-        Verb("doctor", "shoal.cli.doctor_command", "diagnose this host and suggest fixes"),
+        Verb("doctor", "shoal.cli.doctor.command", "diagnose this host and suggest fixes"),
         Verb(
             "restart",
             "manager.membership.upgrade.restart_command",

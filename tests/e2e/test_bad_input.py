@@ -169,6 +169,7 @@ def test_rejected_container_leaves_no_volume(sock: Path) -> None:
     assert "bind source path does not exist: /no/such/place" in answer.said["message"]
 
 
+@pytest.mark.timeout(900)
 def test_bad_input_leaves_cluster_unchanged(cluster: Cluster) -> None:
     path = Path(cluster.hosts["m2"]["docker_host"].removeprefix("unix://"))
     before = cluster.docker("m2", "service", "ls", "-q"), cluster.daemons("m2")

@@ -7,13 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from shoal import __version__
+from shoal.cli.client.remote_host import open_hosts
 from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.installation import Installer
 from shoal.cli.cluster.package_files import read_package
 from shoal.cli.cluster.package_source import choose_source
 from shoal.cli.cluster.progress import open_progress
 from shoal.cli.cluster.remote_apt import RemoteApt
-from shoal.cli.cluster.remote_host import open_hosts
 from shoal.common.host.own_files import PACKAGE_CACHE
 from shoal.model.api.packages import package_name
 from tests.laptop import Laptop

@@ -13,8 +13,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.remote_host import open_hosts
 from shoal.cli.cluster.forming import prepare_host
-from shoal.cli.cluster.remote_host import open_hosts
 from shoal.common.clock import monotonic
 from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.api import Client
 from shoal.cli.client.host_info import SwarmState, host_info, swarm_state
+from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.client.saved_clusters import SavedClusters, SavedNode, update_cluster
 from shoal.cli.cluster import forming
 from shoal.cli.cluster.checks import Applicant, Objection
@@ -20,7 +21,6 @@ from shoal.cli.cluster.host_options import with_ssh_address
 from shoal.cli.cluster.installation import install_hosts
 from shoal.cli.cluster.nodes import inspect_node, wait_for_role, wait_while
 from shoal.cli.cluster.progress import HostProgress, open_progress
-from shoal.cli.cluster.remote_host import RemoteHost, open_hosts
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions

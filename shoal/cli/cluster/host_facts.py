@@ -6,7 +6,7 @@ from ipaddress import ip_address
 
 from msgspec import Struct
 
-from shoal.cli.cluster.remote_host import RemoteHost
+from shoal.cli.client.remote_host import RemoteHost
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 

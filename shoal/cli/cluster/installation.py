@@ -12,11 +12,11 @@ from tempfile import TemporaryDirectory
 from msgspec import Struct
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.remote_host import RemoteHost
 from shoal.cli.cluster.host_facts import HostFacts
 from shoal.cli.cluster.package_source import PackageSource, choose_source
 from shoal.cli.cluster.progress import HostProgress
 from shoal.cli.cluster.remote_apt import RemoteApt
-from shoal.cli.cluster.remote_host import RemoteHost
 from shoal.common.host.own_files import PACKAGE_CACHE
 from shoal.model.api.packages import ARCHITECTURES, package_name, wheel_name
 from shoal.model.errors import FailedPrecondition

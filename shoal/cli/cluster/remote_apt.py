@@ -4,8 +4,8 @@ import asyncio
 import re
 from collections.abc import Sequence
 
+from shoal.cli.client.remote_host import RemoteHost
 from shoal.cli.cluster.progress import HostProgress
-from shoal.cli.cluster.remote_host import RemoteHost
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition

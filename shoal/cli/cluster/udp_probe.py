@@ -9,7 +9,7 @@ import secrets
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import NamedTuple
 
-from shoal.cli.cluster.remote_host import RemoteHost
+from shoal.cli.client.remote_host import RemoteHost
 from shoal.model.validate.mesh import split_endpoint
 
 _FLIGHT_SECONDS = 0.5

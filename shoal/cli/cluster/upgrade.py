@@ -15,6 +15,7 @@ from tempfile import TemporaryDirectory
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect_as_asked, run_command
 from shoal.cli.client.host_info import SwarmState, swarm_state
+from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.client.saved_clusters import (
     SavedCluster,
     SavedClusters,
@@ -28,7 +29,6 @@ from shoal.cli.cluster.installation import Installer, Target, add_package_argume
 from shoal.cli.cluster.nodes import list_nodes, wait_while
 from shoal.cli.cluster.package_source import PackageSource, choose_source
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
-from shoal.cli.cluster.remote_host import RemoteHost, open_hosts
 from shoal.cli.cluster.upgrade_plan import (
     ClusterNode,
     check_no_downgrade,

@@ -1,4 +1,4 @@
-"""`shoal doctor` on this host: runs all checks; exits 1 on a problem."""
+"""`shoal doctor`, imported by name in `__main__`: runs all checks; exits 1 on a problem."""
 
 import argparse
 import os
@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from shoal.cli.client.endpoint import SshEndpoint, UnixEndpoint, find_endpoint
 from shoal.cli.client.saved_clusters import SavedClusters
 from shoal.cli.doctor.checks import CHECKS, Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem
@@ -26,11 +27,29 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--state", metavar="DIR", help="the host's state directory")
     parser.add_argument("--run", metavar="DIR", help="the host's run directory")
     parser.add_argument("--address", metavar="ADDR", help="the host's IP address")
+    parser.add_argument(
+        "-H",
+        dest="docker_host",
+        metavar="ADDRESS",
+        help="check another host: ssh://USER@HOST (default: this machine)",
+    )
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Run all checks and print the findings."""
     flags = vars(arguments)
+    if url := flags.pop("docker_host", None):
+        endpoint = find_endpoint(url, "", os.environ)
+        if isinstance(endpoint, SshEndpoint):
+            from shoal.cli.doctor.other_host import run_over_ssh  # local checks need no client
+
+            return run_over_ssh(endpoint, flags)
+        if not isinstance(endpoint, UnixEndpoint):
+            raise InvalidArgument(
+                "the checks read a host's files, which the API does not serve: use"
+                " -H ssh://USER@HOST, or `shoal status` for the cluster's problems"
+            )
+        flags["run"] = flags["run"] or os.path.dirname(endpoint.path)
     json_output, quiet = flags.pop("json"), flags.pop("quiet")
     flags["address"] = flags["address"] or "127.0.0.1"  # works without a route too
     host = CheckedHost(config=with_chosen_ports(load_config(flags.pop("config"), flags)))

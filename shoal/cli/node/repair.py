@@ -9,6 +9,7 @@ from functools import partial
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import swarm_state
+from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.client.saved_clusters import SavedNode, update_cluster
 from shoal.cli.cluster.forming import HANDSHAKE_SECONDS
 from shoal.cli.cluster.host_options import (
@@ -19,7 +20,6 @@ from shoal.cli.cluster.host_options import (
 )
 from shoal.cli.cluster.nodes import mesh_topology
 from shoal.cli.cluster.progress import add_progress_argument, open_progress
-from shoal.cli.cluster.remote_host import RemoteHost, open_hosts
 from shoal.cli.subcommands import Subcommands
 from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership

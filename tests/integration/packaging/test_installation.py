@@ -12,11 +12,11 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.installation import Installer, install_hosts
 from shoal.cli.cluster.package_source import choose_source
 from shoal.cli.cluster.progress import HostProgress
-from shoal.cli.cluster.remote_host import RemoteHost, open_hosts
 from shoal.common.host.own_files import PACKAGE_CACHE
 from shoal.model.api.apps import Progress
 from shoal.model.errors import FailedPrecondition
