@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.apps.bind_volumes import known_volumes
 from manager.apps.settings.stored import read_settings
 from manager.apps.versions import kept_versions, stored_versions
-from manager.apps.volume_removal import AppVolumes, VolumeNodes
+from manager.apps.volume_removal import AppVolumes, VolumeNodes, keeping_anonymous_volumes
 from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.networks import users_of
 from manager.control.operations import Operations
@@ -83,8 +83,8 @@ class AppRemover:
             kept_objects=tuple(
                 sorted(_description(item) for item in objects if item not in unused)
             ),
-            kept_volumes=tuple(volumes.names),
-            anonymous_volumes=tuple(volumes.anonymous),
+            kept_volumes=(*volumes.names, *sorted(volumes.anonymous)),
+            volume_notes=volumes.anonymous,
         )
 
     def _recreations(self) -> Iterator[Change]:
@@ -146,7 +146,10 @@ class AppRemover:
     def _service_deletion(self) -> tuple[Group, list[ServiceID]]:
         everything = self._memory.services()  # with those of one-off tasks
         services = [s for s in everything if app_of(s.spec.labels) == self._app][:_BATCH]
-        group = Group(tuple(map(Delete, services)), f"app {self._app} removed")
+        changes: list[Change] = [Delete(service) for service in services]
+        for service in services if self._nodes is None else ():
+            changes += keeping_anonymous_volumes(self._memory, service, self._clock.now())
+        group = Group(tuple(changes), f"app {self._app} removed")
         return group, [service.id for service in services]
 
     def _payload_deletion(self, payload: Secret | Config) -> tuple[Group, None]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from manager.apps.external_volumes import named_volumes
 from manager.apps.versions import kept_versions, stored_versions
+from manager.orchestration.scheduler import anonymous_volumes
 from manager.view import View, adopted_volumes
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.api.apps import AppRemoval
@@ -18,6 +19,7 @@ from shoal.model.apps.records import ExternalVolumes
 from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.errors import ClusterError, Conflict, NotFound
+from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.local_volumes import volume_mounts
 
@@ -51,12 +53,14 @@ class AppVolumes:
         recorded = self._record.names if self._record is not None else ()
         self._external = {*is_own, *recorded} - self._own
         self._once_own = {name for spec in history for name in _own_volumes(app, spec)}
-        self.anonymous = sorted(
-            f"of {short_name(service.spec)} at {path} on {record.hostname}"
+        self.anonymous = {
+            name: f"it is the anonymous volume of {short_name(service.spec)} at {path} on"
+            f" {record.hostname}"
             for service in services
             if (record := adopted_volumes(view, service)) is not None
-            for path in record.names
-        )
+            for path, name in record.names.items()
+        }
+        self._own.update(self.anonymous)
 
     def record_changes(self, now: datetime) -> tuple[Change, ...]:
         """Remember external volumes that may have the app's label, for a later removal."""
@@ -142,6 +146,12 @@ class AppVolumes:
             else:
                 break
         return ""
+
+
+def keeping_anonymous_volumes(view: View, service: Service, now: datetime) -> Iterator[Change]:
+    """Yield the changes that keep a node from deleting them with the service's container."""
+    if (record := adopted_volumes(view, service)) and (node := view.node(record.node_id)):
+        yield from anonymous_volumes.replacing(view, service, node, {}, now)
 
 
 def _own_volumes(app: str, spec: ServiceSpec) -> Iterator[str]:

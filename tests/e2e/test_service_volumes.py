@@ -106,6 +106,30 @@ def test_changed_driver_options_are_refused(cluster: Cluster, tmp_path: Path) ->
     assert "size=2048k" in inside(cluster, "w1", "vault_db", "grep /data /proc/mounts")
 
 
+@pytest.mark.usefixtures("vault")
+def test_app_removal_keeps_an_anonymous_volume_unless_asked(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    db = {"volumes": ["/anonymous"]} | on("node.hostname==w1")
+    volumes = partial(cluster.docker, "w1", "volume", "ls", "-q")
+    before = volumes()
+    deploy(cluster, tmp_path, db)
+    inside(cluster, "w1", "vault_db", "echo kept >/anonymous/n")
+    (name,) = set(volumes().split()) - set(before.split())
+
+    said = shoal(cluster, "m1", "rm", "vault", "--yes")
+    assert f"kept volume {name} with its data: it is the anonymous volume of db" in said
+    await_no_container(cluster, "w1", "vault_db")
+    read = ("run", "--rm", "-v", f"{name}:/v", "busybox", "cat", "/v/n")
+    assert cluster.docker("w1", *read) == "kept"
+
+    shoal(cluster, "m1", "volume", "rm", name, "--node=w1")
+    deploy(cluster, tmp_path, db)
+    shoal(cluster, "m1", "app", "stop", "vault")
+    shoal(cluster, "m1", "rm", "vault", "--volumes", "--yes")
+    eventually(volumes, lambda found: set(found.split()) <= set(before.split()))
+
+
 @pytest.fixture
 def pair(images: None) -> Iterator[Cluster]:
     hosts = Cluster(f"v{os.getpid() % 100000}")

@@ -74,7 +74,7 @@ async def _app_to_remove(client: Client, arguments: argparse.Namespace) -> str:
 
 
 async def _ask(app: str, plan: AppRemoval) -> None:
-    has_data = bool(plan.volumes or plan.anonymous_volumes)
+    has_data = bool(plan.volumes)
     if not has_terminal():
         what = "services, history and data" if has_data else "services and history"
         raise FailedPrecondition(
@@ -92,8 +92,6 @@ def _summary(removal: AppRemoval, remove: str, keep: str) -> Iterator[str]:
         yield f"- {remove} {item}"
     if removal.versions:
         yield f"- {remove} its history of {counted(removal.versions, 'version')}"
-    for volume in removal.anonymous_volumes:
-        yield f"- {remove} the anonymous volume {volume} with its data"
     for volume in removal.volumes:
         yield f"- {remove} volume {volume} with its data"
     for item in removal.kept_objects:

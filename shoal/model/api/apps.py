@@ -169,9 +169,9 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
         versions: the length of its history.
         kept_objects: networks, secrets and configs kept because they are used outside the app.
         volumes: the volumes that are deleted with their data, as `NAME on NODE`.
-        anonymous_volumes: always deleted with their services; as `of db at /data on NODE`.
         kept_volumes: the names of the volumes that stay.
-        volume_notes: by kept volume, why it stays although its deletion was requested.
+        volume_notes: by kept volume, why it stays although its deletion was requested, or
+            whose anonymous volume it is.
         is_incomplete: a volume that should be deleted is left; a repeated request deletes it.
         is_stopping: some tasks were still stopping when the response was sent.
     """
@@ -183,7 +183,6 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     kept_volumes: tuple[str, ...] = ()
     is_stopping: bool = False
     volumes: tuple[str, ...] = ()
-    anonymous_volumes: tuple[str, ...] = ()
     volume_notes: Mapping[str, str] = field(default_factory=dict)
     is_incomplete: bool = False
 

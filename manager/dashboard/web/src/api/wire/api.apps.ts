@@ -8,7 +8,6 @@ export interface AppRemoval {
   KeptVolumes?: string[];
   IsStopping?: boolean;
   Volumes?: string[];
-  AnonymousVolumes?: string[];
   VolumeNotes?: Record<string, string>;
   IsIncomplete?: boolean;
 }

@@ -49,7 +49,7 @@ function Effects({ name }: { name: string }) {
         Versions = 0,
         KeptObjects = [],
         KeptVolumes = [],
-        AnonymousVolumes = [],
+        VolumeNotes = {},
       }) => (
         <>
           <p>This deletes the app with its variables, secrets and domains, and cannot be undone:</p>
@@ -62,17 +62,14 @@ function Effects({ name }: { name: string }) {
             {Objects.length > 0 && <li>{Objects.join(", ")}</li>}
             <li>{plural(Versions, "version")}</li>
           </ul>
-          {AnonymousVolumes.length > 0 && (
-            <Notice tone="bad">
-              The data in these anonymous volumes will be lost: {AnonymousVolumes.join("; ")}.
-            </Notice>
-          )}
           {KeptObjects.length > 0 && (
             <p class="muted">Kept, because others use them: {KeptObjects.join(", ")}.</p>
           )}
           {KeptVolumes.length > 0 && (
             <>
-              {!withVolumes && <p>Its volumes are kept: {KeptVolumes.join(", ")}.</p>}
+              {!withVolumes && (
+                <p>Its volumes are kept: {keptVolumes({ KeptVolumes, VolumeNotes }).join(", ")}.</p>
+              )}
               <Checkbox
                 key="volumes"
                 name="Volumes"
