@@ -13,8 +13,8 @@ from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
-from shoal.model.api.volume_jobs import HEARTBEAT_SECONDS, BackupJob, JobEvent, RestoreJob
 from shoal.model.errors import ClusterError, first_of
+from shoal.model.volume_jobs import HEARTBEAT_SECONDS, BackupJob, JobEvent, RestoreJob
 
 _log = structlog.get_logger(__name__)
 

@@ -19,11 +19,11 @@ from manager.control.secrets_and_configs import secret_seal_name
 from manager.store.encryption import Sealer
 from shoal.cli.client.command import first_error
 from shoal.common.clock import SystemClock
-from shoal.model.api.volume_jobs import BackedUp
 from shoal.model.backup import Credentials, Destination
 from shoal.model.ids import NodeID, SecretID
 from shoal.model.objects import Secret
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volume_jobs import BackedUp
 from tests.builders import make_node, make_service, make_task, tables
 from tests.e2e.cluster import Cluster, eventually
 

@@ -19,8 +19,8 @@ from agent.volumes.backups.snapshots import Summary
 from agent.volumes.backups.sqlite_copies import copy_databases
 from shoal.common.backup.restic import Restic
 from shoal.common.random_values import new_hex_id
-from shoal.model.api.volume_jobs import BackedUp, BackupJob
 from shoal.model.errors import Conflict, NotFound
+from shoal.model.volume_jobs import BackedUp, BackupJob
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 
 _SERVER_WAIT_SECONDS = 120

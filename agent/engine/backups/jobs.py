@@ -21,8 +21,8 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
 from shoal.common.linux.libc import sync_file_system
 from shoal.common.random_values import new_hex_id
-from shoal.model.api.volume_jobs import BackedUp, BackupJob, RestoreJob, Staged
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.volume_jobs import BackedUp, BackupJob, RestoreJob, Staged
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 Report = Callable[[str], None]

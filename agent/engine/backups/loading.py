@@ -38,11 +38,11 @@ from agent.volumes.image_content import is_empty
 from agent.volumes.local_driver import Volume
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
-from shoal.model.api.volume_jobs import DumpLoader
 from shoal.model.assignment import Assignments
 from shoal.model.container import ContainerCreate, HealthConfig
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.formats.registry_auth import decode_auth
+from shoal.model.volume_jobs import DumpLoader
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 _SERVER_WAIT_SECONDS = 600

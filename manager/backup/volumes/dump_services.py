@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.view import View, adopted_volumes
-from shoal.model.api.volume_jobs import DumpLoader, DumpSource
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job
 from shoal.model.errors import FailedPrecondition
@@ -19,6 +18,7 @@ from shoal.model.shoal_labels import LOAD_COMMAND
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
+from shoal.model.volume_jobs import DumpLoader, DumpSource
 from shoal.model.volumes.dump_settings import DumpSettings
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 

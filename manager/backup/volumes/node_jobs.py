@@ -25,10 +25,10 @@ from shoal.common.engine_http.client import Client, Response
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api import shoal_routes
 from shoal.model.api.route import Route
-from shoal.model.api.volume_jobs import BackedUp, BackupJob, JobEvent, RestoreJob, Staged
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
+from shoal.model.volume_jobs import BackedUp, BackupJob, JobEvent, RestoreJob, Staged
 from shoal.model.volumes.snapshot_content import SnapshotContent
 
 Progress = Callable[[str], None]

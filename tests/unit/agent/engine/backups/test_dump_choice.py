@@ -12,8 +12,8 @@ from agent.engine.backups.dump_choice import (
 )
 from agent.engine.records import MountPoint
 from agent.volumes.backups.databases.detection import DataDirectory, data_directories
-from shoal.model.api.volume_jobs import DumpSource
 from shoal.model.errors import FailedPrecondition
+from shoal.model.volume_jobs import DumpSource
 from shoal.model.volumes.dump_settings import DumpSettings
 from shoal.model.volumes.snapshot_content import DumpFormat
 
