@@ -51,6 +51,8 @@ class Connections:
         self._is_ingress_key = is_ingress_key
         self._peers: dict[asyncio.BaseTransport | None, Peer] = {}
         self._open: Counter[str] = Counter()
+        self._unasked: dict[asyncio.StreamWriter, str] = {}
+        """The addresses of the connections that were not asked for a client certificate."""
         self._contexts: dict[tuple[str, bool], ssl.SSLContext] = {}
 
     def peer(self, call: Call) -> Peer:
@@ -79,10 +81,12 @@ class Connections:
         self._open[address] += 1
         try:
             enable_keep_alive(writer.get_extra_info("socket"))
-            client = TlsStream(self._context(), reader, writer)
+            context = self._context()
+            if context.verify_mode == ssl.CERT_NONE:
+                self._unasked[writer] = address
+            client = TlsStream(context, reader, writer)
             try:
-                async with asyncio.timeout(_HANDSHAKE_SECONDS):
-                    await client.handshake()
+                await self._handshake(client, address, asks=writer not in self._unasked)
                 await self._relay(client, Peer(address, client.peer_certificate), http)
             except OSError as error:  # includes ssl.SSLError and TimeoutError
                 _log.debug("TLS client refused", peer=address, reason=str(error))
@@ -91,7 +95,24 @@ class Connections:
             _log.exception("TLS connection failed")
         finally:
             self._open -= Counter([address])
+            self._unasked.pop(writer, None)
             writer.close()
+
+    async def _handshake(self, client: TlsStream, address: str, *, asks: bool) -> None:
+        """Shake hands; if the client gives up when asked, close its unasked connections.
+
+        Chromium cancels a WebSocket that is asked for a certificate, until it has answered that
+        question for an HTTP request. It would not while it can reuse a connection from before
+        the cluster's first token or certificate.
+        """
+        try:
+            async with asyncio.timeout(_HANDSHAKE_SECONDS):
+                await client.handshake()
+        except OSError:
+            for writer, other in self._unasked.items():
+                if asks and other == address:
+                    writer.close()
+            raise
 
     async def _relay(
         self, client: TlsStream, peer: Peer, http: Callable[[], asyncio.BaseProtocol]

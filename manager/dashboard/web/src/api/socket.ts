@@ -1,5 +1,5 @@
 // Streams use WebSockets, because a browser shares six HTTP connections between all its tabs.
-import { ApiError, lineParser } from "@/api/client";
+import { ApiError, lineParser, sleep } from "@/api/client";
 import { endSession, session } from "@/api/session";
 
 export interface StreamRequest {
@@ -17,15 +17,35 @@ export interface Stream {
 }
 
 const NORMAL_CLOSURE = 1000;
+const RETRY_MS = 300;
 
-export function openStream(
-  request: StreamRequest,
-  onBytes: (bytes: Uint8Array) => void,
-  signal: AbortSignal,
-): Stream {
+type OnBytes = (bytes: Uint8Array) => void;
+
+/**
+ * Retries a socket that does not open, after an HTTP request. Once the cluster has its first token,
+ * the manager asks for a client certificate, and Chromium answers that only for an HTTP request.
+ */
+export function openStream(request: StreamRequest, onBytes: OnBytes, signal: AbortSignal): Stream {
+  let attempt = openOnce(request, onBytes, signal);
+  const ended = attempt.ended.catch(async (error) => {
+    if (attempt.hasOpened()) throw error;
+    await sleep(RETRY_MS);
+    await fetch("/", { cache: "no-store", signal }).catch(() => {
+      if (!signal.aborted) throw error;
+    });
+    if (signal.aborted) return;
+    attempt = openOnce(request, onBytes, signal);
+    return attempt.ended;
+  });
+  return { send: (bytes) => attempt.send(bytes), ended };
+}
+
+function openOnce(request: StreamRequest, onBytes: OnBytes, signal: AbortSignal) {
   const socket = new WebSocket(`${location.origin.replace("http", "ws")}/stream`);
   const token = session.value?.token;
   const isOpen = () => socket.readyState === WebSocket.OPEN;
+  let hasOpened = false;
+  socket.addEventListener("open", () => (hasOpened = true));
   socket.binaryType = "arraybuffer";
   socket.onopen = () =>
     signal.aborted ? socket.close() : socket.send(JSON.stringify({ token, ...request }));
@@ -45,7 +65,8 @@ export function openStream(
       else reject(new ApiError(0, `The connection to the manager at ${location.host} was lost.`));
     };
   });
-  return { send: (bytes) => isOpen() && socket.send(bytes), ended };
+  const send: Stream["send"] = (bytes) => isOpen() && socket.send(bytes);
+  return { send, ended, hasOpened: () => hasOpened };
 }
 
 /** Calls `onLine` for each JSON line of a GET response, until it ends or the signal aborts. */
