@@ -43,7 +43,8 @@ export function RunCommand(app: App) {
         />
       </Field>
       <Field label="Service">
-        <select name="Service">
+        <select name="Service" required>
+          {app.services.length > 1 && <option value="">Choose a service</option>}
           {serviceNames(app).map((name) => (
             <option>{name}</option>
           ))}

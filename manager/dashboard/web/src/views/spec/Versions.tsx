@@ -13,8 +13,13 @@ import { Review } from "./Review";
 
 export function AppVersions({ app }: { app: string }) {
   const route = path`/shoal/v1/apps/${app}`;
+  const history = useGet<HistoryEntry[]>(`${route}/history`, useLive().revisions?.Objects);
   const columns: Column<HistoryEntry>[] = [
-    { title: "Commit", minor: true, cell: ({ Commit }) => Commit && <CommitLine {...Commit} /> },
+    {
+      title: "Commit",
+      cell: ({ Commit, Changes }) =>
+        Commit ? <CommitLine {...Commit} /> : <span class="phone-only">{Changes?.join("; ")}</span>,
+    },
     {
       title: "By",
       minor: true,
@@ -27,7 +32,7 @@ export function AppVersions({ app }: { app: string }) {
     },
     { title: "Created", minor: true, cell: ({ CreatedAt }) => <Ago time={CreatedAt} /> },
   ];
-  const history = useGet<HistoryEntry[]>(`${route}/history`, useLive().revisions?.Objects);
+  if (!history.data?.some(({ Commit }) => Commit)) columns.shift();
   return <Versions name={app} route={route} home={link("stacks", app)} history={history} columns={columns} />;
 }
 
@@ -70,7 +75,11 @@ function Versions<T extends Entry>({ name, route, home, history, columns }: Prop
   };
   const all: Column<T>[] = [
     { title: "Version", cell: (entry) => <Label entry={entry} /> },
-    { title: "Changes", cell: ({ Changes, Version }) => Changes?.join("; ") || (Version === 1 && "created") },
+    {
+      title: "Changes",
+      minor: columns.some(({ minor }) => !minor),
+      cell: ({ Changes, Version }) => Changes?.join("; ") || (Version === 1 && "created"),
+    },
     ...columns,
     {
       title: "",
