@@ -138,7 +138,10 @@ class Dashboard:
     def submit(self, timeout_ms: float = _TIMEOUT_MS) -> None:
         """Submit the open dialog and wait until it closes."""
         self.dialog.locator("[type=submit]").click()
-        expect(self.dialog).to_have_count(0, timeout=timeout_ms)
+        try:
+            expect(self.dialog).to_have_count(0, timeout=timeout_ms)
+        except AssertionError as error:
+            raise AssertionError(f"still open: {self.dialog.all_inner_texts()}") from error
 
     def edit(self, old: str, new: str) -> None:
         editor = self.page.get_by_role("textbox", name="Compose file")
