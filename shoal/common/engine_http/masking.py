@@ -14,6 +14,7 @@ from typing import Any
 
 from shoal.model.lifecycle_hooks import POST_START, PRE_STOP
 from shoal.model.run_options import PREFIX
+from shoal.model.shoal_labels import DUMP_COMMAND, LOAD_COMMAND
 
 MASKED = "xxxxx"
 """The placeholder for secrets; Docker uses the same for proxy passwords."""
@@ -31,7 +32,7 @@ UID USER PID PPID PGID SID C PRI NI STIME START STARTED TTY TT TIME ELAPSED %CPU
 STAT S F ADDR WCHAN LWP NLWP PSR CLS
 """
 _PLAIN_COLUMNS = frozenset(_COLUMNS.split())
-_HOOK_LABELS = (PREFIX + POST_START, PREFIX + PRE_STOP)
+_COMMAND_LABELS = (PREFIX + POST_START, PREFIX + PRE_STOP, DUMP_COMMAND, LOAD_COMMAND)
 _PLUGIN_SETTING = frozenset({"Name", "Description", "Settable", "Value"})
 _UNMASKED_FIELDS = frozenset({"labels", "attributes"})
 
@@ -71,10 +72,10 @@ def _field(key: str, value: Any) -> Any:
 
 
 def _labels(value: Any) -> Any:
-    """Mask only the labels of hooks, which hold commands and variables."""
-    if not isinstance(value, dict) or value.keys().isdisjoint(_HOOK_LABELS):
+    """Mask only the labels of hooks and dumps, which hold commands and variables."""
+    if not isinstance(value, dict) or value.keys().isdisjoint(_COMMAND_LABELS):
         return value
-    return {name: MASKED if name in _HOOK_LABELS else text for name, text in value.items()}
+    return {name: MASKED if name in _COMMAND_LABELS else text for name, text in value.items()}
 
 
 def _assignments(value: Any) -> Any:

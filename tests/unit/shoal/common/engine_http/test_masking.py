@@ -83,6 +83,13 @@ def test_labels_of_hooks_are_masked_like_other_commands() -> None:
     assert KEPT.items() <= seen["Labels"].items()
 
 
+def test_dump_commands_are_masked_like_other_commands() -> None:
+    dump, load = "mysqldump -phunter2", "mysql -phunter2"
+    seen = masked({"Labels": {**KEPT, "shoal.backup.dump": dump, "shoal.backup.restore": load}})
+    assert "hunter2" not in str(seen)
+    assert KEPT.items() <= seen["Labels"].items()
+
+
 def test_names_labels_and_networks_are_not_masked() -> None:
     seen = masked(SPEC)
     task = seen["TaskTemplate"]
