@@ -31,6 +31,7 @@ from shoal.model.errors import NotFound
 from shoal.model.formats.wording import counted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.volume_backups import AppRestore
 
 STOP_SECONDS = 30.0
 """How long the request waits for tasks to stop."""
@@ -57,6 +58,8 @@ class AppRemover:
     async def plan(self) -> AppRemoval:
         """Return what would be removed. Raises if the caller may not remove all of it."""
         await self._operations.barrier.wait()
+        if (restore := self._memory.keyed(AppRestore, self._app)) is not None:
+            restore.check_ended()  # it would go on, and fill the next app of this name
         volumes = AppVolumes(self._memory, self._app)
         removal = await self._plan_objects(volumes)
         if self._nodes is not None:

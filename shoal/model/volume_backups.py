@@ -7,6 +7,7 @@ from msgspec import Struct
 from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.backup import Destination
+from shoal.model.errors import Conflict
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
 
@@ -150,3 +151,10 @@ class AppRestore(KeyedObject, frozen=True, kw_only=True, gc=False):
     @property
     def has_ended(self) -> bool:
         return self.state not in (RestoreState.RUNNING, RestoreState.WAITING)
+
+    def check_ended(self) -> None:
+        if not self.has_ended:
+            raise Conflict(
+                f"a restore of app {self.app} is {self.state}: wait for it, or end it with"
+                f" `shoal app restore --app {self.app} --cancel`"
+            )

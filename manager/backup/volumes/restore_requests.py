@@ -19,11 +19,8 @@ from shoal.model.volume_backups import AppRestore
 
 
 def check_idle(view: View, app: str) -> None:
-    if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
-        raise Conflict(
-            f"a restore of app {app} is {restore.state}: wait for it, or end it with"
-            f" `shoal app restore --app {app} --cancel`"
-        )
+    if (restore := view.keyed(AppRestore, app)) is not None:
+        restore.check_ended()
 
 
 def start_restore(

@@ -300,6 +300,18 @@ async def test_first_deploy_starts_with_data_that_was_restored_before_it(apps) -
 
 
 @on_new_cluster
+async def test_restore_does_not_outlive_its_app(apps) -> None:
+    await apps.begin_restore(source=SOURCE)
+    await apps.restored(when=lambda restore: restore.state == "waiting")
+    await apps.deploy({"services": {"web": {"image": "app"}}})
+    with pytest.raises(Conflict, match="--cancel"):
+        await apps.cluster.remover.remove()
+    assert apps.cluster.running("web")
+    await apps.call(apps.handlers.cancel)
+    await apps.cluster.remover.remove()
+
+
+@on_new_cluster
 async def test_schedule_of_new_cluster_does_not_bury_the_old_backups(apps) -> None:
     await apps.deploy(app_with("db", "files"))
     await apps.schedule()
