@@ -254,7 +254,8 @@ class Deployer:
         planned = await asyncio.to_thread(plan)
         with planning(PlanContext(is_dry_run, target.credentials)):
             await self._operations.writer.admit(planned.all_changes)
-        await settings.check_privileges(planned)
+            await settings.check_privileges(planned)
+            await settings.check_borders(planned)
         await check_node_versions(self._memory, planned, self._ask_agent)
         return before, await self._placed(copy, target, planned)
 

@@ -14,6 +14,7 @@ class DeployedProject(Struct, frozen=True):
     written: WrittenProject | None = None
     variables: ProjectVariables = ProjectVariables()
     by_deployer: bool = False
+    by_app_user: bool = False
 
     def value(self, name: str) -> str | None:
         own = self.written.variables if self.written is not None else {}

@@ -92,7 +92,10 @@ class SettingsChanges:
         self._app = app
         self._now = now
         self._stamp = Entry(
-            updated_at=now, updated_by=caller.name, by_admin=not caller.is_limited
+            updated_at=now,
+            updated_by=caller.name,
+            by_admin=not caller.is_limited,
+            by_app_user=bool(caller.apps),
         )
 
     def of_variables(self, change: VariablesChange, view: View) -> list[Change]:

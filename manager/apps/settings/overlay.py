@@ -36,12 +36,14 @@ class Overlay(Struct, frozen=True, kw_only=True):
         sources: of all services that the app will have, to store with the version.
         new_images: the services whose image a variable has changed; it is not pinned yet.
         untrusted: by service, a setting that reaches it and that no admin has set.
+        confined: by service, a change that a user who is limited to apps has prepared.
     """
 
     target: Target
     sources: Sources
     new_images: frozenset[str] = frozenset()
     untrusted: Mapping[str, str] = field(default_factory=dict)
+    confined: Mapping[str, str] = field(default_factory=dict)
 
 
 def with_settings(view: View, sealer: Sealer, target: Target) -> Overlay:
@@ -119,6 +121,11 @@ def _with_variables_and_secrets(view: View, sealer: Sealer, target: Target) -> O
             for name, result in results.items()
             if (found := _untrusted(refresher, sources[name], result))
         },
+        confined={
+            name: found
+            for name, result in results.items()
+            if (found := _confined(refresher, sources[name], running.get(name), result))
+        },
     )
 
 
@@ -173,6 +180,28 @@ def _untrusted(refresher: Refresher, old: ServiceSource, result: Refreshed) -> s
         return (
             "new values through a Compose file that a deployer has deployed. Check the file,"
             " add --no-deploy, and deploy it as an admin"
+        )
+    return ""
+
+
+def _confined(
+    refresher: Refresher, old: ServiceSource, running: ServiceSource | None, result: Refreshed
+) -> str:
+    """Describe a new value that may name another app's object, if a limited user chose it."""
+    uses, entries = refresher.finder.of(old, result.spec), refresher.settings.variables
+    changed = refresher.changed_names(old, result.source, uses)
+    new = refresher.changed_names(running or ServiceSource(), result.source, uses)
+    naming = uses.other | uses.at_deploy
+    for name in sorted(naming & (changed | new) & entries.keys()):
+        if entries[name].by_app_user:
+            return (
+                f"the variable {name}, which {entries[name].updated_by} has changed as a"
+                " limited user. Check it, and set it again as an admin"
+            )
+    if old.project.by_app_user and naming & changed:
+        return (
+            "new values through a Compose file that a limited user has deployed. Check the"
+            " file, add --no-deploy, and deploy it as an admin"
         )
     return ""
 

@@ -12,20 +12,28 @@ from manager.apps.image_pinning import ImagePinner
 from manager.apps.planner import Action, DeployPlan
 from manager.apps.settings.overlay import Overlay, with_settings
 from manager.apps.settings.source_history import SourceHistory, Sources
-from manager.apps.target import Target
+from manager.apps.target import Target, references_of
 from manager.apps.versions import current_number
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations
 from manager.sidecars import linked_specs
 from manager.store.draft import Draft
 from manager.store.tables import Tables
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import (
+    acting_as,
+    caller_apps,
+    caller_is_limited,
+    current_caller,
+)
 from shoal.model.api.apps import DeployRequest
+from shoal.model.api.route import DEPLOYER
 from shoal.model.apps.versions import short_name
+from shoal.model.audit import role_text
 from shoal.model.changes import Change
 from shoal.model.defaults import image_registry
 from shoal.model.errors import PermissionDenied
 from shoal.model.formats.registry_auth import decode_auth
+from shoal.model.objects import Config, Network, Secret, Service
 
 
 class SettingsPlan(Struct, frozen=True):
@@ -115,14 +123,39 @@ class SettingsPlan(Struct, frozen=True):
                         f" admins may configure it, but it would get {setting}"
                     )
 
+    async def check_borders(self, plan: DeployPlan) -> None:
+        """Check what a limited user has prepared with that user's rights, also for an admin."""
+        if caller_apps():  # the whole plan was checked so
+            return
+        role = role_text(DEPLOYER, [self.target.app.name])
+        for step in plan.services:
+            if (setting := self.overlay.confined.get(step.spec.name)) is None:
+                continue
+            names = {step.spec.name}
+            if wanted := self.target.app.services.get(step.spec.name):
+                names.update(name for _, name in references_of(wanted.spec))
+            changes = [c for c in plan.all_changes if _name_of(c) in names]
+            try:
+                with acting_as(replace(current_caller(), role=role)):
+                    await self.operations.writer.admit(changes)
+            except PermissionDenied as error:
+                raise PermissionDenied(f"{error}. It would get {setting}") from error
+
+
+def _name_of(change: Change) -> str:
+    if isinstance(stored := change.object, Service):
+        return stored.spec.name
+    return stored.name if isinstance(stored, Network | Secret | Config) else ""
+
 
 async def _of_deployer(view: Tables, operations: Operations, sources: Sources) -> Sources:
     """Mark a deployer's files, and keep them from privileged services.
 
     Files that give the same spec today can give any other when an admin sets a variable.
     """
+    marks = {"by_deployer": True, "by_app_user": bool(caller_apps())}
     return {
-        name: replace(source, project=replace(source.project, by_deployer=True))
+        name: replace(source, project=replace(source.project, **marks))
         for name, source in sources.items()
         if (running := view.service_named(name)) is None
         or not await operations.writer.privileges(running.spec)

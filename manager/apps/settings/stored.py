@@ -23,6 +23,7 @@ class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
         services: the services that get it without naming it, by their keys.
         former_services: those that got it that way earlier.
         is_removed: it is only remembered, so that a rollback does not bring back its value.
+        by_app_user: a user who is limited to apps has set or removed it.
     """
 
     value: str = ""
@@ -32,6 +33,7 @@ class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     updated_at: datetime
     updated_by: str
     by_admin: bool = False
+    by_app_user: bool = False
 
 
 class Settings(Struct, frozen=True, kw_only=True, omit_defaults=True):

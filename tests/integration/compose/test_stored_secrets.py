@@ -9,7 +9,9 @@ from shoal.common.host.config import HostConfig
 from shoal.model.api.app_settings import SecretsChange
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied
+from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
+from shoal.model.stack_labels import APP_LABEL
 from tests.integration.compose.settings_app import SettingsApp, with_app
 
 SHOP = """\
@@ -179,3 +181,53 @@ async def test_deployer_s_files_do_not_decide_what_an_admin_s_variable_does(app:
     assert app.container("vpn").args == ("serve",)
     with pytest.raises(PermissionDenied, match="Compose file that a deployer has deployed"):
         await app.set(LEVEL="debug")
+
+
+ON_NETWORK = """\
+services:
+  web: {image: "web:1", networks: [back], environment: {LEVEL: "${LEVEL:-info}"}}
+networks:
+  back: {external: true, name: "${NET:-shop_own}"}
+"""
+
+
+async def with_networks(app: SettingsApp) -> None:
+    """Create a network of this app and one of another, and deploy the app on its own."""
+    for name, owner in (("shop_own", "shop"), ("blog_db", "blog")):
+        spec = NetworkSpec(name=name, driver="overlay", labels={APP_LABEL: owner})
+        await app.operations.networks.create(spec)
+    await app.deploy(ON_NETWORK)
+
+
+@with_roles
+async def test_stored_value_of_a_limited_user_reaches_no_other_app(app: SettingsApp):
+    await with_networks(app)
+    before = app.cluster.service("web").spec
+    with acting_as(DEPLOYER):
+        await app.set(NET="blog_db", no_deploy=True)
+    for by_admin in (lambda: app.set(OTHER="1"), lambda: app.deploy(ON_NETWORK)):
+        with pytest.raises(PermissionDenied, match="variable NET, which ci has changed"):
+            await by_admin()
+    assert app.cluster.service("web").spec == before
+    assert (await app.set(NET="blog_db")).succeeded
+
+
+@with_roles
+async def test_files_of_a_limited_user_take_no_admin_s_value_to_another_app(app: SettingsApp):
+    await with_networks(app)
+    await app.set(NET="shop_own")
+    with acting_as(DEPLOYER):
+        await app.deploy(ON_NETWORK.replace(":-shop_own", ":-blog_db").replace("info", "warn"))
+    assert (await app.set(LEVEL="debug")).succeeded
+    with pytest.raises(PermissionDenied, match="Compose file that a limited user has deployed"):
+        await app.unset("NET")
+
+
+@with_roles
+async def test_admin_applies_a_limited_user_s_value_that_stays_in_the_app(app: SettingsApp):
+    text = "services: {web: {image: 'web:1', command: '${MODE:-run}'}}"
+    await app.deploy(text)
+    with acting_as(DEPLOYER):
+        await app.set(MODE="serve", no_deploy=True)
+    assert (await app.set(OTHER="1")).succeeded
+    assert app.container("web").args == ("serve",)
