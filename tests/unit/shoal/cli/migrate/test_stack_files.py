@@ -5,6 +5,7 @@ import yaml
 
 from shoal.cli.migrate.inventory import Inventory, Network, Service
 from shoal.cli.migrate.stack_files import export
+from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.stack_labels import APP_LABEL
 
 
@@ -44,6 +45,17 @@ def test_export_uses_legacy_types_and_notes_newer_keys() -> None:
     assert document["volumes"] == {"v_.Task.Slot_": {"name": "v{{.Task.Slot}}"}}
     assert b'"N": "y"' in result.files["shop.yaml"]
     assert result.notes[0].startswith("shop_web: group_add is left out")
+
+
+def test_one_off_task_is_left_out_because_the_swarm_would_run_it_again() -> None:
+    services = dict(cluster_of("shop").services)
+    spec = msgspec.to_builtins(services["shop"].spec) | {
+        "Name": "shop_web-run-abc",
+        "Labels": {APP_LABEL: "shop", RUN_OF_LABEL: "shop_web"},
+    }
+    services["run"] = msgspec.convert({"ID": "run", "Spec": spec}, Service)
+    result = export(msgspec.structs.replace(cluster_of("shop"), services=services), [])
+    assert list(yaml.safe_load(result.files["shop.yaml"])["services"]) == ["web"]
 
 
 def test_only_the_first_stack_creates_a_shared_network() -> None:
