@@ -85,7 +85,6 @@ def _add_user_arguments(parser: argparse.ArgumentParser) -> None:
         help=f"certificate validity in days (default: {api.CERTIFICATE_DAYS})",
     )
     add("--dir", type=Path, help="certificate directory (default: ~/.shoal/access/HOST/NAME)")
-    add("--a", dest="address", default="", help=argparse.SUPPRESS)  # an abbreviation in 0.2
     add(
         "--address",
         metavar="HOST",

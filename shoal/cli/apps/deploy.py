@@ -77,8 +77,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     mode.add_argument(
         "--dry-run", action="store_true", help="show the changes without applying them"
     )
-    # An abbreviation that was unique before --domain.
-    mode.add_argument("--d", dest="dry_run", action="store_true", help=argparse.SUPPRESS)
     mode.add_argument(
         "--watch", action="store_true", help="after deploying, watch files (develop.watch)"
     )

@@ -45,7 +45,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--since", default="", metavar="TIME", help="such as 10m or 2026-01-02T13:00:00Z")
     add("-t", "--timestamps", action="store_true", help="show timestamps")
     add("--no-log-prefix", action="store_true", help="do not print task names")
-    add("--a", dest="all", action="store_true", help=argparse.SUPPRESS)  # as before --app
     add_app_argument(parser, short=False)
     add_connection_arguments(parser)
 

@@ -28,9 +28,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--json", action="store_true", help="print the apps or services as JSON"
     )
-    parser.add_argument(
-        "--a", dest="all", action="store_true", help=argparse.SUPPRESS
-    )  # as before --app
     add_app_argument(parser, short=False)
     add_connection_arguments(parser)
 

@@ -2,7 +2,7 @@
 
 import argparse
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from typing_extensions import override
 
@@ -12,6 +12,17 @@ from shoal.model.formats.wording import did_you_mean
 
 Groups = Mapping[str, Sequence[str]]
 """The names of subcommands, by heading."""
+
+_RELEASED_FIRST = {
+    "shoal access add": {"--address"},
+    "shoal access update": {"--address"},
+    "shoal deploy": {"--dry-run"},
+    "shoal host": {"--labels", "--metrics-address", "--no-tlsverify"},
+    "shoal logs": {"--all"},
+    "shoal ps": {"--all"},
+    "shoal sandbox up": {"--bare", "--managers"},
+}
+"""Options of 0.2 that keep an abbreviation, such as `--d`, which a newer one also matches."""
 
 
 class Parser(argparse.ArgumentParser):
@@ -57,6 +68,12 @@ class Parser(argparse.ArgumentParser):
             self.error("; ".join(filter(None, (f"unknown command {word!r}", hint or listed))))
         hint = hint or f"choose from {', '.join(known)}"
         raise argparse.ArgumentError(action, f"invalid choice: {word!r}; {hint}")
+
+    @override
+    def _get_option_tuples(self, option_string: str) -> list[Any]:
+        matches = super()._get_option_tuples(option_string)
+        released = _RELEASED_FIRST.get(self.prog, set())
+        return [match for match in matches if match[1] in released] or matches
 
     def _reject(self, unknown: Sequence[str]) -> NoReturn:
         word = unknown[0].partition("=")[0]

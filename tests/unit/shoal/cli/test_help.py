@@ -7,7 +7,6 @@ import pytest
 
 from shoal.cli.__main__ import GROUPS, VERBS, build_parser, main
 from shoal.cli.help.examples import EXAMPLES, examples_of
-from shoal.cli.help.synonyms import SYNONYMS
 
 STARTED_BY_PROGRAMS = {"host", "dial-stdio"}
 
@@ -78,3 +77,20 @@ def test_wrong_command_line_gets_a_short_suggestion(shoal, line, expected):
     status, text = shoal(line)
     assert (status, len(text.splitlines())) == (2, 2)
     assert expected in text
+
+
+@pytest.mark.parametrize(
+    ("short", "full"),
+    [
+        ("access add bob --a m1", "access add bob --address m1"),
+        ("access update bob --a=m1", "access update bob --address m1"),
+        ("deploy --d", "deploy --dry-run"),
+        ("host --l a=b --no", "host --labels a=b --no-tlsverify"),
+        ("logs shop --a", "logs shop --all"),
+        ("ps --a", "ps --all"),
+        ("ps --ap shop", "ps --app shop"),
+        ("sandbox up --m 1 --b", "sandbox up --managers 1 --bare"),
+    ],
+)
+def test_abbreviation_of_a_released_option_keeps_its_meaning(parser, short, full):
+    assert parser.parse(short.split()) == parser.parse(full.split())
