@@ -3,8 +3,10 @@
 from collections.abc import Sequence
 
 from manager.view import View
-from shoal.model.apps.lifecycle import OneOff
+from shoal.model.apps.lifecycle import RUN_OF_LABEL, OneOff, is_one_off
 from shoal.model.changes import Change, Create, Update
+from shoal.model.errors import PermissionDenied
+from shoal.model.objects import Service
 
 
 def with_origins(view: View, changes: Sequence[Change]) -> Sequence[Change]:
@@ -20,3 +22,12 @@ def with_origins(view: View, changes: Sequence[Change]) -> Sequence[Change]:
         if (origin := view.service(change.object.origin)) is not None
     }
     return [origins.get(change.object.id, change) for change in changes] if origins else changes
+
+
+def check_not_disguised(before: Service | None, service: Service) -> None:
+    """Refuse the label of a run, which hides a service from its app's status and backups."""
+    if is_one_off(service.spec.labels) and not (before and is_one_off(before.spec.labels)):
+        raise PermissionDenied(
+            f"service {service.spec.name}: remove the label {RUN_OF_LABEL}, which only"
+            " `shoal run` sets"
+        )

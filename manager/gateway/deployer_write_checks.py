@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from manager.access import deployer_images, deployer_sidecars
 from manager.access.control import AccessControl
-from manager.access.one_off_rights import with_origins
+from manager.access.one_off_rights import check_not_disguised, with_origins
 from manager.access.ownership import kept_specs, owner_of, services_of
 from manager.control.credentials import keeps_login
 from manager.gateway.app_write_checks import AppLimits
@@ -138,6 +138,7 @@ class StoreLimits:
         if before is not None:
             refuse(f"service {name} has", await self.privileges(before.spec))
         if stays:
+            check_not_disguised(before, service)
             moved = () if caller_apps() else _secrets_moved(before, service)
             found = (*await self.privileges(service.spec), *moved)
             refuse(f"service {name} asks for", (*found, *self._login_moved(before, service)))

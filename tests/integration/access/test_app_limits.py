@@ -13,6 +13,7 @@ from manager.ingress.traefik_service import proxy_spec
 from shoal.cli.client.command import connect_as_asked
 from shoal.model.access.records import AppUser, User
 from shoal.model.access.token_format import parse_token
+from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.errors import Unauthenticated, Unavailable
 from shoal.model.ingress.api import IngressSpec
 from tests.builders import make_service
@@ -194,3 +195,9 @@ async def test_client_says_why_a_token_fails(
     monkeypatch.setattr("shoal.cli.client.token_connection.SystemClock", lambda: clock)
     with pytest.raises(Unauthenticated, match="expired on"):
         await connect()
+
+
+async def test_deployer_cannot_hide_a_service_as_a_one_off_task(port: Port) -> None:
+    hidden = named("shop_hidden", {APP: "shop", RUN_OF_LABEL: "shop_first"})
+    status, answer = await port.ask("POST /services/create", await limited(port), hidden)
+    assert (status, RUN_OF_LABEL in answer.get("message", "")) == (403, True)
