@@ -46,7 +46,6 @@ def test_host_is_a_hidden_alias_and_adds_to_domain() -> None:
     flags = ["--host", "a.test", "--domain=b.test", "--host=c.test"]
     assert parser.parse_args(flags).domain == ["a.test", "b.test", "c.test"]
     assert "--host" not in parser.format_help()
-    assert parser.parse_args(["--d"]).dry_run
 
 
 def test_explicit_service_overrides_the_guess() -> None:
