@@ -175,10 +175,13 @@ def test_bad_input_leaves_cluster_unchanged(cluster: Cluster) -> None:
     before = cluster.docker("m2", "service", "ls", "-q"), cluster.daemons("m2")
     # Accepted input here would affect other tests; the manager's unit tests cover these.
     lasting = ("/swarm/", "/networks/", "/internal", "/shoal/v1/ingress", "/shoal/v1/dashboard")
+    lasting += ("/shoal/v1/access/tokens",)
     for entry in CLUSTER:
         is_lasting = entry.path.startswith(lasting) or entry.path == "/shoal/v1/backup"
         if entry.model is not None and not is_lasting:
             post_sample(path, entry)
+    # An app takes variables and secrets before its first deploy.
+    assert ask(path, "DELETE", "/shoal/v1/apps/nosuch").status in (200, 404)
     big = {**SERVICE, "Labels": {"big": "x" * (MEGABYTE + 1)}}
     answer = ask(path, "POST", "/services/create", json.dumps(big).encode())
     assert answer.status == 400
