@@ -10,7 +10,12 @@ from msgspec.structs import replace
 
 from manager.access.ownership import owner_of
 from manager.ingress.domain_ownership import routed_services
-from manager.ingress.route_conflicts import auth_hosts, borrowed_names, route_conflicts
+from manager.ingress.route_conflicts import (
+    auth_hosts,
+    borrowed_names,
+    defined_names,
+    route_conflicts,
+)
 from manager.view import View
 from shoal.model.access.records import PrivateRouteNames
 from shoal.model.apps.names import service_name
@@ -45,7 +50,7 @@ def _links(view: View, after: View, before: Service | None, service: Service) ->
     app, routed = owner_of(service), routed_services(after)
     borrowed = borrowed_names([(service, new)]) - _shared_names(view, before)
     for name in sorted(borrowed):
-        owners = {owner_of(other) for other, routes in routed if name in _defined(routes)}
+        owners = {owner_of(other) for other, routes in routed if name in defined_names(routes)}
         if owners and app not in owners:
             yield f"the middleware or backend {name}, which the app does not define"
     for other, effect in route_conflicts(view, before, service):
@@ -80,22 +85,21 @@ def _shared_names(view: View, service: Service | None) -> set[str]:
     routed, app = routed_services(view), owner_of(service)
     others = [entry for entry in routed if owner_of(entry[0]) != app]
     inside = {
-        name for other, routes in routed if owner_of(other) == app for name in _defined(routes)
+        name
+        for other, routes in routed
+        if owner_of(other) == app
+        for name in defined_names(routes)
     }
     routes = routes_of(service.spec)
     shared = (borrowed_names([(service, routes)]) - inside) | auth_hosts(routes)
-    shared |= _defined(routes) & borrowed_names(others)
+    shared |= defined_names(routes) & borrowed_names(others)
     private = view.keyed(PrivateRouteNames, service.id)
     return shared - set(private.names if private else ())
 
 
 def _names(service: Service) -> set[str]:
     routes = routes_of(service.spec)
-    return _defined(routes) | borrowed_names([(service, routes)]) | auth_hosts(routes)
-
-
-def _defined(routes: Routes) -> set[str]:
-    return {*routes.middlewares, *routes.backends}
+    return defined_names(routes) | borrowed_names([(service, routes)]) | auth_hosts(routes)
 
 
 def _urls(routes: Routes) -> set[str]:

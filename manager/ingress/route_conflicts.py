@@ -41,7 +41,9 @@ def route_conflicts(
         if before is None:
             yield from _shadowed_auth_services(after, others)
     if borrowed_names([*routed, *changed]):
-        yield from _changed_middlewares(view, routed, changed, _defined(old) | _defined(new))
+        yield from _changed_middlewares(
+            view, routed, changed, defined_names(old) | defined_names(new)
+        )
         if after is not None:
             had = _exposed_services(view, routed, (before, old)) if before else []
             for service in _exposed_services(view, changed, (after, new)):
@@ -91,7 +93,7 @@ def _hostname(address: str) -> str:
         return ""
 
 
-def _defined(routes: Routes) -> set[str]:
+def defined_names(routes: Routes) -> set[str]:
     return {*routes.middlewares, *routes.backends}
 
 

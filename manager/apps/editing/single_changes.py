@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from manager.apps.readiness import IN_PROGRESS, update_state
 from manager.apps.service_specs import with_force_update, without_platforms
+from manager.apps.spec_entries import container_of, with_container
 from manager.control.credentials import seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
@@ -21,7 +22,7 @@ from shoal.model.ids import SecretID
 from shoal.model.objects import Service
 from shoal.model.spec.secrets_and_configs import Driver, PayloadSpec
 from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
-from shoal.model.spec.task import ContainerSpec, Limit, ResourceRequirements, Resources
+from shoal.model.spec.task import Limit, ResourceRequirements, Resources
 from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.states import UpdateState
 
@@ -88,7 +89,7 @@ class SingleChanges:
         view = self._operations.memory
         ids = {
             reference.secret_name: SecretID(reference.secret_id)
-            for reference in _container(service.spec).secrets
+            for reference in container_of(service.spec).secrets
         }
         if wanted.name not in ids or (old := view.secret(ids[wanted.name])) is None:
             has = ", ".join(ids) or "none"
@@ -106,9 +107,9 @@ class SingleChanges:
                 replace(reference, secret_id=identity, secret_name=payload.name)
                 if reference.secret_id == old.id
                 else reference
-                for reference in _container(user.spec).secrets
+                for reference in container_of(user.spec).secrets
             )
-            return self._updated(user, _with_container(user.spec, secrets=secrets))
+            return self._updated(user, with_container(user.spec, secrets=secrets))
 
         return change_over
 
@@ -121,16 +122,8 @@ def _forced(spec: ServiceSpec) -> ServiceSpec:
     return with_force_update(spec, spec.task_template.force_update + 1)
 
 
-def _container(spec: ServiceSpec) -> ContainerSpec:
-    return spec.task_template.container_spec or ContainerSpec()
-
-
 def _with_template(spec: ServiceSpec, **fields: object) -> ServiceSpec:
     return replace(spec, task_template=replace(spec.task_template, **fields))
-
-
-def _with_container(spec: ServiceSpec, **fields: object) -> ServiceSpec:
-    return _with_template(spec, container_spec=replace(_container(spec), **fields))
 
 
 def _with_replicas(spec: ServiceSpec, wanted: ServiceChange) -> ServiceSpec:
@@ -149,7 +142,7 @@ def _with_image(spec: ServiceSpec, wanted: ServiceChange) -> ServiceSpec:
     image = parse_reference(wanted.image.strip()).tagged().familiar
     if IMAGE_LABEL in spec.labels:
         spec = replace(spec, labels={**spec.labels, IMAGE_LABEL: image.partition("@")[0]})
-    return _with_container(without_platforms(spec), image=image)
+    return with_container(without_platforms(spec), image=image)
 
 
 def _with_resources(spec: ServiceSpec, wanted: ServiceChange) -> ServiceSpec:

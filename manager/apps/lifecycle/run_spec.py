@@ -6,6 +6,7 @@ import shlex
 from msgspec.structs import replace
 
 from manager.apps.service_stops import server_run
+from manager.apps.spec_entries import container_of
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.view import View, is_stopped
@@ -72,7 +73,7 @@ def is_server(service: Service, request: RunRequest) -> bool:
     """
     if request.no_volumes or not data_mounts(service.spec) or is_job(service.spec):
         return False
-    own = service.spec.task_template.container_spec or ContainerSpec()
+    own = container_of(service.spec)
     if not request.entrypoint and (
         request.command in ((), own.args) or request.command[0].startswith("-")
     ):
@@ -133,7 +134,7 @@ def _mounts(
 def _container(
     service: Service, request: RunRequest, mounts: tuple[Mount, ...]
 ) -> ContainerSpec:
-    own = service.spec.task_template.container_spec or ContainerSpec()
+    own = container_of(service.spec)
     if any("=" not in variable[1:] for variable in request.env):
         raise InvalidArgument("Env: write each variable as NAME=VALUE", field="Env")
     given = {variable.partition("=")[0] for variable in request.env}

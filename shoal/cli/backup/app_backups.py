@@ -9,7 +9,7 @@ from shoal.cli.backup import files
 from shoal.cli.backup.volume_status import (
     check_volumes,
     failing,
-    needing_new_manager,
+    needing_volume_backups,
     print_uncovered,
     print_volumes,
     wait_for_backups,
@@ -111,7 +111,7 @@ async def _back_up(client: Client, arguments: argparse.Namespace) -> int:
         return not arguments.volumes or any(named)
 
     request = BackupRequest(volumes=tuple(arguments.volumes), fresh=arguments.fresh)
-    with needing_new_manager(client):
+    with needing_volume_backups(client):
         await client.send("POST", APP_BACKUP_CREATE.path(app=app), body=request)
     status = await wait_for_backups(client, APP_BACKUP_STATUS.path(app=app), is_named)
     print_volumes(status, filter(is_named, status.volumes))
@@ -128,7 +128,7 @@ def _run_list(arguments: argparse.Namespace) -> int:
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     app = await named_app(client, arguments)
     route = APP_BACKUP_LIST if arguments.source is None else APP_BACKUP_SEARCH
-    with needing_new_manager(client):
+    with needing_volume_backups(client):
         path = route.path(app=app)
         backups = await client.call(route.method, path, list[AppBackup], body=arguments.source)
     if arguments.json:

@@ -15,7 +15,7 @@ from shoal.cli.backup.app_backups import (
     named_source,
 )
 from shoal.cli.backup.restore_time import parse_time
-from shoal.cli.backup.volume_status import POLL_SECONDS, needing_new_manager, patiently
+from shoal.cli.backup.volume_status import POLL_SECONDS, needing_volume_backups, patiently
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
@@ -88,7 +88,7 @@ def _run(arguments: argparse.Namespace) -> int:
 
 async def _cancel(client: Client, arguments: argparse.Namespace) -> int:
     app = arguments.into or await named_app(client, arguments)
-    with needing_new_manager(client):
+    with needing_volume_backups(client):
         await client.send("DELETE", APP_RESTORE_CANCEL.path(app=app))
     print(f"Cancelled the restore of {app}.")
     return 0
@@ -97,7 +97,7 @@ async def _cancel(client: Client, arguments: argparse.Namespace) -> int:
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     source = await named_app(client, arguments)
     app, request = arguments.into or source, replace(arguments.request, from_app=source)
-    with needing_new_manager(client):
+    with needing_volume_backups(client):
         plan = await client.call(
             "POST", APP_RESTORE_PLAN.path(app=app), RestorePlan, body=request
         )

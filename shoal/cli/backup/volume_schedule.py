@@ -7,8 +7,9 @@ import sys
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import app_name
-from shoal.cli.backup.volume_status import OldManager, needing_new_manager, wait_for_backups
+from shoal.cli.backup.volume_status import needing_volume_backups, wait_for_backups
 from shoal.cli.client.api import Client
+from shoal.cli.client.old_managers import OldManager
 from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.shoal_routes import (
     VOLUME_BACKUPS_OFF,
@@ -78,7 +79,7 @@ async def selection(client: Client, arguments: argparse.Namespace) -> VolumeSele
         raise InvalidArgument("--retention is for volumes, so it cannot go with --no-volumes")
     if arguments.volumes is None and not arguments.retention:
         return None
-    with needing_new_manager(client):
+    with needing_volume_backups(client):
         present = (await client.get(VOLUME_BACKUPS_STATUS.path(), VolumeBackupStatus)).selection
     if arguments.volumes is not None:
         retention = present.retention if present is not None else Retention()
@@ -101,7 +102,7 @@ def _apps(words: list[str]) -> tuple[str, ...]:
 
 
 async def apply(client: Client, chosen: VolumeSelection | None) -> None:
-    with needing_new_manager(client):
+    with needing_volume_backups(client):
         if chosen is None:
             await client.send("DELETE", VOLUME_BACKUPS_OFF.path())
             return
@@ -114,7 +115,7 @@ async def apply(client: Client, chosen: VolumeSelection | None) -> None:
 async def cluster_status(client: Client) -> VolumeBackupStatus | None:
     """Return the status of all volumes; None from a manager before 0.3."""
     try:
-        with needing_new_manager(client):
+        with needing_volume_backups(client):
             return await client.get(VOLUME_BACKUPS_STATUS.path(), VolumeBackupStatus)
     except OldManager:
         return None

@@ -2,11 +2,12 @@
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import AbstractContextManager
 from typing import TypeVar
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.old_managers import needing_new_manager
 from shoal.cli.tables import print_table
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
@@ -16,7 +17,7 @@ from shoal.model.api.volume_backups import (
     VolumeBackupStatus,
     pause_commands,
 )
-from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.units import format_size
 from shoal.model.formats.wording import ago, first_names
 
@@ -28,20 +29,9 @@ _QUIET_SECONDS = 20.0
 _FAILING = (BackupState.FAILED, BackupState.OVERDUE, BackupState.DAMAGED, BackupState.PAUSED)
 
 
-class OldManager(FailedPrecondition):
-    """The manager has no routes for backups of volumes."""
-
-
-@contextmanager
-def needing_new_manager(client: Client) -> Iterator[None]:
-    try:
-        yield
-    except NotFound as error:
-        if str(error) != "page not found":
-            raise
-        raise OldManager(
-            f"scheduled backups of volumes need Shoal 0.3: upgrade {client.url}"
-        ) from error
+def needing_volume_backups(client: Client) -> AbstractContextManager[None]:
+    message = f"scheduled backups of volumes need Shoal 0.3: upgrade {client.url}"
+    return needing_new_manager(client, message)
 
 
 async def patiently(request: Callable[[], Awaitable[T]]) -> T:
