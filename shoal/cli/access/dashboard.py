@@ -13,7 +13,6 @@ from yarl import URL
 from shoal.cli.browser import open_in_browser
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.client.old_managers import needing_new_manager
 from shoal.cli.client.relay import RemoteConnection, tcp_relay
 from shoal.model.access import api
 from shoal.model.api.shoal_routes import DASHBOARD_DISABLE, DASHBOARD_ENABLE, DASHBOARD_TUNNEL
@@ -71,8 +70,7 @@ async def _off(client: Client, _: argparse.Namespace) -> int:
 
 async def _on(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.domain:
-        with needing_new_manager(client):
-            await _change_domain(client, arguments.domain, arguments.email)
+        await _change_domain(client, arguments.domain, arguments.email)
     request = api.DashboardRequest(
         user=arguments.user,
         port=arguments.port,

@@ -8,8 +8,7 @@ from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import app_name
 from shoal.cli.backup.volume_status import needing_volume_backups, wait_for_backups
-from shoal.cli.client.api import Client
-from shoal.cli.client.old_managers import OldManager
+from shoal.cli.client.api import Client, UnknownRoute
 from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.shoal_routes import (
     VOLUME_BACKUPS_OFF,
@@ -115,9 +114,8 @@ async def apply(client: Client, chosen: VolumeSelection | None) -> None:
 async def cluster_status(client: Client) -> VolumeBackupStatus | None:
     """Return the status of all volumes; None from a manager before 0.3."""
     try:
-        with needing_volume_backups(client):
-            return await client.get(VOLUME_BACKUPS_STATUS.path(), VolumeBackupStatus)
-    except OldManager:
+        return await client.get(VOLUME_BACKUPS_STATUS.path(), VolumeBackupStatus)
+    except UnknownRoute:
         return None
 
 

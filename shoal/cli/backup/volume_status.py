@@ -2,12 +2,11 @@
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import AbstractContextManager
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
-from shoal.cli.client.api import Client
-from shoal.cli.client.old_managers import needing_new_manager
+from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.tables import print_table
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
@@ -29,9 +28,14 @@ _QUIET_SECONDS = 20.0
 _FAILING = (BackupState.FAILED, BackupState.OVERDUE, BackupState.DAMAGED, BackupState.PAUSED)
 
 
-def needing_volume_backups(client: Client) -> AbstractContextManager[None]:
-    message = f"scheduled backups of volumes need Shoal 0.3: upgrade {client.url}"
-    return needing_new_manager(client, message)
+@contextmanager
+def needing_volume_backups(client: Client) -> Iterator[None]:
+    try:
+        yield
+    except UnknownRoute as error:
+        raise FailedPrecondition(
+            f"scheduled backups of volumes need Shoal 0.3: upgrade {client.url}"
+        ) from error
 
 
 async def patiently(request: Callable[[], Awaitable[T]]) -> T:

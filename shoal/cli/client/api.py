@@ -17,11 +17,15 @@ from shoal.common.engine_http.client_request import JSON_CONTENT, Header, Reques
 from shoal.common.engine_http.error_statuses import error_from_status
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.engine_http.unix_client import UnixClient
-from shoal.model.errors import Internal, InvalidArgument
+from shoal.model.errors import Internal, InvalidArgument, NotFound
 
 T = TypeVar("T")
 Query = Mapping[str, str]
 _UNKNOWN_ROUTE = "page not found"
+
+
+class UnknownRoute(NotFound):
+    """The host runs a version that lacks the requested route."""
 
 
 class Client:
@@ -126,5 +130,6 @@ async def _check_status(response: Response) -> None:
         body = parse_error(response.status, await response.read())
         message = "\n".join(body.refusals) or body.message
         if message == _UNKNOWN_ROUTE:
-            message = f"this command needs a newer Shoal on the cluster: upgrade it ({message})"
+            advice = "this command needs a newer Shoal on the cluster: upgrade it"
+            raise UnknownRoute(f"{advice} ({message})")
         raise error_from_status(response.status, message)

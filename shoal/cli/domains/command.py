@@ -11,7 +11,6 @@ from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import app_status, service_of
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.client.old_managers import needing_new_manager
 from shoal.cli.domains.listing import print_domains
 from shoal.cli.subcommands import add_subcommands
 from shoal.model.api.apps import Verdict
@@ -90,15 +89,11 @@ async def _send(
     rollout = RolloutClient(client, app, yes=arguments.yes)
 
     async def work() -> Verdict:
-        with (
-            needing_new_manager(client),
-            open_display(f"Updating {app}", arguments.progress) as display,
-        ):
+        with open_display(f"Updating {app}", arguments.progress) as display:
             return await rollout.follow(DOMAIN_CHANGE, change, display)
 
     return await report(rollout, work())
 
 
 async def _domains(client: Client, app: str) -> DomainList:
-    with needing_new_manager(client):
-        return await client.get(DOMAIN_LIST.path(app=app), DomainList)
+    return await client.get(DOMAIN_LIST.path(app=app), DomainList)

@@ -6,9 +6,10 @@ import asyncio
 import pytest
 
 from shoal.cli.backup import command, volume_schedule
+from shoal.cli.client.api import UnknownRoute
 from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import VolumeBackupStatus, VolumeSelection
-from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 from tests.builders import at
 
 
@@ -20,7 +21,7 @@ class Manager:
 
     async def get(self, *_: object) -> VolumeBackupStatus:
         if self._is_old:
-            raise NotFound("page not found")
+            raise UnknownRoute("page not found")
         return VolumeBackupStatus(now=at(0), selection=self._selection)
 
 
