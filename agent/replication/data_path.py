@@ -10,7 +10,7 @@ the data. Reads come from the local image only. The data path decides nothing: i
 epochs nor which copy is current.
 
 Server, link, sink, volume engine and mount outlive the agent; a reboot leaves only the image.
-Implemented by `agent.replication.qemu`; the contract suite is `tests/contract/test_data_path.py`.
+Implemented by `agent.replication.qemu`, and tested by `tests/contract/test_data_path.py`.
 """
 
 import enum
@@ -52,7 +52,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Fault(enum.Enum):
-    """An I/O error. It lasts until the volume engine ends, and the images may differ after it."""
+    """An I/O error. It lasts until the volume engine ends; the images may differ after it."""
 
     LOCAL_DISK = "local disk"
     OTHER_COPY = "other copy"
@@ -60,7 +60,7 @@ class Fault(enum.Enum):
 
 
 class Usage(msgspec.Struct, frozen=True, kw_only=True):
-    """A mounted file system. `size` is as given to `create` or `grow`; `used` has its overhead."""
+    """A mounted file system. `size` is that of `create` or `grow`; `used` includes overhead."""
 
     size: int
     used: int
@@ -78,7 +78,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
         sink: a sink runs. With neither link nor sink, a volume engine's writes wait.
         engine: an ID of the running volume engine, new at each start; empty if none runs. The
             bitmap lives and ends with it.
-        mounted: also true for the dead mount of a volume engine that crashed; `kill` removes it.
+        mounted: also true for the dead mount of a crashed volume engine; `kill` removes it.
         usage: set while the file system is mounted on a running volume engine.
         progress: bytes done and bytes in all of a running `catch_up`.
     """
@@ -105,13 +105,13 @@ class LocalCopy(Protocol):
 
     @property
     def directory(self) -> Path:
-        """The directory for containers. It exists only while the file system is mounted."""
+        """The root of the file system. It exists only while that is mounted."""
 
     async def observe(self) -> Observation:
         """Return the present state. Cheap enough to be called every second."""
 
     async def changed(self) -> None:
-        """Wait until a process has ended by itself or a fault occurred, since the last `observe`.
+        """Wait until a process has ended or a fault occurred since the last `observe`.
 
         May return without a change.
         """
@@ -119,20 +119,20 @@ class LocalCopy(Protocol):
     # The image
 
     async def create(self, size: int, source: Path | None = None) -> None:
-        """Make the image, with a file system that is empty or has the files of `source`.
+        """Make the image, with the files of `source` or else an empty `FILES_DIRECTORY`.
 
         The files are read back and compared. The image appears atomically and durably, and
         replaces an existing one. Nothing may run.
         """
 
     async def reserve(self, size: int) -> None:
-        """Reserve disk space for `size` bytes, never less than before; make a blank image if none.
+        """Reserve at least `size` bytes of disk space; make a blank image if there is none.
 
         Raises `NoSpace` and keeps the former reservation if the disk is too full.
         """
 
     async def hashes(self, first: int, count: int) -> list[bytes]:
-        """Return a hash for each of `count` chunks of the image, from chunk number `first` on."""
+        """Return a hash for each of `count` chunks of the image, from chunk `first` on."""
 
     async def extract(self, target: Path) -> None:
         """Copy the image's files into the new directory `target`, compare them, and sync them.
@@ -157,7 +157,7 @@ class LocalCopy(Protocol):
     # On the primary
 
     async def use_link(self, server: Endpoint) -> None:
-        """Replace the link or sink by a new link. If the server cannot be reached, keep the old.
+        """Replace the link or sink by a new link. If that cannot connect, keep the old one.
 
         Under a running volume engine, the other copy is complete only after a `catch_up`, even
         if a link to the same server is replaced: a flush may not cover the old link's writes.
@@ -174,19 +174,19 @@ class LocalCopy(Protocol):
         """
 
     async def start_engine(self) -> None:
-        """Flush the image and start the volume engine, with an empty bitmap that notes all writes.
+        """Flush the image and start the volume engine, with a new bitmap of its writes.
 
         Needs a link or sink, and is refused while a server runs. It writes nothing.
         """
 
     async def mount(self) -> None:
-        """Mount the file system, which replays its journal, or repairs it after errors. *Stalls.*"""
+        """Mount the file system, after a repair if it has had errors. *Stalls*."""
 
     async def unmount(self) -> None:
-        """Unmount, and flush both images; the volume engine goes on. *Stalls.*
+        """Unmount, and flush both images; the volume engine goes on. *Stalls*.
 
-        If this returns and the copy was current throughout, the images are equal and durable: a
-        `kill` after it is a clean stop. Raises if the file system is still in use or had a fault.
+        If this returns and the copy was current throughout, the images are equal and durable:
+        a `kill` after it is a clean stop. Raises if the file system is in use or had a fault.
         """
 
     async def kill(self) -> None:
@@ -196,33 +196,33 @@ class LocalCopy(Protocol):
         """
 
     async def mark(self, chunks: Sequence[int]) -> None:
-        """Add chunks to the bitmap, so that `catch_up` sends them. *Stalls.*
+        """Add chunks to the bitmap, so that `catch_up` sends them. *Stalls*.
 
         For a first copy or after a crash: with the volume engine running and the new server
         started, mark the chunks whose `hashes` differ. Writes may go on meanwhile.
         """
 
     async def catch_up(self) -> None:
-        """Send all that the bitmap has noted through the link, and flush it. *Stalls.*
+        """Send all that the bitmap has noted through the link, and flush it. *Stalls*.
 
         Raises unless the same link ran from start to end. The bitmap is kept.
         """
 
     async def checkpoint(self) -> None:
-        """Flush both images, and clear the bitmap of the writes before that. *Stalls.*
+        """Flush both images, and clear the bitmap of the writes before that. *Stalls*.
 
-        Only while the other copy is complete. Raises and clears nothing unless the same link ran
-        from start to end.
+        Only while the other copy is complete. Raises and clears nothing unless the same link
+        ran from start to end.
         """
 
     async def grow(self, size: int) -> None:
-        """Grow the file system, mounted or not, after `reserve` on both nodes. *Stalls.*
+        """Grow the file system, mounted or not, after `reserve` on both nodes. *Stalls*.
 
-        Needs the volume engine. After `NeedsUnmount`, call it again between `unmount` and `mount`.
+        Needs the volume engine. After `NeedsUnmount`, repeat it while unmounted.
         """
 
     def snapshot(self) -> AbstractAsyncContextManager[Path]:
-        """Provide `directory` as it is now, read-only, while writes go on. *Stalls* at both ends.
+        """Provide `directory` as it is now, read-only, while writes go on. *Stalls*.
 
         Other methods may run while it is open. Leaving raises if the snapshot broke meanwhile.
         """
