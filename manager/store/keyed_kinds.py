@@ -40,6 +40,9 @@ from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.releases import ClusterFormat
+from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
+from shoal.model.replication.reports import NodeReplication
+from shoal.model.replication.requests import VolumeRequest
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import (
@@ -99,6 +102,10 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     OutdatedCopy,  # outdated-volume/<node>/<volume>
     HostMountVolume,  # host-mount-volume/<volume>
     VolumeClaim,  # volume-claim/<service name>/<slot>.<volume>
+    ReplicatedVolume,  # replicated-volume/<volume>
+    VolumeRequest,  # volume-request/<volume>
+    DiscardedCopy,  # discarded-copy/<node>/<uid>
+    NodeReplication,  # node-replication/<node>
     ExposedPorts,  # exposed-ports/<service>
     IngressSettings,  # ingress/settings
     Certificate,  # certificate/<source>/<digest of its names>
