@@ -13,6 +13,7 @@ GET    /shoal/v1/containers            ContainerList: the standalone containers 
 from collections.abc import Mapping
 from datetime import datetime
 
+from shoal.model.api.replicated_volumes import ReplicatedVolumeStatus
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.json_names import FullJSON
 
@@ -72,6 +73,8 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
         app: the app that has created a volume; empty for external volumes.
         hostname: the name of a volume's node.
         state: `OUTDATED` or `NODE_DOWN` for such a volume, else empty.
+        replication: set for a replicated volume. It is one item, whose `nodes` have its copies
+            and whose `hostname` is the primary's.
     """
 
     id: str
@@ -87,6 +90,7 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
     app: str = ""
     hostname: str = ""
     state: str = ""
+    replication: ReplicatedVolumeStatus | None = None
 
 
 class Inventory(FullJSON, frozen=True, kw_only=True):

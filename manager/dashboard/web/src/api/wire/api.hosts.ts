@@ -60,6 +60,32 @@ export interface InventoryItem {
   App: string;
   Hostname: string;
   State: string;
+  Replication: ReplicatedVolumeStatus | null;
+}
+
+export interface ReplicatedVolumeStatus {
+  Name: string;
+  App: string;
+  Services: string[];
+  State: "ok" | "one copy only" | "unavailable" | "unconfirmed" | "creating" | "converting" | "converting back" | "moving" | "removing";
+  Message: string;
+  IsBusy: boolean;
+  Failure: string;
+  Copies: CopyStatus[];
+  CurrentCopies: number;
+  Size: number;
+  Used: number | null;
+  Epoch: number;
+}
+
+export interface CopyStatus {
+  Node: string;
+  Hostname: string;
+  State: "primary" | "current" | "syncing" | "stale";
+  IsDown: boolean;
+  StaleSince: string | null;
+  Percent: number | null;
+  Error: string;
 }
 
 export interface Pruned {
