@@ -93,13 +93,13 @@ class ReplicateRequest(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         node: the node whose volume is meant, if several have one of that name.
-        to: the node for the second copy; by default the managers choose.
+        size: the least size of each, such as `10g`; by default twice its data, or 2 GiB.
     """
 
     volumes: tuple[str, ...] = ()
     off: bool = False
     node: str = ""
-    to: str = ""
+    size: str = ""
 
 
 class MoveRequest(FullJSON, frozen=True, kw_only=True):

@@ -10,19 +10,43 @@ from collections.abc import Iterator, Mapping
 
 from shoal.model.container import Mount
 from shoal.model.defaults import Mode, mode_of
+from shoal.model.formats.units import parse_size
 from shoal.model.plugins import is_volume_plugin
-from shoal.model.shoal_labels import COPIES, PIN_VOLUMES, is_on
+from shoal.model.replication.records import DEFAULT_SIZE
+from shoal.model.shoal_labels import COPIES, INITIAL_SIZE, PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 
 _MISSPELLED = re.compile(
     r"\W*(io\.|x-)?shoal[._-](volumes?[._-])?(cop(y|ys|ie|ies)|replica\w*)\W*", re.IGNORECASE
 )
 _SHOWN_CHARACTERS = 40
+_MIB = 1 << 20
+_MIN_SIZE, _MAX_SIZE = 32 * _MIB, 1 << 40
 
 
 def wants_copies(labels: Mapping[str, str]) -> bool:
     """Whether a volume's labels ask for two copies."""
     return labels.get(COPIES, "").strip() == "2"
+
+
+def initial_size(labels: Mapping[str, str]) -> int:
+    """Return the bytes of a new replicated volume's file system."""
+    try:
+        return read_size(labels.get(INITIAL_SIZE, ""))
+    except ValueError:
+        return DEFAULT_SIZE
+
+
+def read_size(text: str) -> int:
+    """Parse a volume's size and round it up to whole MiB, or raise a ValueError for users."""
+    try:
+        size = parse_size(text)
+    except ValueError:
+        size = 0
+    if not _MIN_SIZE <= size <= _MAX_SIZE:
+        shown = text[:_SHOWN_CHARACTERS]
+        raise ValueError(f"must be a size from 32m to 1t, such as 500m or 10g, not {shown!r}")
+    return -(-size // _MIB) * _MIB
 
 
 def labels_of(mount: Mount) -> Mapping[str, str]:
@@ -47,12 +71,17 @@ def label_error(labels: Mapping[str, str]) -> str:
     for name in labels:
         if name != COPIES and _MISSPELLED.fullmatch(name):
             return f"the label {name[:_SHOWN_CHARACTERS]!r} is unknown: did you mean {COPIES}?"
-    if (value := labels.get(COPIES, "1").strip()) in ("1", "2"):
-        return ""
-    return (
-        f'the label {COPIES} must be "2" for a replicated volume or "1" for a plain one, not'
-        f" {value[:_SHOWN_CHARACTERS]!r}"
-    )
+    if (value := labels.get(COPIES, "1").strip()) not in ("1", "2"):
+        return (
+            f'the label {COPIES} must be "2" for a replicated volume or "1" for a plain one,'
+            f" not {value[:_SHOWN_CHARACTERS]!r}"
+        )
+    if wants_copies(labels) and INITIAL_SIZE in labels:
+        try:
+            read_size(labels[INITIAL_SIZE])
+        except ValueError as error:
+            return f"the label {INITIAL_SIZE} {error}"
+    return ""
 
 
 def mount_obstacle(mount: Mount) -> str:
