@@ -1,8 +1,8 @@
-"""Starts conmon processes in a thread, in their working directory and cgroup.
+"""Starts long-lived processes in a thread, in their working directory and cgroup.
 
 Moving a process to a cgroup blocks for up to 5 ms, too long for the event loop. The thread has
 its own working directory (`CLONE_FS`), which children inherit; that saves an `env -C` process
-(0.6 ms). Used by `conmon`.
+(0.6 ms). Used by `conmon` and for replicated volumes.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ import contextlib
 import fcntl
 import os
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -40,12 +40,17 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Spawner:
-    """Starts child processes in one cgroup, from a lazily created thread."""
+    """Starts child processes in one cgroup, from a lazily created thread.
 
-    def __init__(self, hierarchies: Hierarchies, cgroup: str) -> None:
+    `prepare` runs once in that thread, to set attributes that the children inherit.
+    """
+
+    def __init__(
+        self, hierarchies: Hierarchies, cgroup: str, prepare: Callable[[], None] | None = None
+    ) -> None:
         self._hierarchies = hierarchies
         self._cgroup = cgroup
-        self._executor = ThreadPoolExecutor(1, "conmon")
+        self._executor = ThreadPoolExecutor(1, Path(cgroup).name, prepare)
         self._open_cgroup: OpenCgroup | None = None
 
     async def spawn(self, command: Command) -> int:

@@ -28,6 +28,7 @@ MS_PRIVATE: Final = 0x40000
 MS_SHARED: Final = 0x100000
 _MNT_DETACH: Final = 2
 _PR_SET_PDEATHSIG: Final = 1
+_PR_SET_IO_FLUSHER: Final = 57
 _OPEN_TREE, _MOVE_MOUNT = 428, 429
 _OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
 _FROM_EMPTY_PATH, _TO_SYMLINKS = 0x4, 0x10
@@ -83,6 +84,12 @@ def setns(descriptor: int, kind: int) -> None:
 def die_with_parent() -> None:
     """Have the kernel kill this process when its parent exits."""
     check(LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0), "prctl")
+
+
+def become_io_flusher() -> None:
+    """Keep the calling thread and its later children from waiting for I/O to free memory."""
+    zero = ctypes.c_ulong(0)
+    check(LIBC.prctl(_PR_SET_IO_FLUSHER, ctypes.c_ulong(1), zero, zero, zero), "prctl")
 
 
 def punch_hole(descriptor: int, offset: int, length: int) -> None:
