@@ -28,6 +28,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.public_addresses import NodeAddresses
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import NodeRole, NodeState
 from shoal.model.volumes.locations import AnonymousVolumes
 
@@ -242,3 +243,14 @@ def adopted_volumes(view: View, service: Service | None) -> AnonymousVolumes | N
     if service is None or (record := view.keyed(AnonymousVolumes, service.id)) is None:
         return None
     return record if has_one_pinned_replica(service.spec) else None
+
+
+def incarnation_of(view: View) -> int:
+    """Return the cluster's incarnation; 0 before the cluster exists."""
+    cluster = view.cluster()
+    return cluster.incarnation if cluster is not None else 0
+
+
+def is_confirmed(view: View, volume: ReplicatedVolume) -> bool:
+    """Whether a volume's record is known to be the newest, which a restored one is not."""
+    return volume.incarnation == incarnation_of(view)

@@ -149,6 +149,9 @@ def _scalar_reader(kind: Any) -> Callable[[Any], Any]:
         return _instant
     if issubclass(kind, enum.IntEnum):
         return lambda item: kind(item)
+    if issubclass(kind, enum.StrEnum):  # a newer version's value stays text
+        members = {member.value: member for member in kind}
+        return lambda item: members.get(item, item)
     return lambda item: item
 
 

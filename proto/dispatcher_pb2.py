@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from proto import types_pb2 as proto_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16proto/dispatcher.proto\x12\x05shoal\x1a\x11proto/types.proto\"y\n\x14\x41ttachNetworkRequest\x12\x0f\n\x07network\x18\x01 \x01(\t\x12\x14\n\x0c\x63ontainer_id\x18\x02 \x01(\t\x12\x16\n\x0e\x63ontainer_name\x18\x03 \x01(\t\x12\x0f\n\x07\x61liases\x18\x04 \x03(\t\x12\x11\n\taddresses\x18\x05 \x03(\t\"9\n\x12\x41ttachNetworkReply\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x12\n\nnetwork_id\x18\x02 \x01(\t\"\'\n\x14\x44\x65tachNetworkRequest\x12\x0f\n\x07task_id\x18\x01 \x01(\t\"\x14\n\x12\x44\x65tachNetworkReply\"\x0e\n\x0cLeaveRequest\"\x0c\n\nLeaveReply\"\xf4\x01\n\x0c\x41gentMessage\x12#\n\x08register\x18\x01 \x01(\x0b\x32\x0f.shoal.RegisterH\x00\x12%\n\theartbeat\x18\x02 \x01(\x0b\x32\x10.shoal.HeartbeatH\x00\x12%\n\x06status\x18\x03 \x01(\x0b\x32\x13.shoal.StatusUpdateH\x00\x12%\n\tdescribed\x18\x04 \x01(\x0b\x32\x10.shoal.DescribedH\x00\x12\x1f\n\x06resync\x18\x05 \x01(\x0b\x32\r.shoal.ResyncH\x00\x12!\n\x07\x61pplied\x18\x06 \x01(\x0b\x32\x0e.shoal.AppliedH\x00\x42\x06\n\x04said\"\xc3\x01\n\x0eManagerMessage\x12!\n\x07welcome\x18\x01 \x01(\x0b\x32\x0e.shoal.WelcomeH\x00\x12\x30\n\x0b\x61ssignments\x18\x02 \x01(\x0b\x32\x19.shoal.AssignmentsMessageH\x00\x12&\n\nstatus_ack\x18\x03 \x01(\x0b\x32\x10.shoal.StatusAckH\x00\x12,\n\rheartbeat_ack\x18\x04 \x01(\x0b\x32\x13.shoal.HeartbeatAckH\x00\x42\x06\n\x04said\"\xba\x01\n\x08Register\x12!\n\x06report\x18\x01 \x01(\x0b\x32\x11.shoal.NodeReport\x12\x1d\n\x07\x61pplied\x18\x02 \x01(\x0b\x32\x0c.shoal.Stamp\x12\x0e\n\x06routes\x18\x03 \x03(\t\x12\x15\n\rshares_images\x18\x04 \x01(\x08\x12$\n\x07volumes\x18\x05 \x01(\x0b\x32\x13.shoal.VolumeReport\x12\x1f\n\x04mesh\x18\x06 \x01(\x0b\x32\x11.shoal.MeshReport\"S\n\x0cVolumeReport\x12\r\n\x05local\x18\x01 \x03(\t\x12\r\n\x05other\x18\x02 \x03(\t\x12%\n\x07\x64\x65tails\x18\x03 \x01(\x0b\x32\x14.shoal.VolumeDetails\"G\n\rVolumeDetails\x12\x13\n\x0bhost_mounts\x18\x01 \x03(\t\x12!\n\x05tasks\x18\x02 \x03(\x0b\x32\x12.shoal.TaskVolumes\"z\n\x0bTaskVolumes\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12,\n\x05names\x18\x02 \x03(\x0b\x32\x1d.shoal.TaskVolumes.NamesEntry\x1a,\n\nNamesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"D\n\x07Welcome\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x14\n\x0cheartbeat_ns\x18\x02 \x01(\x03\x12\x0f\n\x07version\x18\x03 \x01(\t\"\x0b\n\tHeartbeat\"\x0e\n\x0cHeartbeatAck\"\x85\x01\n\tDescribed\x12!\n\x06report\x18\x01 \x01(\x0b\x32\x11.shoal.NodeReport\x12\x0e\n\x06routes\x18\x02 \x03(\t\x12$\n\x07volumes\x18\x03 \x01(\x0b\x32\x13.shoal.VolumeReport\x12\x1f\n\x04mesh\x18\x04 \x01(\x0b\x32\x11.shoal.MeshReport\"\x08\n\x06Resync\"\x1b\n\x07\x41pplied\x12\x10\n\x08sequence\x18\x01 \x01(\x03\"@\n\nTaskReport\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12!\n\x06status\x18\x02 \x01(\x0b\x32\x11.shoal.TaskStatus\"D\n\x0cStatusUpdate\x12\x10\n\x08sequence\x18\x01 \x01(\x03\x12\"\n\x07reports\x18\x02 \x03(\x0b\x32\x11.shoal.TaskReport\"\x1d\n\tStatusAck\x12\x10\n\x08sequence\x18\x01 \x01(\x03\"|\n\x12\x41ssignmentsMessage\x12\x1b\n\x05stamp\x18\x01 \x01(\x0b\x32\x0c.shoal.Stamp\x12\x10\n\x08\x63omplete\x18\x02 \x01(\x08\x12\x10\n\x08sequence\x18\x03 \x01(\x03\x12%\n\ndifference\x18\x04 \x01(\x0b\x32\x11.shoal.Difference2\x8a\x02\n\nDispatcher\x12\x39\n\x07Session\x12\x13.shoal.AgentMessage\x1a\x15.shoal.ManagerMessage(\x01\x30\x01\x12G\n\rAttachNetwork\x12\x1b.shoal.AttachNetworkRequest\x1a\x19.shoal.AttachNetworkReply\x12G\n\rDetachNetwork\x12\x1b.shoal.DetachNetworkRequest\x1a\x19.shoal.DetachNetworkReply\x12/\n\x05Leave\x12\x13.shoal.LeaveRequest\x1a\x11.shoal.LeaveReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16proto/dispatcher.proto\x12\x05shoal\x1a\x11proto/types.proto\"y\n\x14\x41ttachNetworkRequest\x12\x0f\n\x07network\x18\x01 \x01(\t\x12\x14\n\x0c\x63ontainer_id\x18\x02 \x01(\t\x12\x16\n\x0e\x63ontainer_name\x18\x03 \x01(\t\x12\x0f\n\x07\x61liases\x18\x04 \x03(\t\x12\x11\n\taddresses\x18\x05 \x03(\t\"9\n\x12\x41ttachNetworkReply\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x12\n\nnetwork_id\x18\x02 \x01(\t\"\'\n\x14\x44\x65tachNetworkRequest\x12\x0f\n\x07task_id\x18\x01 \x01(\t\"\x14\n\x12\x44\x65tachNetworkReply\"\x0e\n\x0cLeaveRequest\"\x0c\n\nLeaveReply\"\xf4\x01\n\x0c\x41gentMessage\x12#\n\x08register\x18\x01 \x01(\x0b\x32\x0f.shoal.RegisterH\x00\x12%\n\theartbeat\x18\x02 \x01(\x0b\x32\x10.shoal.HeartbeatH\x00\x12%\n\x06status\x18\x03 \x01(\x0b\x32\x13.shoal.StatusUpdateH\x00\x12%\n\tdescribed\x18\x04 \x01(\x0b\x32\x10.shoal.DescribedH\x00\x12\x1f\n\x06resync\x18\x05 \x01(\x0b\x32\r.shoal.ResyncH\x00\x12!\n\x07\x61pplied\x18\x06 \x01(\x0b\x32\x0e.shoal.AppliedH\x00\x42\x06\n\x04said\"\xc3\x01\n\x0eManagerMessage\x12!\n\x07welcome\x18\x01 \x01(\x0b\x32\x0e.shoal.WelcomeH\x00\x12\x30\n\x0b\x61ssignments\x18\x02 \x01(\x0b\x32\x19.shoal.AssignmentsMessageH\x00\x12&\n\nstatus_ack\x18\x03 \x01(\x0b\x32\x10.shoal.StatusAckH\x00\x12,\n\rheartbeat_ack\x18\x04 \x01(\x0b\x32\x13.shoal.HeartbeatAckH\x00\x42\x06\n\x04said\"\xba\x01\n\x08Register\x12!\n\x06report\x18\x01 \x01(\x0b\x32\x11.shoal.NodeReport\x12\x1d\n\x07\x61pplied\x18\x02 \x01(\x0b\x32\x0c.shoal.Stamp\x12\x0e\n\x06routes\x18\x03 \x03(\t\x12\x15\n\rshares_images\x18\x04 \x01(\x08\x12$\n\x07volumes\x18\x05 \x01(\x0b\x32\x13.shoal.VolumeReport\x12\x1f\n\x04mesh\x18\x06 \x01(\x0b\x32\x11.shoal.MeshReport\"\x82\x01\n\x0cVolumeReport\x12\r\n\x05local\x18\x01 \x03(\t\x12\r\n\x05other\x18\x02 \x03(\t\x12%\n\x07\x64\x65tails\x18\x03 \x01(\x0b\x32\x14.shoal.VolumeDetails\x12-\n\x0breplication\x18\x04 \x01(\x0b\x32\x18.shoal.ReplicationReport\"G\n\rVolumeDetails\x12\x13\n\x0bhost_mounts\x18\x01 \x03(\t\x12!\n\x05tasks\x18\x02 \x03(\x0b\x32\x12.shoal.TaskVolumes\"z\n\x0bTaskVolumes\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12,\n\x05names\x18\x02 \x03(\x0b\x32\x1d.shoal.TaskVolumes.NamesEntry\x1a,\n\nNamesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"D\n\x07Welcome\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x14\n\x0cheartbeat_ns\x18\x02 \x01(\x03\x12\x0f\n\x07version\x18\x03 \x01(\t\"\x0b\n\tHeartbeat\"\x0e\n\x0cHeartbeatAck\"\x85\x01\n\tDescribed\x12!\n\x06report\x18\x01 \x01(\x0b\x32\x11.shoal.NodeReport\x12\x0e\n\x06routes\x18\x02 \x03(\t\x12$\n\x07volumes\x18\x03 \x01(\x0b\x32\x13.shoal.VolumeReport\x12\x1f\n\x04mesh\x18\x04 \x01(\x0b\x32\x11.shoal.MeshReport\"\x08\n\x06Resync\"\x1b\n\x07\x41pplied\x12\x10\n\x08sequence\x18\x01 \x01(\x03\"@\n\nTaskReport\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12!\n\x06status\x18\x02 \x01(\x0b\x32\x11.shoal.TaskStatus\"D\n\x0cStatusUpdate\x12\x10\n\x08sequence\x18\x01 \x01(\x03\x12\"\n\x07reports\x18\x02 \x03(\x0b\x32\x11.shoal.TaskReport\"\x1d\n\tStatusAck\x12\x10\n\x08sequence\x18\x01 \x01(\x03\"|\n\x12\x41ssignmentsMessage\x12\x1b\n\x05stamp\x18\x01 \x01(\x0b\x32\x0c.shoal.Stamp\x12\x10\n\x08\x63omplete\x18\x02 \x01(\x08\x12\x10\n\x08sequence\x18\x03 \x01(\x03\x12%\n\ndifference\x18\x04 \x01(\x0b\x32\x11.shoal.Difference2\x8a\x02\n\nDispatcher\x12\x39\n\x07Session\x12\x13.shoal.AgentMessage\x1a\x15.shoal.ManagerMessage(\x01\x30\x01\x12G\n\rAttachNetwork\x12\x1b.shoal.AttachNetworkRequest\x1a\x19.shoal.AttachNetworkReply\x12G\n\rDetachNetwork\x12\x1b.shoal.DetachNetworkRequest\x1a\x19.shoal.DetachNetworkReply\x12/\n\x05Leave\x12\x13.shoal.LeaveRequest\x1a\x11.shoal.LeaveReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -52,34 +52,34 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_MANAGERMESSAGE']._serialized_end=770
   _globals['_REGISTER']._serialized_start=773
   _globals['_REGISTER']._serialized_end=959
-  _globals['_VOLUMEREPORT']._serialized_start=961
-  _globals['_VOLUMEREPORT']._serialized_end=1044
-  _globals['_VOLUMEDETAILS']._serialized_start=1046
-  _globals['_VOLUMEDETAILS']._serialized_end=1117
-  _globals['_TASKVOLUMES']._serialized_start=1119
-  _globals['_TASKVOLUMES']._serialized_end=1241
-  _globals['_TASKVOLUMES_NAMESENTRY']._serialized_start=1197
-  _globals['_TASKVOLUMES_NAMESENTRY']._serialized_end=1241
-  _globals['_WELCOME']._serialized_start=1243
-  _globals['_WELCOME']._serialized_end=1311
-  _globals['_HEARTBEAT']._serialized_start=1313
-  _globals['_HEARTBEAT']._serialized_end=1324
-  _globals['_HEARTBEATACK']._serialized_start=1326
-  _globals['_HEARTBEATACK']._serialized_end=1340
-  _globals['_DESCRIBED']._serialized_start=1343
-  _globals['_DESCRIBED']._serialized_end=1476
-  _globals['_RESYNC']._serialized_start=1478
-  _globals['_RESYNC']._serialized_end=1486
-  _globals['_APPLIED']._serialized_start=1488
-  _globals['_APPLIED']._serialized_end=1515
-  _globals['_TASKREPORT']._serialized_start=1517
-  _globals['_TASKREPORT']._serialized_end=1581
-  _globals['_STATUSUPDATE']._serialized_start=1583
-  _globals['_STATUSUPDATE']._serialized_end=1651
-  _globals['_STATUSACK']._serialized_start=1653
-  _globals['_STATUSACK']._serialized_end=1682
-  _globals['_ASSIGNMENTSMESSAGE']._serialized_start=1684
-  _globals['_ASSIGNMENTSMESSAGE']._serialized_end=1808
-  _globals['_DISPATCHER']._serialized_start=1811
-  _globals['_DISPATCHER']._serialized_end=2077
+  _globals['_VOLUMEREPORT']._serialized_start=962
+  _globals['_VOLUMEREPORT']._serialized_end=1092
+  _globals['_VOLUMEDETAILS']._serialized_start=1094
+  _globals['_VOLUMEDETAILS']._serialized_end=1165
+  _globals['_TASKVOLUMES']._serialized_start=1167
+  _globals['_TASKVOLUMES']._serialized_end=1289
+  _globals['_TASKVOLUMES_NAMESENTRY']._serialized_start=1245
+  _globals['_TASKVOLUMES_NAMESENTRY']._serialized_end=1289
+  _globals['_WELCOME']._serialized_start=1291
+  _globals['_WELCOME']._serialized_end=1359
+  _globals['_HEARTBEAT']._serialized_start=1361
+  _globals['_HEARTBEAT']._serialized_end=1372
+  _globals['_HEARTBEATACK']._serialized_start=1374
+  _globals['_HEARTBEATACK']._serialized_end=1388
+  _globals['_DESCRIBED']._serialized_start=1391
+  _globals['_DESCRIBED']._serialized_end=1524
+  _globals['_RESYNC']._serialized_start=1526
+  _globals['_RESYNC']._serialized_end=1534
+  _globals['_APPLIED']._serialized_start=1536
+  _globals['_APPLIED']._serialized_end=1563
+  _globals['_TASKREPORT']._serialized_start=1565
+  _globals['_TASKREPORT']._serialized_end=1629
+  _globals['_STATUSUPDATE']._serialized_start=1631
+  _globals['_STATUSUPDATE']._serialized_end=1699
+  _globals['_STATUSACK']._serialized_start=1701
+  _globals['_STATUSACK']._serialized_end=1730
+  _globals['_ASSIGNMENTSMESSAGE']._serialized_start=1732
+  _globals['_ASSIGNMENTSMESSAGE']._serialized_end=1856
+  _globals['_DISPATCHER']._serialized_start=1859
+  _globals['_DISPATCHER']._serialized_end=2125
 # @@protoc_insertion_point(module_scope)

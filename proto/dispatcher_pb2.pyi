@@ -276,6 +276,7 @@ class VolumeReport(_message.Message):
     LOCAL_FIELD_NUMBER: _builtins.int
     OTHER_FIELD_NUMBER: _builtins.int
     DETAILS_FIELD_NUMBER: _builtins.int
+    REPLICATION_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def local(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """On its own disk."""
@@ -288,16 +289,19 @@ class VolumeReport(_message.Message):
     def details(self) -> Global___VolumeDetails:
         """Since version 0.3."""
 
+    @_builtins.property
+    def replication(self) -> _types_pb2.ReplicationReport: ...
     def __init__(
         self,
         *,
         local: _abc.Iterable[_builtins.str] | None = ...,
         other: _abc.Iterable[_builtins.str] | None = ...,
         details: Global___VolumeDetails | None = ...,
+        replication: _types_pb2.ReplicationReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "replication", b"replication"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "local", b"local", "other", b"other"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "local", b"local", "other", b"other", "replication", b"replication"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

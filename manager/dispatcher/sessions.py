@@ -24,6 +24,7 @@ from manager.store.keys import (
     ROOT,
     describe_key,
     mesh_report_key,
+    replication_key,
     routes_key,
     session_key,
     volume_details_key,
@@ -40,6 +41,7 @@ from shoal.model.formats.addresses import is_subnet
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.mesh import MeshReport, NodeMeshReport
 from shoal.model.objects import NodeReport, NodeSession
+from shoal.model.replication.reports import NodeReplication
 from shoal.model.validate.mesh import usable_report
 from shoal.model.volumes.locations import (
     HostVolumes,
@@ -204,7 +206,7 @@ class Sessions:
         self._opening[node] = self._opening.get(node, 0) + 1
         try:
             writes = _report_writes(node, report, routes, shares_images, volumes)
-            writes += self._mesh_writes(node, mesh)
+            writes += self._mesh_writes(node, mesh) + self._replication_writes(node, volumes)
             session = await self._open_session(node, writes, lease)
             session.reported = writes
             session.applied = applied
@@ -275,6 +277,7 @@ class Sessions:
         """Store a changed node description, unless the node has a newer session."""
         writes = _report_writes(session.node, report, routes, session.shares_images, volumes)
         writes += self._mesh_writes(session.node, mesh)
+        writes += self._replication_writes(session.node, volumes)
         await self._kv.txn(
             (ModRevisionIs(session_key(session.node).encode(), session.revision),),
             tuple(put for put in writes if put not in session.reported),
@@ -288,6 +291,16 @@ class Sessions:
         usable = usable_report(report, settings.subnet)
         record = NodeMeshReport(id=NodeMeshReport.id_for(node), report=usable)
         return [Put(mesh_report_key(node).encode(), encode(record))]
+
+    def _replication_writes(self, node: NodeID, volumes: HostVolumes | None) -> list[Put]:
+        """Return the write of a node's replication report; a downgraded agent's is emptied."""
+        report = volumes.replication if volumes is not None else None
+        if report is None and self._memory.keyed(NodeReplication, node) is None:
+            return []
+        record = NodeReplication(
+            id=NodeReplication.id_for(node), report=report, incarnation=self._incarnation()
+        )
+        return [Put(replication_key(node).encode(), encode(record))]
 
     async def leave(self, node: NodeID) -> None:
         """Record that the node left the cluster, and close its session if it is here.

@@ -1,8 +1,9 @@
-"""Builds each node's lists of claimed volumes and outdated copies. Pure."""
+"""Builds each node's lists of claimed volumes, outdated copies and replicated volumes. Pure."""
 
 from collections import defaultdict
 from collections.abc import Iterator
 
+from manager.dispatcher.replication import assigned_replication
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import meets_constraints, shared_plugins
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
@@ -12,10 +13,16 @@ from shoal.model.assignment import AssignedVolumes, ClaimedVolume, OutdatedVolum
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
+from shoal.model.replication.records import AssignedReplication, DiscardedCopy, ReplicatedVolume
 from shoal.model.task_context import context_of_slot
 from shoal.model.template import expand
 from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot
 from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
+
+_VOLUME_RECORDS = (
+    *(VolumeClaim, AnonymousVolumes, OutdatedCopy, VolumeHold),
+    *(ReplicatedVolume, DiscardedCopy),
+)
 
 
 class VolumeAssignments:
@@ -48,18 +55,18 @@ class VolumeAssignments:
         if isinstance(stored, Service):
             has_anonymous = AnonymousVolumes.id_for(stored.id) in self._anonymous
             return has_anonymous or bool(local_volumes(stored.spec, lambda _: False))
-        return isinstance(stored, VolumeClaim | AnonymousVolumes | OutdatedCopy | VolumeHold)
+        return isinstance(stored, _VOLUME_RECORDS)
 
 
 def _placement_changed(event: Event) -> bool:
     before, after = event.before, event.after
     if not isinstance(before, Node) or not isinstance(after, Node):
         return True
-    return (before.spec, before.role, before.description) != (
-        after.spec,
-        after.role,
-        after.description,
-    )
+    return _placement(before) != _placement(after)
+
+
+def _placement(node: Node) -> tuple[object, ...]:
+    return node.spec, node.role, node.description, node.state, node.addr
 
 
 def assigned_volumes(view: View) -> dict[NodeID, AssignedVolumes]:
@@ -75,9 +82,14 @@ def assigned_volumes(view: View) -> dict[NodeID, AssignedVolumes]:
             outdated[node].append(
                 OutdatedVolume(name=name, service=copy.service, moved_to=copy.moved_to)
             )
+    replication = assigned_replication(view)
     return {
-        node: AssignedVolumes(claimed=tuple(claimed[node]), outdated=tuple(outdated[node]))
-        for node in {*claimed, *outdated}
+        node: AssignedVolumes(
+            claimed=tuple(claimed[node]),
+            outdated=tuple(outdated[node]),
+            replication=replication.get(node, AssignedReplication()),
+        )
+        for node in {*claimed, *outdated, *replication}
     }
 
 

@@ -314,6 +314,7 @@ def _keys_of(obj: StoredObject, key: bytes) -> Iterable[bytes]:
         yield keys.routes_key(obj.id).encode()
         yield keys.volumes_key(obj.id).encode()
         yield keys.volume_details_key(obj.id).encode()
+        yield keys.replication_key(obj.id).encode()
         yield keys.mesh_report_key(obj.id).encode()
         yield keys.session_key(obj.id).encode()
         yield keys.applied_key(obj.id).encode()

@@ -46,6 +46,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.releases import ClusterFormat
+from shoal.model.replication.reports import NodeReplication
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.volumes.locations import NodeVolumeDetails, NodeVolumes
 
@@ -98,6 +99,10 @@ def routes_key(node: str) -> str:
 
 def volumes_key(node: str) -> str:
     return ROOT + NodeVolumes.id_for(node)
+
+
+def replication_key(node: str) -> str:
+    return ROOT + NodeReplication.id_for(node)
 
 
 def volume_details_key(node: str) -> str:

@@ -13,6 +13,7 @@ from msgspec import field
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.mesh import MeshTopology
 from shoal.model.objects import TunnelKey
+from shoal.model.replication.records import AssignedReplication
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ContainerSpec, LogDriver, ResourceRequirements
 from shoal.model.states import TaskState
@@ -278,10 +279,11 @@ class OutdatedVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class AssignedVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """This node's claimed and outdated volumes. Earlier managers send none."""
+    """This node's claimed, outdated and replicated volumes. Earlier managers send none."""
 
     claimed: tuple[ClaimedVolume, ...] = ()
     outdated: tuple[OutdatedVolume, ...] = ()
+    replication: AssignedReplication = AssignedReplication()
 
 
 class Assignments(msgspec.Struct, frozen=True, kw_only=True, gc=False):

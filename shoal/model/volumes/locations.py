@@ -8,6 +8,7 @@ import msgspec
 
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import KeyedObject
+from shoal.model.replication.reports import ReplicationReport
 
 MAX_REPORTED = 1000
 """A node reports at most this many volumes, the newest ones."""
@@ -44,9 +45,10 @@ class VolumeDetails(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
 
 class HostVolumes(VolumeReport, frozen=True, kw_only=True, gc=False):
-    """An agent's whole report. It is stored as `NodeVolumes` and `NodeVolumeDetails`."""
+    """An agent's report, stored as `NodeVolumes`, `NodeVolumeDetails`, `NodeReplication`."""
 
     details: VolumeDetails | None = None
+    replication: ReplicationReport | None = None
 
 
 class NodeVolumeDetails(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -14,10 +14,12 @@ from proto.convert import bare, from_message, message_field, to_message
 from shoal.model.assignment import Difference, Stamp
 from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport, TaskStatus
+from shoal.model.replication.reports import ReplicationReport
 
 ROOTS: list[tuple[type[msgspec.Struct], type[Message]]] = [
     (Difference, types_pb2.Difference),
     (MeshReport, types_pb2.MeshReport),
+    (ReplicationReport, types_pb2.ReplicationReport),
     (Stamp, types_pb2.Stamp),
     (NodeReport, types_pb2.NodeReport),
     (TaskStatus, types_pb2.TaskStatus),

@@ -1,0 +1,52 @@
+"""Builds each node's part of the replicated volumes. Pure.
+
+An unconfirmed record (rule 8) is withheld. Its nodes go on with the records that they have
+saved, so that nothing is formatted, converted or deleted on the word of an old store.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from manager.view import View, is_confirmed
+from shoal.model.ids import NodeID
+from shoal.model.replication.records import (
+    AssignedReplication,
+    Discard,
+    DiscardedCopy,
+    ReplicatedVolume,
+    VolumeRecord,
+)
+from shoal.model.states import NodeState
+
+
+def assigned_replication(view: View) -> dict[NodeID, AssignedReplication]:
+    """Return the part of each node that has or had a copy."""
+    records = defaultdict[NodeID, list[VolumeRecord]](list)
+    peers = defaultdict[NodeID, set[NodeID]](set)
+    for volume in view.all_keyed(ReplicatedVolume):
+        for node in (*volume.record.copies, *volume.former):
+            peers[node].update(volume.record.copies)
+            if is_confirmed(view, volume):
+                records[node].append(volume.record)
+    discards = defaultdict[NodeID, list[Discard]](list)
+    for copy in view.all_keyed(DiscardedCopy):
+        discards[copy.node_id].append(copy.discard)
+    return {
+        node: _part(view, records[node], discards[node], sorted(peers[node]))
+        for node in {*peers, *discards}
+    }
+
+
+def _part(
+    view: View,
+    records: Sequence[VolumeRecord],
+    discards: Sequence[Discard],
+    peers: Sequence[NodeID],
+) -> AssignedReplication:
+    nodes = {peer: node for peer in peers if (node := view.node(peer)) is not None}
+    return AssignedReplication(
+        records=tuple(records),
+        discards=tuple(discards),
+        addresses={peer: node.addr for peer, node in nodes.items() if node.addr},
+        down=tuple(p for p in peers if p not in nodes or nodes[p].state is NodeState.DOWN),
+    )
