@@ -185,11 +185,6 @@ class SimulatedCopy:
             chunks = self._image().contents()
             return [chunks.get(chunk, b"") for chunk in range(first, first + count)]
 
-    async def extract(self, target: Path) -> None:
-        async with self._node.step():
-            self._require_idle()
-            self._node.directories[target] = files_of(self._image().contents())
-
     async def remove(self) -> None:
         async with self._node.step():
             self._end_processes()
@@ -432,7 +427,7 @@ class SimulatedDataPath:
     """Implements `DataPath` for one node. It outlives the node's agents.
 
     Attributes:
-        directories: the files of plain directories, for `create`, `extract` and `snapshot`.
+        directories: the files of plain directories, for `create` and `snapshot`.
         pause: the seconds that pass before, and again after, an operation takes effect.
     """
 
