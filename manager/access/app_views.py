@@ -3,7 +3,7 @@
 Each function returns its input for a caller who is not limited to apps.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -21,6 +21,7 @@ from shoal.common.engine_http.callers import caller_apps
 from shoal.model.api.alerts import AlertsStatus
 from shoal.model.api.hosts import Inventory
 from shoal.model.api.problems import Problem, ProblemKind
+from shoal.model.api.replicated_volumes import ReplicatedVolumeStatus
 from shoal.model.audit import Entry
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
@@ -99,12 +100,30 @@ def visible_inventory(view: View, kind: str, inventory: Inventory) -> Inventory:
     ids, own = VisibleObjects(view, apps).ids, service_names(view)
     items = tuple(
         replace(
-            item, services=tuple(name for name in item.services if name in own), containers=()
+            item,
+            services=tuple(name for name in item.services if name in own),
+            containers=(),
+            replication=item.replication and _with_services(item.replication, own),
         )
         for item in inventory.items
         if (item.app in apps if kind == "volumes" else item.id in ids)
     )
     return replace(inventory, items=items)
+
+
+def visible_volumes(
+    view: View, statuses: list[ReplicatedVolumeStatus]
+) -> list[ReplicatedVolumeStatus]:
+    if not (apps := caller_apps()):
+        return statuses
+    own = service_names(view)
+    return [_with_services(status, own) for status in statuses if status.app in apps]
+
+
+def _with_services(
+    status: ReplicatedVolumeStatus, own: Container[str]
+) -> ReplicatedVolumeStatus:
+    return replace(status, services=tuple(name for name in status.services if name in own))
 
 
 def entry_filter(view: View) -> Callable[[Entry], bool] | None:

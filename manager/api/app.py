@@ -25,6 +25,7 @@ from manager.api.networks import NetworkHandlers
 from manager.api.nodes import NodeHandlers
 from manager.api.observability.routes import ObservabilityHandlers
 from manager.api.probes import ProbeHandlers
+from manager.api.replicated_volumes import ReplicatedVolumeHandlers
 from manager.api.secrets_and_configs import PayloadHandlers
 from manager.api.services import ServiceHandlers
 from manager.api.swarm import SwarmHandlers
@@ -58,6 +59,7 @@ def cluster_api(backend: Backend) -> Router:
         HostHandlers(backend),
         BackupHandlers(backend),
         VolumeTransferHandlers(backend),
+        ReplicatedVolumeHandlers(backend),
         CertificateHandlers(backend),
         IngressHandlers(backend),
         AuditHandlers(backend),

@@ -13,8 +13,9 @@ from manager.control.lookup import visible_networks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import report_of
+from manager.replication.status import volume_statuses
 from manager.view import View
-from shoal.model.api.hosts import NODE_DOWN, OUTDATED, InventoryItem
+from shoal.model.api.hosts import NODE_DOWN, OUTDATED, REPLICATED, InventoryItem
 from shoal.model.defaults import ingress_ports, secret_and_config_ids
 from shoal.model.ids import NodeID
 from shoal.model.objects import Config, Node, Secret
@@ -154,6 +155,32 @@ def _reported_volumes(view: View, nodes: Iterable[Node]) -> Iterator[InventoryIt
             yield users.of(item, (), name)
 
 
+def _with_replicated_volumes(view: View, items: list[InventoryItem]) -> list[InventoryItem]:
+    """Replace what nodes list of a replicated volume by one item, also if they are down."""
+    by_id = {item.id: item for item in items}
+    for status in volume_statuses(view):
+        primary = status.copies[0]
+        nodes = tuple(copy.node for copy in status.copies)
+        listed = [by_id.pop(id_) for node in nodes if (id_ := f"{node}/{status.name}") in by_id]
+        item = InventoryItem(
+            id=f"{primary.node}/{status.name}",
+            name=status.name,
+            nodes=nodes,
+            detail=REPLICATED,
+            size=status.used,
+            created_at=next((copy.created_at for copy in listed if copy.created_at), None),
+            services=tuple(
+                sorted({*status.services, *(s for c in listed for s in c.services)})
+            ),
+            containers=tuple(name for copy in listed for name in copy.containers),
+            app=status.app,
+            hostname=primary.hostname,
+            replication=status,
+        )
+        by_id[item.id] = item
+    return list(by_id.values())
+
+
 def _time(text: str | None) -> datetime | None:
     try:
         return datetime.fromisoformat(text or "")
@@ -236,4 +263,6 @@ def items_of(
     if of_silent_nodes and kind == "volumes":
         answered = {answer.node for answer in answers}
         items += _reported_volumes(view, (n for n in view.nodes() if n.id not in answered))
+    if kind == "volumes":
+        items = _with_replicated_volumes(view, items)
     return tuple(sorted(items, key=lambda item: (item.name, item.id)))

@@ -18,6 +18,8 @@ from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.json_names import FullJSON
 
 OUTDATED, NODE_DOWN = "outdated", "node down"
+REPLICATED = "replicated"
+"""The `detail` of a replicated volume, in place of its driver."""
 
 
 class AvailabilityChange(FullJSON, frozen=True, kw_only=True):

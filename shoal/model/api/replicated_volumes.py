@@ -40,6 +40,8 @@ class VolumeState(StrEnum):
     CONVERTING_BACK = "converting back"
     MOVING = "moving"
     REMOVING = "removing"
+    PLAIN = "not replicated"
+    """Its conversion has failed. Only the list of replicated volumes has such entries."""
 
 
 class CopyStatus(FullJSON, frozen=True, kw_only=True):
@@ -85,7 +87,6 @@ class ReplicatedVolumeStatus(FullJSON, frozen=True, kw_only=True):
     current_copies: int = 0
     size: int = 0
     used: int | None = None
-    epoch: int = 0
 
 
 class ReplicateRequest(FullJSON, frozen=True, kw_only=True):

@@ -262,6 +262,11 @@ HOLD_COPY = Route("POST", "/shoal/v1/volume/holds/{id}/copy", ADMIN, stream=True
 HOLD_FINISH = Route("POST", "/shoal/v1/volume/holds/{id}/finish", ADMIN)
 HOLD_RELEASE = Route("DELETE", "/shoal/v1/volume/holds/{id}", ADMIN)
 
+# Replicated volumes
+REPLICATED_VOLUME_LIST = Route(
+    "GET", "/shoal/v1/replicated-volumes", VIEWER, stream=True, scope=Scope.HANDLER
+)
+
 # Access control
 ACCESS_STATUS = Route("GET", "/shoal/v1/access", ADMIN)
 USER_ADD = Route("POST", "/shoal/v1/access/users", ADMIN)

@@ -67,7 +67,7 @@ export interface ReplicatedVolumeStatus {
   Name: string;
   App: string;
   Services: string[];
-  State: "ok" | "one copy only" | "unavailable" | "unconfirmed" | "creating" | "converting" | "converting back" | "moving" | "removing";
+  State: "ok" | "one copy only" | "unavailable" | "unconfirmed" | "creating" | "converting" | "converting back" | "moving" | "removing" | "not replicated";
   Message: string;
   IsBusy: boolean;
   Failure: string;
@@ -75,7 +75,6 @@ export interface ReplicatedVolumeStatus {
   CurrentCopies: number;
   Size: number;
   Used: number | null;
-  Epoch: number;
 }
 
 export interface CopyStatus {

@@ -1,0 +1,234 @@
+"""Describes each replicated volume and its copies, for lists, problems and metrics."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from shlex import join
+
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.view import View, is_confirmed
+from shoal.model.api.replicated_volumes import (
+    CopyState,
+    CopyStatus,
+    ReplicatedVolumeStatus,
+    VolumeState,
+)
+from shoal.model.apps.versions import app_of
+from shoal.model.ids import NodeID
+from shoal.model.replication import reports
+from shoal.model.replication.records import COPIES, Phase, ReplicatedVolume
+from shoal.model.replication.requests import Action, VolumeRequest
+from shoal.model.volumes.local_volumes import volume_mounts
+
+_BUSY = {
+    Phase.CREATING: VolumeState.CREATING,
+    Phase.CONVERTING: VolumeState.CONVERTING,
+    Phase.REVERTING: VolumeState.CONVERTING_BACK,
+}
+_REQUESTED = {
+    Action.CREATE: VolumeState.CREATING,
+    Action.REPLICATE: VolumeState.CONVERTING,
+    Action.REVERT: VolumeState.CONVERTING_BACK,
+    Action.MOVE: VolumeState.MOVING,
+}
+
+
+def volume_statuses(view: View) -> list[ReplicatedVolumeStatus]:
+    """Return the status of each replicated volume, sorted by name."""
+    volumes = sorted(view.all_keyed(ReplicatedVolume), key=lambda volume: volume.name)
+    users = _services_by_volume(view) if volumes else {}
+    return [_status(view, volume, users.get(volume.name, ())) for volume in volumes]
+
+
+def requested_statuses(view: View) -> Iterator[ReplicatedVolumeStatus]:
+    """Yield the volumes without a record: their conversion has not begun, or has failed."""
+    for request in view.all_keyed(VolumeRequest):
+        if not request.uid and view.keyed(ReplicatedVolume, request.name) is None:
+            yield ReplicatedVolumeStatus(
+                name=request.name,
+                app=app_of(request.labels),
+                state=VolumeState.PLAIN if request.error else _REQUESTED[request.action],
+                message=request.error or "it waits for the leader",
+                is_busy=not request.error,
+                failure=request.error,
+            )
+
+
+def hostname_of(view: View, volume: ReplicatedVolume, node_id: NodeID) -> str:
+    """Return the name of a copy's node, also after its removal."""
+    node = view.node(node_id)
+    return name_of(node) if node is not None else volume.hostnames.get(node_id, node_id)
+
+
+def copy_report(
+    view: View, volume: ReplicatedVolume, node: NodeID
+) -> reports.CopyReport | None:
+    """Return what a node has last reported about its copy."""
+    stored = view.keyed(reports.NodeReplication, node)
+    return stored.report.copy_of(volume.record.uid) if stored and stored.report else None
+
+
+def promote_command(volume: str, hostname: str) -> str:
+    return join(("shoal", "volume", "promote", volume, "--node", hostname))
+
+
+def _services_by_volume(view: View) -> Mapping[str, tuple[str, ...]]:
+    found = defaultdict[str, set[str]](set)
+    for service in view.services():
+        for mount in volume_mounts(service.spec):
+            found[mount.source].add(service.spec.name)
+    return {volume: tuple(sorted(names)) for volume, names in found.items()}
+
+
+def _status(
+    view: View, volume: ReplicatedVolume, services: tuple[str, ...]
+) -> ReplicatedVolumeStatus:
+    record, request = volume.record, view.keyed(VolumeRequest, volume.name)
+    if request is not None and request.uid not in ("", record.uid):
+        request = None
+    nodes = dict.fromkeys((record.primary, *record.copies, *volume.former))
+    copies = tuple(_copy(view, volume, node) for node in nodes)
+    pending = request if request is not None and not request.error else None
+    state, message = _state(view, volume, copies, pending)
+    report = copy_report(view, volume, record.primary)
+    return ReplicatedVolumeStatus(
+        name=volume.name,
+        app=app_of(record.labels),
+        services=services,
+        state=state,
+        message=message,
+        is_busy=bool(pending) or not record.is_usable,
+        failure=request.error if request is not None else "",
+        copies=copies,
+        current_copies=sum(not is_lost(view.node(node)) for node in record.current),
+        size=record.size,
+        used=(report.used_bytes or None) if report is not None else None,
+    )
+
+
+def _copy(view: View, volume: ReplicatedVolume, node: NodeID) -> CopyStatus:
+    record, is_down = volume.record, is_lost(view.node(node))
+    own, primary = (copy_report(view, volume, each) for each in (node, record.primary))
+    state, percent = CopyState.STALE, None
+    if node in record.current:
+        state = CopyState.PRIMARY if node == record.primary else CopyState.CURRENT
+    elif node in record.copies and not is_down and not is_lost(view.node(record.primary)):
+        if primary is not None and primary.state is reports.CopyState.SYNCING:
+            state, percent = CopyState.SYNCING, primary.progress
+        elif record.phase in (Phase.CREATING, Phase.CONVERTING):
+            state = CopyState.SYNCING
+    return CopyStatus(
+        node=node,
+        hostname=hostname_of(view, volume, node),
+        state=state,
+        is_down=is_down,
+        stale_since=volume.stale_since if node not in record.current else None,
+        percent=percent,
+        error=own.error if own is not None and not is_down else "",
+    )
+
+
+def _state(
+    view: View,
+    volume: ReplicatedVolume,
+    copies: tuple[CopyStatus, ...],
+    request: VolumeRequest | None,
+) -> tuple[VolumeState, str]:
+    record = volume.record
+    if request is not None and request.action is Action.REMOVE:
+        return VolumeState.REMOVING, "its copies are being deleted"
+    if not is_confirmed(view, volume):
+        return VolumeState.UNCONFIRMED, _why_unconfirmed(view, volume, copies)
+    up = [copy for copy in copies if copy.node in record.current and not copy.is_down]
+    if not up and record.phase is not Phase.CREATING:
+        return VolumeState.UNAVAILABLE, _why_unavailable(view, volume, copies)
+    busy = _BUSY.get(record.phase) or (_REQUESTED.get(request.action) if request else None)
+    if busy is not None or record.successor is not None:
+        return busy or VolumeState.MOVING, _errors(copies) or _step(view, volume, copies)
+    report = copy_report(view, volume, record.primary)
+    if copies[0].error and report is not None and report.state is reports.CopyState.FAILED:
+        return VolumeState.UNAVAILABLE, _errors(copies)
+    if len(up) < COPIES:
+        return VolumeState.ONE_COPY, _why_one_copy(volume, copies)
+    return VolumeState.OK, _errors(copies)
+
+
+def _errors(copies: tuple[CopyStatus, ...]) -> str:
+    return "; ".join(f"on {copy.hostname}: {copy.error}" for copy in copies if copy.error)
+
+
+def _absence(view: View, copy: CopyStatus) -> str:
+    return f"{copy.hostname} {'is down' if view.node(NodeID(copy.node)) else 'was removed'}"
+
+
+def _why_unconfirmed(
+    view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]
+) -> str:
+    hosts = " and ".join(copy.hostname for copy in copies)
+    text = f"the cluster was restored, and {hosts} must report which copy is the newest"
+    if usable := _complete_copies(view, volume, copies):
+        text += (
+            ". If the other node is gone for good, run"
+            f" `{promote_command(volume.name, usable[0])}`; writes that only the other copy"
+            " has are then lost"
+        )
+    return text
+
+
+def _why_unavailable(
+    view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]
+) -> str:
+    current = [copy for copy in copies if copy.node in volume.record.current]
+    text = f"no current copy is up: {' and '.join(_absence(view, copy) for copy in current)}"
+    if usable := _complete_copies(view, volume, copies):
+        return (
+            f"{text}. Bring that node back, or run `{promote_command(volume.name, usable[0])}`"
+            f" to use the stale copy, which loses the writes that {usable[0]} has missed"
+        )
+    return f"{text}. Bring a node back, or restore the volume from a backup"
+
+
+def _complete_copies(
+    view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]
+) -> list[str]:
+    """Return the names of the nodes whose copy a person could promote."""
+    found = ((copy, copy_report(view, volume, NodeID(copy.node))) for copy in copies)
+    return [
+        c.hostname for c, report in found if report and report.is_complete and not c.is_down
+    ]
+
+
+def _step(view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]) -> str:
+    """Say what a busy volume is doing."""
+    record, primary = volume.record, copies[0].hostname
+    report = copy_report(view, volume, record.primary)
+    if record.successor is not None:
+        return f"its services move to {hostname_of(view, volume, record.successor)}"
+    if record.phase in (Phase.CONVERTING, Phase.REVERTING):
+        percent = f" ({report.progress}%)" if report is not None and report.progress else ""
+        return (
+            f"its services are stopped while {primary} copies and verifies its files{percent}"
+        )
+    if record.is_redundant:
+        return "it waits for the leader"
+    if record.phase is Phase.CREATING and (report is None or not report.is_complete):
+        return f"{primary} creates its file system"
+    return _why_one_copy(volume, copies)
+
+
+def _why_one_copy(volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]) -> str:
+    if copies[0].is_down:
+        return f"{copies[0].hostname} is down, and another node takes over"
+    second = next((copy for copy in copies if copy.node == volume.record.secondary), None)
+    if second is None:
+        return "no other node can hold a copy; `shoal doctor` on a node says why it cannot"
+    if second.is_down:
+        return (
+            f"{second.hostname} is down. Its copy catches up when it returns; after 10 minutes"
+            " another node gets a new copy, if one can hold it"
+        )
+    if errors := _errors(copies):
+        return errors
+    if second.percent is None:
+        return f"the copy on {second.hostname} waits to be brought up to date"
+    return f"the copy on {second.hostname} is being brought up to date ({second.percent}%)"
