@@ -49,6 +49,7 @@ _PRUNE = 'find "$1" -mindepth 1 -maxdepth 1 ! -name "$2" -exec rm -rf {} +'
 _START_UNLESS_DONE = """
 [ ! -x /usr/sbin/policy-rc.d ] && systemctl -q is-active shoal.service || shoal install --yes
 """
+_ADD_REPLICATION = ("shoal", "install", "--yes", "--packages-only", "--replication")
 
 
 class Target(Struct, kw_only=True):
@@ -107,6 +108,7 @@ async def install_hosts(
             [t for t in targets if not (installer.is_installed(t) and t.facts.is_running)],
             installer.install,
         )
+        await progress.on_each([t for t in targets if t.status], installer.add_replication)
 
 
 class Installer:
@@ -175,6 +177,16 @@ class Installer:
             start = ("sh", "-c", _START_UNLESS_DONE)
         await host.run(start, as_root=True)
         self._progress.step(host.name, "Installed", what)
+
+    async def add_replication(self, target: Target) -> None:
+        """Add what replicated volumes need to the package. A host can join without it."""
+        try:
+            await target.host.run(_ADD_REPLICATION, as_root=True)
+        except FailedPrecondition as error:
+            self._progress.display.note(
+                f"{target.name} cannot hold replicated volumes until `shoal install"
+                f" --replication` succeeds there: {error}"
+            )
 
     async def _install_package(self, target: Target, apt: RemoteApt) -> None:
         path = str(self._path(target.facts.architecture))

@@ -15,7 +15,7 @@ from pathlib import Path
 import shoal
 from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.cli.doctor.network import firewalls
-from shoal.cli.install import links, unit_files
+from shoal.cli.install import links, replication, unit_files
 from shoal.cli.install.layout import is_packaged, own_program
 from shoal.cli.install.packages import package_steps
 from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
@@ -35,6 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--no-enable": "do not start Shoal at boot",
         "--no-start": "do not start or restart Shoal now",
         "--packages-only": "only install packages: enough for `shoal sandbox`",
+        "--replication": "also install or update what replicated volumes need, and test it",
     }.items():
         parser.add_argument(flag, action="store_true", help=text)
     parser.add_argument("--with", dest="extra", nargs="+", action="extend", default=[],
@@ -47,6 +48,7 @@ def run(arguments: argparse.Namespace) -> int:
     usual = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin"
     os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:{usual}"
     steps = list(package_steps(arguments.extra))
+    steps += replication.program_steps() if arguments.replication else ()
     if arguments.packages_only:
         if arguments.docker_socket:
             steps += links.docker_path_steps(unit_config(), is_required=True)
@@ -58,6 +60,7 @@ def run(arguments: argparse.Namespace) -> int:
     steps += links.docker_path_steps(config, is_required=arguments.docker_socket)
     steps += links.command_steps(unit_files.unit_program())
     steps += _service_steps(config, arguments)
+    steps += [replication.self_test_step(config)] if arguments.replication else []
     is_new = not any(Path(config.state, "identity").glob("*"))
     if is_new and (notice := ports_notice(config)):
         print(notice)

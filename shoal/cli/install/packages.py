@@ -44,7 +44,7 @@ def package_steps(extra: Sequence[str]) -> Iterator[Step]:
     installed = _installed()
     if missing := [name for name in dict.fromkeys(wanted) if name not in installed]:
         text = f"install these packages without starting their services: {' '.join(missing)}"
-        yield Step(text, partial(_install, missing))
+        yield Step(text, partial(install_packages, missing))
     if shutil.which("docker") is None and not own_program("docker").exists():
         yield Step(f"unpack the docker CLI (no daemon) as {own_program('docker')}", _get_docker)
 
@@ -60,7 +60,8 @@ def _installed() -> set[str]:
     return {name for row in rows if row[:1] == ["installed"] for name in row[1:]}
 
 
-def _install(packages: Sequence[str]) -> None:
+def install_packages(packages: Sequence[str]) -> None:
+    """Install or upgrade packages."""
     _refresh()
     with _services_forbidden():
         if _apt_get("-y", "install", "--no-install-recommends", "--", *packages):

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from shoal.cli.sandbox import boot, cgroups, cluster, mounts, network, processes
+from shoal.cli.sandbox import boot, cgroups, cluster, mounts, network, processes, replication
 from shoal.cli.sandbox.plan import (
     HostPlan,
     Layout,
@@ -51,6 +51,7 @@ class Lifecycle:
             if plan is not None:
                 self._check_same(plan, layout)
                 return plan
+            replication.provide_program(self._say)
             plan = self._reserve_subnet(name, layout)
             try:
                 self._start_hosts(plan, bare=bare)
@@ -251,7 +252,9 @@ class Lifecycle:
         for pid in processes.processes_of(host):  # first, or paused containers would resume
             processes.send_signal(pid, signal.SIGKILL)
         cgroups.thaw(host.container_cgroup)
+        replication.release_loop_devices(host.directory)
         processes.kill_until_none(lambda: processes.processes_of(host), host.name)
+        replication.release_loop_devices(host.directory)  # a dying process may have added one
         for socket in network.tunnel_sockets(host):  # a reboot would empty their directory
             socket.unlink(missing_ok=True)
         for path in processes.container_namespaces(host):

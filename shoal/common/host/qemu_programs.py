@@ -14,6 +14,7 @@ from shoal.model.errors import FailedPrecondition
 
 STORAGE_DAEMON, IMG = "qemu-storage-daemon", "qemu-img"
 INSTALL_ADVICE = "run `shoal install --replication` on that node"
+SYSTEM_DIRECTORY = Path("/usr/bin")
 _FIRST_SAFE = (10, 0, 10)
 _VERSION = re.compile(r" version (\d+)\.(\d+)\.(\d+)")
 _SHARED_DIRECTORY = Path("/usr/lib/shoal/qemu")
@@ -40,7 +41,7 @@ def fetched_directory() -> Path:
 
 def search_path() -> tuple[Path, ...]:
     """Return where the programs may be. The system's are first: apt keeps them up to date."""
-    return Path("/usr/bin"), fetched_directory() / "bin"
+    return SYSTEM_DIRECTORY, fetched_directory() / "bin"
 
 
 def find_qemu(*directories: Path) -> QemuPrograms:

@@ -10,7 +10,10 @@ SOURCE = "0123456789abcdef"
 _COMMAND = """#!/bin/sh
 case $1 in
 --version) echo shoal {version} ;;
-install) touch /run/shoal-started ;;
+install)
+    [ "$4" = --replication ] || exec touch /run/shoal-started
+    [ ! -e /run/offline ] || {{ echo 'shoal: no route to the archive' >&2; exit 1; }}
+    touch /run/replication ;;
 dial-stdio) test -e /run/shoal-started ;;
 esac
 """

@@ -114,6 +114,20 @@ async def test_failed_install_names_the_cause_and_continues(system, host, tmp_pa
     assert said == f"installed {'e' * 16}"
 
 
+async def test_host_without_replication_is_installed_and_gets_it_later(
+    system, host, tmp_path, capsys
+) -> None:
+    package = small_package(tmp_path, NATIVE)
+    system.run("touch /run/offline")
+    assert "Installed" in await install(host, package)
+    said = "".join(capsys.readouterr())
+    assert "a cannot hold replicated volumes until `shoal install --replication`" in said
+    assert "no route to the archive" in said
+    system.run("rm /run/offline")
+    await install(host, package)
+    assert system.run("ls /run/replication")
+
+
 async def test_install_completes_what_an_interrupted_dpkg_left(system, host, tmp_path) -> None:
     system.run("touch /var/lib/dpkg/updates/0000")
     await install(host, small_package(tmp_path, NATIVE))

@@ -1,0 +1,85 @@
+"""Replicated volumes in a sandbox: their program, and their loop devices in a power cut."""
+
+import errno
+import fcntl
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from shoal.common.clock import SystemClock
+from shoal.common.host.qemu_programs import STORAGE_DAEMON, fetched_directory, find_qemu
+from shoal.common.linux.mountinfo import mounts
+from shoal.model.errors import FailedPrecondition, Internal
+
+_RETRY_SECONDS = 24 * 3600
+_FITHAW, _LOOP_CLR_FD = 0xC0045878, 0x4C01
+
+
+def provide_program(say: Callable[[str], None]) -> None:
+    """Fetch the storage daemon unless the machine has it. A sandbox also works without it.
+
+    After a failure, such as on a machine without a network, it is not tried again for a day.
+    """
+    directory = fetched_directory()
+    if (directory / "bin" / STORAGE_DAEMON).exists():
+        return
+    with suppress(FailedPrecondition):
+        find_qemu()
+        return
+    from shoal.common.host.qemu_download import download_qemu  # needed once on a machine
+
+    failed = directory.with_name(f"{directory.name}.failed")
+    with suppress(OSError):
+        if SystemClock().now().timestamp() - failed.stat().st_mtime < _RETRY_SECONDS:
+            return
+    say(f"fetching {STORAGE_DAEMON} from Debian, for replicated volumes (once)")
+    try:
+        download_qemu(directory, is_optional=True)
+    except FailedPrecondition as error:
+        say(str(error))
+        say("for replicated volumes, run `shoal install --packages-only --replication` later")
+        with suppress(OSError):  # a read-only installation fails at once each time
+            failed.touch()
+
+
+def release_loop_devices(directory: Path) -> None:
+    """Make the loop devices of a killed host go away with their mounts.
+
+    A file system that was frozen for a snapshot is thawed: its writers could not be killed,
+    and it would keep its device after it is unmounted.
+    """
+    directory = directory.resolve()
+    for entry in Path("/sys/block").glob("loop*"):
+        if not _has_file_below(entry, directory):
+            continue
+        number = (entry / "dev").read_text().strip()
+        for mount in mounts():
+            if mount.device == number and mount.mount_point.is_relative_to(directory):
+                with suppress(OSError), _opened(mount.mount_point) as root:  # if it is frozen
+                    fcntl.ioctl(root, _FITHAW, 0)
+        try:
+            with _opened(Path("/dev", entry.name)) as device:
+                if _has_file_below(entry, directory):  # while it is open, nobody can reuse it
+                    fcntl.ioctl(device, _LOOP_CLR_FD, 0)
+        except OSError as error:
+            if error.errno != errno.ENXIO:  # it has just been detached
+                raise Internal(f"cannot detach {entry.name}: {error.strerror}") from error
+
+
+def _has_file_below(entry: Path, directory: Path) -> bool:
+    """Whether a loop device's file is below the directory; the file is not accessed."""
+    try:
+        file = os.fsdecode((entry / "loop/backing_file").read_bytes())
+    except OSError:  # it is not attached
+        return False
+    return Path(file).is_relative_to(directory)
+
+
+@contextmanager
+def _opened(path: Path) -> Iterator[int]:
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,82 @@
+"""Unpacks packages of Debian 13 without installing them, on Debian or Ubuntu. Blocking.
+
+apt checks their signatures. It uses its own directory, so the machine's lists are unchanged.
+"""
+
+import os
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from shoal.common.linux.programs import run_program
+from shoal.model.errors import FailedPrecondition
+
+RELEASE = "trixie"
+KEYRING = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
+_SECONDS = 1800
+
+
+def unpack_packages(
+    packages: Sequence[str],
+    target: Path,
+    *,
+    architecture: str = "",
+    with_dependencies: bool = False,
+    is_optional: bool = False,
+) -> list[str]:
+    """Unpack packages into a directory, and return the names of their files.
+
+    The architecture is this machine's by default. An optional download gives up on a silent
+    mirror after a few seconds.
+
+    Raises:
+        FailedPrecondition: the archive cannot be reached, or a signature or checksum is wrong.
+    """
+    if shutil.which("apt-get") is None:
+        raise FailedPrecondition("this needs apt-get, as on Debian and Ubuntu")
+    if not KEYRING.exists():
+        raise FailedPrecondition(
+            "this needs Debian's keys: run `apt-get install debian-archive-keyring`"
+        )
+    architecture = architecture or _run("dpkg", "--print-architecture")
+    mirror = os.environ.get("DEBIAN_MIRROR") or "http://deb.debian.org/debian"
+    target.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(dir=target) as scratch:
+        work = Path(scratch).absolute()
+        for name in ("lists/partial", "archives/partial", "empty"):
+            (work / name).mkdir(parents=True)
+        source = f"deb [signed-by={KEYRING} target=Packages] {mirror} {RELEASE} main\n"
+        (work / "sources.list").write_text(source)
+        patience = 'Retries "0"; http::Timeout "3";' if is_optional else 'Retries "3";'
+        (work / "apt.conf").write_text(f"""
+            #clear APT::Update;
+            Dir::Etc {{ SourceList "{work}/sources.list"; SourceParts "{work}/empty"; }};
+            Dir::Etc {{ Preferences "{work}/none"; PreferencesParts "{work}/empty"; }};
+            Dir::State "{work}";
+            Dir::State {{ Lists "{work}/lists"; Status "/dev/null"; }};
+            Dir::Cache "{work}";
+            Dir::Cache::Archives "{work}/archives";
+            APT {{ Architecture "{architecture}"; Architectures "{architecture}"; }};
+            APT {{ Default-Release ""; Sandbox::User "root"; }};
+            APT::Get::AllowUnauthenticated "false";
+            Acquire {{ AllowInsecureRepositories "false"; {patience} }};
+            Debug::NoLocking "true";
+        """)
+        apt = ("apt-get", "-qq", "-c", str(work / "apt.conf"))
+        _run(*apt, "update", "--error-on=any")
+        if with_dependencies:
+            _run(*apt, "install", "--download-only", "--no-install-recommends", *packages)
+        else:
+            _run("env", f"--chdir={work}/archives", *apt, "download", *packages)
+        archives = sorted((work / "archives").glob("*.deb"))
+        for archive in archives:
+            _run("dpkg-deb", "-x", str(archive), str(target))
+        return [archive.name for archive in archives]
+
+
+def _run(*command: str) -> str:
+    result = run_program(command, seconds=_SECONDS)
+    if result.status:
+        raise FailedPrecondition("; ".join(result.output.splitlines()[:3]) or "apt failed")
+    return result.output
