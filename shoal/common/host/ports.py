@@ -39,6 +39,8 @@ MANAGER_PORTS = (
     Port("etcd_port", "etcd's peers"),
 )
 VXLAN_PORT = Port("vxlan_port", "VXLAN", socket.SOCK_DGRAM)
+REPLICATION_PORTS = range(10810, 10900)
+"""Each copy of a replicated volume listens for its primary on one of these TCP ports."""
 
 
 class PortOwner(msgspec.Struct, frozen=True):
