@@ -101,10 +101,12 @@ class BundlePreparer:
 
     async def mount(self, container: Container) -> None:
         """Mount the container's root, volumes and images; fill new volumes from the image."""
+        container.change(mounts=self.volumes.locate(container.record))
         root = await self.mount_root(container)
         await self.volumes.mount(container.record)
         with_options = self.volumes.names(container.record)
-        await self.plugin_mounts.find_remote(container, with_options)
+        replicated = self.volumes.replicated(container.record)
+        await self.plugin_mounts.find_remote(container, with_options | replicated)
         await self.plugin_mounts.mount(container, root)
         await self.plugin_mounts.prepare_remote(container, root)
         images = {mount.image for mount in container.record.mounts if mount.image}

@@ -35,6 +35,7 @@ class Container:
         secret_env: secret variables, which must be left out of the record on disk.
         restart_delay: the last delay before a restart by restart policy.
         task_over: the container's task has ended or is stopping, so it must not restart.
+        interrupted_by: the error with which the engine is ending this run.
         stops_sidecars: the container is waiting for its sidecar tasks to stop before it does.
     """
 
@@ -55,6 +56,7 @@ class Container:
         self.cancel_restart = asyncio.Event()
         self.removed = False
         self.task_over = False
+        self.interrupted_by = ""
         self.stops_sidecars = False
         self._user_restarts = 0
         self._changed = asyncio.Event()

@@ -26,7 +26,7 @@ from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavaila
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ids import TaskID
 from shoal.model.run_options import PUBLISH
-from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
+from shoal.model.states import ENDED_BY_SHUTDOWN, ENDED_FOR_VOLUME, EXIT_CODE_LOST
 
 
 class Credentials:
@@ -110,6 +110,7 @@ class EngineController:
         task_volumes.check_not_outdated(self._engine, self._task)
         files = await self._secrets_and_configs.provide(self._task)
         await self._task_images.fetch(container_of(self._task))
+        await task_volumes.wait_for_replicated(self._engine, self._task)
         await self._seeds.fetch()
         await self.create(files)
         if (container := self.find_container()) is not None:
@@ -158,6 +159,7 @@ class EngineController:
     async def _start_container(self, container: Container) -> None:
         if not _is_running(container):
             await self._owners.wait_until_joinable(self._task, container)
+            await task_volumes.wait_for_replicated(self._engine, self._task)
         await self._seeds.apply(container)
         try:
             await self._engine.lifecycle.start(container)
@@ -322,8 +324,9 @@ class EngineController:
         was_interrupted = state.exit_code or container.record.stopped_by_hand
         if was_interrupted and (reason := self._owners.why_gone(container)):
             raise OwnerEnded(reason)
-        self._count_end(failed=bool(state.exit_code) or state.error == ENDED_BY_SHUTDOWN)
-        if state.error == ENDED_BY_SHUTDOWN:  # a failure also with exit code 0: it was stopped
+        was_stopped = state.error.endswith((ENDED_BY_SHUTDOWN, ENDED_FOR_VOLUME))
+        self._count_end(failed=bool(state.exit_code) or was_stopped)
+        if was_stopped:  # a failure also with exit code 0
             raise RuntimeFailure(f"task: {state.error}", exit_code=state.exit_code)
         if state.exit_code:
             reason = f"task: non-zero exit ({state.exit_code})"

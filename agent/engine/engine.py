@@ -55,6 +55,7 @@ from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks.links import Links
 from agent.engine.records import MountPoint
+from agent.engine.replicated_volumes import ReplicatedVolumes
 from agent.engine.restart_counts import RestartCounts
 from agent.engine.shared_namespaces import SharedNamespaces
 from agent.images.image import platform_of
@@ -150,6 +151,7 @@ class Engine:
         self.logs = LogReader(self.watches)
         self._log_forwarding = LogForwarding(self.logs, self.plugins)
         self.lifecycle = self._new_lifecycle()
+        self.replicated = ReplicatedVolumes(volumes, self.registry, self.lifecycle, clock)
         self._creator = ContainerCreator(
             self._directories,
             self.registry,

@@ -203,6 +203,18 @@ class Lifecycle(TaskOwner):
                 "not stopped before shutdown", container=container.id, reason=str(error)
             )
 
+    async def interrupt(self, container: Container, error: str, *, kill: bool) -> None:
+        """End a container's run with `error`, and wait for its clean-up.
+
+        That is no stop by a user, so its restart policy applies.
+        """
+        async with container.lock:  # it may be starting or ending
+            if not container.state.running:
+                return
+            container.interrupted_by = error
+        signum = signals.KILL if kill else signals.parse(container.record.config.stop_signal)
+        await self._terminate(container, signum, 0 if kill else grace_period(container))
+
     async def _terminate(self, container: Container, signum: int, seconds: int) -> None:
         with container.exit_waiter() as ended:
             while container.state.status == "restarting":
@@ -257,11 +269,12 @@ class Lifecycle(TaskOwner):
         ran = finished - started
         restarts = not self._shutting_down and restart_policy.should_restart(
             record.host_config.restart_policy,
-            exit_code=ended.code,
+            exit_code=ended.code or int(bool(container.interrupted_by)),
             restarts=record.restart_count,
             stopped_by_hand=record.stopped_by_hand,
         )
-        error = EXIT_CODE_LOST if ended.lost else ""
+        error = container.interrupted_by or (EXIT_CODE_LOST if ended.lost else "")
+        container.interrupted_by = ""
         await self._starter.clean_up(container)
         container.health = ended_health(container.health)
         container.backoff = (

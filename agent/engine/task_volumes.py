@@ -19,6 +19,7 @@ async def assign(engine: Engine, assigned: AssignedVolumes) -> None:
     """Apply the managers' volume assignments for this host."""
     if assigned != engine.volumes.assigned:
         await asyncio.to_thread(engine.volumes.assign, assigned)
+        engine.replicated.notify()
 
 
 def report(engine: Engine) -> HostVolumes:
@@ -36,6 +37,19 @@ def check_not_outdated(engine: Engine, task: AssignedTask) -> None:
                 f" {mark.service} moved to {mark.moved_to}. To use its old data anyway, run on"
                 f" this node: shoal volume use {quote(mount.source)}"
             )
+
+
+async def wait_for_replicated(engine: Engine, task: AssignedTask) -> None:
+    """Wait until the task's replicated volumes are mounted on this node."""
+    mounts = [mount for mount in task.container.mounts if mount.type == "volume"]
+
+    def obstacle() -> str:
+        for mount in mounts:
+            if reason := engine.volumes.why_closed(mount.source):
+                return f"waits for volume {mount.source}: {reason}"
+        return ""
+
+    await engine.replicated.wait_until(obstacle)
 
 
 async def wait_for_adopted(engine: Engine, container: Container) -> None:

@@ -42,6 +42,7 @@ class HostPlugins:
         clock: Clock,
     ) -> None:
         self._state = state
+        self._local = local
         self.files = files
         self.registry = PluginRegistry(locations)
         self.records = VolumeRecords(state / "plugin-volumes", files, local)
@@ -63,8 +64,9 @@ class HostPlugins:
         self.volumes.survey.resume()
 
     async def remote_mounts(self) -> RemoteMounts:
-        """Return the mounts that may hang, such as plugin volumes and network shares."""
-        paths = []
+        """Return the mounts that may hang, such as replicated volumes and network shares."""
+        mounts = (self._local.mount_of(volume.name) for volume in self._local)
+        paths = [str(mount) for mount in mounts if mount is not None]
         for volume in (volume for volume in self.records if volume.references):
             with suppress(NotFound, InvalidArgument):  # then the mount's type decides
                 plugin = self.registry.find(volume.driver, VOLUME_DRIVER)

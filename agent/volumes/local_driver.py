@@ -2,7 +2,9 @@
 
 A volume is the directory `<directory>/<name>/_data`, with its record beside it. The containers
 that use it are in the engine's container records, and the services that claim it are in the
-assignments. Called by the engine and the API, from several threads at once; blocking.
+assignments. A replicated volume has a placeholder there instead, and its files are in a
+mount that the replicator provides. Called by the engine and the API, from several threads at
+once; blocking.
 """
 
 import contextlib
@@ -15,9 +17,11 @@ from shlex import quote
 
 import msgspec
 import structlog
+from msgspec.structs import replace
+from shoal.model.replication.records import Phase
 
 from agent.disk.tree_removal import remove_tree_if_possible
-from agent.volumes import sources
+from agent.volumes import placeholders, sources
 from shoal.common.clock import Clock
 from shoal.common.linux.mountinfo import is_mounted
 from shoal.common.linux.programs import run_program
@@ -25,9 +29,10 @@ from shoal.common.linux.synced_files import replace_file, sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
-from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unimplemented
+from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
 from shoal.model.volumes.local_volumes import is_on_local_disk
 from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport
+from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _log = structlog.get_logger(__name__)
 
@@ -36,7 +41,7 @@ _RECORD = "volume.json"
 _OUTDATED = "outdated.json"
 _OPTIONS = ("type", "o", "device")
 _REMOVED = ".removed-"
-_STAGING = ".staging"
+STAGING = ".staging"
 UsersOf = Callable[[str], Sequence[str]]
 """Returns the containers that use a volume."""
 ANONYMOUS = "com.docker.volume.anonymous"
@@ -74,6 +79,16 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
         }
 
 
+class ReplicatedVolume(Volume, frozen=True, kw_only=True):
+    """A volume with a copy on this node. Its files may stall: only child processes touch them.
+
+    `mount` is the root of its file system. Without one, `mountpoint` lies below the
+    placeholder, where nothing can be read or created.
+    """
+
+    mount: Path | None = None
+
+
 class Volumes:
     """All volumes of this host.
 
@@ -81,15 +96,22 @@ class Volumes:
         assigned: the managers' latest volume assignments.
         outdated: by volume name, markers for stale copies left when a service moved to another
             node.
+        closed: by volume name, why the replicator lets nothing new use it.
+        changing: likewise, for a volume whose directory or placeholder is being replaced.
     """
 
     def __init__(self, directory: Path, clock: Clock) -> None:
-        self._directory = directory
+        self.directory = directory
         self._clock = clock
         self._lock = threading.Lock()  # held only while a volume is created or removed
         self._claims: dict[str, set[str]] = {}
-        remove_tree_if_possible(directory / _STAGING)
+        remove_tree_if_possible(directory / STAGING)
         self._volumes = {volume.name: volume for volume in _load(directory)}
+        for entry in directory.glob("[!.]*"):
+            if (placeholder := placeholders.read(entry)) is not None:
+                self._volumes[entry.name] = self._unmounted(entry.name, placeholder)
+        self.closed: dict[str, str] = {}
+        self.changing: dict[str, str] = {}
         self._others: Sequence[tuple[Volume, bool]] = ()
         self._changes = 0
         self._reported = (-1, VolumeReport(), tuple[str, ...]())
@@ -132,11 +154,13 @@ class Volumes:
     def _mark(self, mark: OutdatedVolume) -> None:
         if (volume := self._volumes.get(mark.name)) is None or volume.options:
             return
+        if isinstance(volume, ReplicatedVolume):  # its record says which copies are current
+            return
         try:
             if volume.anonymous and not any(Path(volume.mountpoint).iterdir()):
                 return  # there is no data to keep
             self.outdated[mark.name] = mark
-            replace_file(self._directory / mark.name / _OUTDATED, msgspec.json.encode(mark))
+            replace_file(self.directory / mark.name / _OUTDATED, msgspec.json.encode(mark))
         except OSError as error:  # the managers' record still keeps tasks away
             _log.warning("outdated volume not marked", volume=mark.name, reason=str(error))
 
@@ -144,8 +168,8 @@ class Volumes:
         """Let tasks use an outdated copy again. Idempotent."""
         with self._lock:
             if name in self.outdated:
-                (self._directory / name / _OUTDATED).unlink(missing_ok=True)
-                sync_directory(self._directory / name)
+                (self.directory / name / _OUTDATED).unlink(missing_ok=True)
+                sync_directory(self.directory / name)
                 del self.outdated[name]
                 self._changes += 1
 
@@ -186,6 +210,67 @@ class Volumes:
             raise NotFound(f"get {name}: no such volume")
         return volume
 
+    def is_replicated(self, name: str) -> bool:
+        return isinstance(self._volumes.get(name), ReplicatedVolume)
+
+    def mount_of(self, name: str) -> Path | None:
+        """Return the root of a replicated volume's file system, if it is mounted here."""
+        volume = self._volumes.get(name)
+        return volume.mount if isinstance(volume, ReplicatedVolume) else None
+
+    def set_mount(self, name: str, mount: Path | None) -> None:
+        """Record where a replicated volume's file system is mounted."""
+        with self._lock:
+            if isinstance(volume := self._volumes.get(name), ReplicatedVolume):
+                files = (mount or self.directory / name) / FILES_DIRECTORY
+                self._volumes[name] = replace(volume, mount=mount, mountpoint=str(files))
+            elif mount is not None:
+                raise NotFound(f"the node has no copy of volume {name}")
+
+    def why_closed(self, name: str) -> str:
+        """Return why nothing new may use a volume, or ""."""
+        if name in self.changing or not (self.is_replicated(name) or self._is_expected(name)):
+            return self.changing.get(name, "")
+        unmounted = "it is not mounted on this node" if self.mount_of(name) is None else ""
+        return self.closed.get(name) or unmounted
+
+    def _is_expected(self, name: str) -> bool:
+        """Whether the managers have assigned a copy, which the replicator may not hold yet."""
+        return any(
+            record.name == name and not (record.phase is Phase.CONVERTING and name in self)
+            for record in self.assigned.replication.records
+        )
+
+    def check_open(self, name: str) -> None:
+        if reason := self.why_closed(name):
+            raise Unavailable(f"replicated volume {name} cannot be used: {reason}")
+
+    @contextlib.contextmanager
+    def reloading(self, name: str) -> Iterator[Volume | None]:
+        """Yield a volume, whose directory or placeholder the block may replace or delete."""
+        with self._lock:
+            before = self._volumes.get(name)
+            yield before
+            if (placeholder := placeholders.read(self.directory / name)) is not None:
+                if not isinstance(before, ReplicatedVolume):
+                    self._volumes[name] = self._unmounted(name, placeholder)
+                    self.outdated.pop(name, None)
+            elif (volume := _read(self.directory / name)) is not None:
+                self._volumes[name] = volume
+                self.outdated |= {m.name: m for m in _load_marks(self.directory, [name])}
+            else:
+                self._volumes.pop(name, None)
+            self._changes += 1
+            sync_directory(self.directory)
+
+    def _unmounted(self, name: str, placeholder: placeholders.Placeholder) -> ReplicatedVolume:
+        return ReplicatedVolume(
+            name=name,
+            created_at=placeholder.created_at,
+            mountpoint=str(self.directory / name / FILES_DIRECTORY),
+            labels=placeholder.labels,
+        )
+
     def ensure(
         self,
         name: str = "",
@@ -209,6 +294,7 @@ class Volumes:
         with self._lock:
             if name not in self._volumes:
                 check_volume(name, driver, options or {})
+                self.check_open(name)
                 self._volumes[name] = self._make(name, labels, options or {})
                 self._changes += 1
             if claimed_by:
@@ -226,7 +312,7 @@ class Volumes:
 
     def new_staging_directory(self) -> Path:
         """Create a temporary directory next to the volumes, deleted on agent restart."""
-        directory = self._directory / _STAGING / new_hex_id()
+        directory = self.directory / STAGING / new_hex_id()
         directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.mkdir(mode=0o755)
         return directory
@@ -235,13 +321,13 @@ class Volumes:
         volume = Volume(
             name=name,
             created_at=self._clock.now(),
-            mountpoint=str(self._directory / name / "_data"),
+            mountpoint=str(self.directory / name / "_data"),
             labels=dict(labels),
             options=dict(options),
         )
         Path(volume.mountpoint).mkdir(parents=True, mode=0o755, exist_ok=True)
-        replace_file(self._directory / name / _RECORD, msgspec.json.encode(volume))
-        sync_directory(self._directory)
+        write_record(self.directory / name, volume)
+        sync_directory(self.directory)
         return volume
 
     def mount(self, volume: Volume) -> None:
@@ -264,12 +350,13 @@ class Volumes:
         """Delete a volume, but never the files of a remote share or device that it mounts.
 
         Raises:
-            Conflict: a container uses it; or a service claims it, unless `if_claimed` is set.
+            Conflict: it is replicated, or a container uses it; or a service claims it, unless
+                `if_claimed` is set.
         """
         volume = self.get(name)
         self.check_unused(name, users_of, if_claimed=if_claimed)
         self.unmount(volume)
-        directory = self._directory / name
+        directory = self.directory / name
         with self._lock:
             self.check_unused(name, users_of, if_claimed=if_claimed)
             if self._volumes.pop(name, None) is None:
@@ -279,13 +366,18 @@ class Volumes:
             (directory / _RECORD).unlink(missing_ok=True)
             (directory / _OUTDATED).unlink(missing_ok=True)
             with contextlib.suppress(OSError):  # it is gone, or something is mounted there
-                directory = directory.rename(self._directory / f"{_REMOVED}{new_hex_id()}")
+                directory = directory.rename(self.directory / f"{_REMOVED}{new_hex_id()}")
             earlier, self._half_removed = self._half_removed, []
         for removed in (directory, *earlier):
             remove_tree_if_possible(removed)
 
     def check_unused(self, name: str, users_of: UsersOf, *, if_claimed: bool = False) -> None:
         """Refuse to remove a volume of any driver that a container or a service needs."""
+        if self.is_replicated(name):
+            raise Conflict(
+                f"remove {name}: the volume is replicated. To delete both copies and their"
+                f" data, run on a manager: shoal volume rm {quote(name)}"
+            )
         claims = list(self._claims.items())
         users = [*users_of(name), *(container for container, names in claims if name in names)]
         if users:
@@ -337,13 +429,21 @@ def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:
 
 
 def _load(directory: Path) -> Iterator[Volume]:
-    if not directory.is_dir():
-        return
-    for entry in directory.iterdir():
-        record = entry / _RECORD
-        # A power cut could leave an older version's record empty; the next use rewrites it.
-        if record.is_file() and (content := record.read_bytes()):
-            yield msgspec.json.decode(content, type=Volume)
+    return filter(None, map(_read, directory.iterdir() if directory.is_dir() else ()))
+
+
+def _read(directory: Path) -> Volume | None:
+    record = directory / _RECORD
+    # A power cut could leave an older version's record empty; the next use rewrites it.
+    if record.is_file() and (content := record.read_bytes()):
+        return msgspec.json.decode(content, type=Volume)
+    return None
+
+
+def write_record(directory: Path, volume: Volume) -> None:
+    """Write the record of a new plain volume, which is not an outdated copy."""
+    (directory / _OUTDATED).unlink(missing_ok=True)
+    replace_file(directory / _RECORD, msgspec.json.encode(volume))
 
 
 def _load_marks(directory: Path, names: Iterable[str]) -> Iterator[OutdatedVolume]:

@@ -5,7 +5,7 @@ directory `FILES_DIRECTORY` in it; the engine keeps its own notes and temporary 
 that directory, so they fail over with the data.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Protocol
@@ -14,10 +14,10 @@ from typing import Protocol
 class VolumeHost(Protocol):
     """The container engine, as the replicator sees it. Every call is idempotent.
 
-    A volume is *held* from `hold` or `hold_directory` until `forget`, `restore_original` or
-    `to_directory`, also across restarts: no version of the agent then creates a directory of
-    that name. A held volume is *closed* after each start of the agent; running containers are
-    left alone. Implemented by `agent.engine.replicated_volumes`.
+    A volume is *held* from `hold` or `hold_directory` until `forget` or `restore_original`,
+    also across restarts: no version of the agent then creates a directory of that name. A held
+    volume is *closed* after each start of the agent; running containers are left alone.
+    Implemented by `agent.engine.replicated_volumes`.
     """
 
     def held(self) -> Collection[str]:
@@ -48,7 +48,7 @@ class VolumeHost(Protocol):
         ...
 
     def close(self, name: str, reason: str) -> None:
-        """Make new containers wait. `reason` completes "waits for volume NAME: "."""
+        """Make new containers wait, with the delay "waits for volume NAME: REASON"."""
         ...
 
     def is_in_use(self, name: str) -> bool:
@@ -66,18 +66,24 @@ class VolumeHost(Protocol):
         """
         ...
 
+    async def replace_original(
+        self, name: str, extract: Callable[[Path], Awaitable[None]]
+    ) -> None:
+        """Make a new original of a vacated volume, atomically and durably.
+
+        `extract` copies the whole file system into the given new directory, and syncs it.
+        """
+        ...
+
     async def drop_original(self, name: str) -> None:
-        """Delete the directory that `hold_directory` set aside."""
+        """Delete the directory that `hold_directory` or `replace_original` set aside."""
         ...
 
     async def restore_original(self, name: str) -> None:
-        """Undo `hold_directory`. Whatever was written since `open` is not in the original."""
-        ...
+        """Make the original the plain volume. Then the image may be deleted.
 
-    async def to_directory(self, name: str, mount: Path) -> None:
-        """Vacate a volume and copy its files from `mount` into a plain volume, atomically.
-
-        Containers use the plain volume from then on, and the images may be deleted.
+        Raises:
+            NotFound: the volume is held, but has no original.
         """
         ...
 

@@ -35,6 +35,7 @@ FIRST_TERMINAL_STATE = TaskState.COMPLETE
 
 # Error suffixes of a container or task that did not fail on its own.
 ENDED_BY_SHUTDOWN = "ended when its host was shut down"
+ENDED_FOR_VOLUME = "ended so that the volume could be unmounted"
 EXIT_CODE_LOST = "the exit code was lost"
 
 
@@ -118,5 +119,5 @@ class RestartCondition(StrEnum):
 
 
 def ended_with_host(error: str) -> bool:
-    """Whether a task with this error failed only because its host shut down or lost power."""
-    return error.endswith((ENDED_BY_SHUTDOWN, EXIT_CODE_LOST))
+    """Whether a task with this error failed only because its host, or a volume, went away."""
+    return error.endswith((ENDED_BY_SHUTDOWN, ENDED_FOR_VOLUME, EXIT_CODE_LOST))

@@ -13,7 +13,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from weakref import WeakValueDictionary
 
-from agent.engine.records import Record
+from msgspec.structs import replace
+
+from agent.engine.records import MountPoint, Record
 from agent.task_delays import mount_deadline
 from agent.volumes.local_driver import Volume, Volumes
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
@@ -36,6 +38,27 @@ class VolumeMounts:
     def names(self, record: Record) -> set[str]:
         """Return the names of the container's volumes that have options."""
         return {volume.name for volume in self._volumes_with_options(record)}
+
+    def locate(self, record: Record) -> tuple[MountPoint, ...]:
+        """Return the container's mounts, with the directories that its volumes have now.
+
+        Raises:
+            Unavailable: a replicated volume is not mounted on this node.
+        """
+        return tuple(map(self._located, record.mounts))
+
+    def _located(self, mount: MountPoint) -> MountPoint:
+        if mount.type != "volume" or mount.is_of_plugin:
+            return mount
+        self._volumes.check_open(mount.name)
+        if mount.name not in self._volumes:
+            return mount
+        return replace(mount, source=self._volumes.get(mount.name).mountpoint)
+
+    def replicated(self, record: Record) -> set[str]:
+        """Return the names of the container's replicated volumes."""
+        names = {mount.name for mount in record.mounts if mount.type == "volume"}
+        return set(filter(self._volumes.is_replicated, names))
 
     async def mount(self, record: Record) -> None:
         """Mount the container's volumes, or raise InvalidArgument with the reason."""

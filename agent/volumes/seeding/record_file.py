@@ -13,6 +13,7 @@ import msgspec
 import structlog
 
 from agent.disk import state_files
+from agent.volumes.image_content import is_empty
 from agent.volumes.seeding.entries import Entry
 from agent.volumes.seeding.record import Record, Seed, Summary
 from shoal.common.linux.synced_files import sync_directory
@@ -38,15 +39,18 @@ class RecordFile:
 
     def summary(self) -> Summary | None:
         """Return the summary; None if it is missing or describes another directory."""
+        summary = self._summary()
+        return summary if summary and summary.inode == self._root.stat().st_ino else None
+
+    def _summary(self) -> Summary | None:
         try:
             with self._file.open("rb") as file:
-                summary = msgspec.json.decode(file.readline(), type=Summary)
+                return msgspec.json.decode(file.readline(), type=Summary)
         except FileNotFoundError:
             return None
         except msgspec.DecodeError as error:
             _log.warning("seed record is damaged", path=str(self._file), reason=str(error))
             return None
-        return summary if summary.inode == self._root.stat().st_ino else None
 
     def load(self) -> Record | None:
         if (summary := self.summary()) is None:
@@ -83,6 +87,12 @@ class RecordFile:
 
     def save_origin(self, seed: Seed) -> None:
         state_files.replace(self._origin, msgspec.json.encode(seed))
+
+    def keep_origin(self) -> None:
+        """Note the last seed for a copy of the directory, where the record is not valid."""
+        summary = self._summary()
+        if summary is not None and summary.applied != Seed() and not is_empty(self._root):
+            self.save_origin(summary.applied)
 
     def delete(self) -> None:
         self._origin.unlink(missing_ok=True)

@@ -1,0 +1,201 @@
+"""Decides when containers and jobs may use a replicated volume, and ends their use of it."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import ParamSpec, TypeVar
+
+from agent.disk.tree_removal import remove_tree_if_possible
+from agent.engine.container import Container
+from agent.engine.container_index import Registry
+from agent.engine.lifecycle import Lifecycle
+from agent.task_delays import cancelled_at_stop, report_delay
+from agent.volumes import conversions
+from agent.volumes.local_driver import Volumes
+from agent.volumes.replication_interface import ReplicatedStorage
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.clock import Clock
+from shoal.model.errors import Unavailable, first_of
+from shoal.model.states import ENDED_FOR_VOLUME
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_CONVERTING = "it is being converted"
+
+
+class ReplicatedVolumes:
+    """Implements `agent.volumes.replication_interface.VolumeHost`.
+
+    Attributes:
+        storage: the replicator, which sets this before it opens a volume.
+    """
+
+    def __init__(
+        self, volumes: Volumes, registry: Registry, lifecycle: Lifecycle, clock: Clock
+    ) -> None:
+        self.storage: ReplicatedStorage | None = None
+        self._volumes = volumes
+        self._registry = registry
+        self._lifecycle = lifecycle
+        self._clock = clock
+        self._changed = asyncio.Event()
+        self._jobs: defaultdict[str, set[asyncio.Timeout]] = defaultdict(set)
+
+    # -- for the replicator -------------------------------------------------------------------
+
+    def held(self) -> Collection[str]:
+        return [v.name for v in self._volumes if self._volumes.is_replicated(v.name)]
+
+    async def hold(self, name: str, labels: Mapping[str, str]) -> None:
+        if self._volumes.is_replicated(name):
+            return
+        if self.is_in_use(name) or self._jobs.get(name):
+            raise conversions.name_taken(name)
+        async with self._changing(name, "it is being created"):
+            await _in_thread(conversions.hold, self._volumes, name, labels, self._clock.now())
+
+    async def hold_directory(self, name: str) -> Path:
+        if not self._volumes.is_replicated(name):
+            conversions.check_convertible(self._volumes.get(name))
+        async with self._changing(name, _CONVERTING):
+            await self.vacate(name, _CONVERTING, kill=False)
+            return await _in_thread(conversions.set_aside, self._volumes, name)
+
+    async def open(self, name: str, mount: Path) -> None:
+        self._volumes.set_mount(name, await asyncio.to_thread(_real_path, mount))
+        self._volumes.closed.pop(name, None)
+        self.notify()
+
+    def close(self, name: str, reason: str) -> None:
+        if self._volumes.closed.get(name) != reason:
+            self._volumes.closed[name] = reason
+            self.notify()
+
+    def is_in_use(self, name: str) -> bool:
+        return bool(self._users(name))
+
+    async def vacate(self, name: str, reason: str, *, kill: bool) -> None:
+        self.close(name, reason)
+        for job in self._jobs.get(name, ()):
+            if not job.expired():
+                job.reschedule(asyncio.get_running_loop().time())
+        error = f"volume {name}: {reason}; {ENDED_FOR_VOLUME}"
+        try:
+            async with asyncio.TaskGroup() as group:
+                for container in self._users(name):
+                    ending = self._end(container, error, kill=kill)
+                    group.create_task(ending, name=f"end {container.id}")
+        except ExceptionGroup as failures:
+            raise first_of(failures) from None
+        while self._jobs.get(name):
+            await self._changed.wait()
+        self._volumes.set_mount(name, None)
+
+    async def drop_original(self, name: str) -> None:
+        await _in_thread(conversions.drop_original, self._volumes, name)
+
+    async def restore_original(self, name: str) -> None:
+        async with self._changing(name, _CONVERTING):
+            if self._volumes.is_replicated(name):
+                await self.vacate(name, _CONVERTING, kill=False)
+            await _in_thread(conversions.restore_original, self._volumes, name)
+
+    async def replace_original(
+        self, name: str, extract: Callable[[Path], Awaitable[None]]
+    ) -> None:
+        staging = self._volumes.new_staging_directory()
+        try:
+            await extract(staging / name)
+            await _in_thread(conversions.replace_original, self._volumes, name, staging / name)
+        finally:
+            await _in_thread(remove_tree_if_possible, staging)
+
+    async def forget(self, name: str) -> None:
+        async with self._changing(name, "it is being removed"):
+            await _in_thread(conversions.forget, self._volumes, name)
+
+    @asynccontextmanager
+    async def _changing(self, name: str, reason: str) -> AsyncIterator[None]:
+        """Close a volume of any kind during the block."""
+        self._volumes.changing[name] = reason
+        try:
+            yield
+        finally:
+            self._volumes.changing.pop(name, None)
+            if not self._volumes.is_replicated(name):
+                self._volumes.closed.pop(name, None)
+            self.notify()
+
+    def _users(self, name: str) -> list[Container]:
+        """Return the containers that run, start or end with the volume, or a bind into it."""
+        if name not in self._volumes:
+            return []
+        directory = self._volumes.get(name).mountpoint
+        return [
+            container
+            for container in self._registry
+            if container.state.running or container.lock.locked()
+            if any(
+                (mount.type == "volume" and mount.name == name)
+                or Path(mount.source).is_relative_to(directory)
+                for mount in container.record.mounts
+            )
+        ]
+
+    async def _end(self, container: Container, error: str, *, kill: bool) -> None:
+        if not kill and container.task_over:  # its controller is stopping it, with its hooks
+            while container.state.running:
+                await container.next_change()
+        await self._lifecycle.interrupt(container, error, kill=kill)
+
+    # -- for the engine -----------------------------------------------------------------------
+
+    def notify(self) -> None:
+        """Make all who wait for a volume check again."""
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
+
+    async def wait_until(self, obstacle: Callable[[], str]) -> None:
+        """Wait while `obstacle` returns a reason, and report that as the task's delay."""
+        if not obstacle():
+            return
+        with cancelled_at_stop():
+            while reason := obstacle():
+                report_delay(reason)
+                await self._changed.wait()
+        report_delay("")
+
+    @asynccontextmanager
+    async def using(self, name: str) -> AsyncIterator[None]:
+        """Keep a volume of any kind in its place during the block.
+
+        Raises:
+            Unavailable: it is closed, or was vacated, which cancels the block.
+        """
+        self._volumes.check_open(name)
+        try:
+            async with asyncio.timeout(None) as job:
+                self._jobs[name].add(job)
+                yield
+        except TimeoutError as error:
+            if not job.expired():
+                raise
+            reason = self._volumes.why_closed(name) or "try again"
+            raise Unavailable(f"volume {name} was unmounted: {reason}") from error
+        finally:
+            self._jobs[name].discard(job)
+            if not self._jobs[name]:
+                del self._jobs[name]
+            self.notify()
+
+
+def _real_path(mount: Path) -> Path:
+    """Return a mount point as the kernel lists it, without entering it."""
+    return mount.parent.resolve() / mount.name
+
+
+async def _in_thread(work: Callable[P, T], *arguments: P.args, **options: P.kwargs) -> T:
+    return await uninterrupted(asyncio.to_thread(work, *arguments, **options))
