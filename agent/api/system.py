@@ -24,6 +24,7 @@ from agent.plugins.kinds import LOG_DRIVER, VOLUME_DRIVER
 from agent.plugins.registry import PluginRegistry
 from agent.runtime.oci import cdi
 from agent.runtime.oci.apparmor import AppArmor
+from agent.volumes.local_driver import ReplicatedVolume, Volume
 from shoal import __version__
 from shoal.common.clock import Clock
 from shoal.common.engine_http import versions
@@ -239,13 +240,20 @@ class SystemHandlers:
             volume.to_wire()
             | {
                 "UsageData": {
-                    "Size": await self._engine.sizes.of(Path(volume.mountpoint)),
+                    "Size": await self._size_of(volume),
                     "RefCount": users[volume.name],
                 }
             }
             for volume in self._engine.volumes
             if not volume.options
         ]
+
+    async def _size_of(self, volume: Volume) -> int:
+        """Return a volume's size; -1, Docker's "not available", for an unmounted copy."""
+        if not isinstance(volume, ReplicatedVolume):
+            return await self._engine.sizes.of(Path(volume.mountpoint))
+        used = await self._engine.replicated.used_bytes(volume.name)
+        return -1 if used is None else used
 
 
 def _plugins(registry: PluginRegistry) -> dict[str, Any]:

@@ -2,7 +2,8 @@
 
 import asyncio
 import shutil
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
@@ -13,12 +14,14 @@ from agent.api.cluster import WORKER, Cluster
 from agent.engine.engine import Engine
 from agent.engine.volume_replacement import (
     check_unused,
+    files_to_read,
     plain_volume,
-    replace_files,
+    replacement,
     running_users,
     staging_directory,
 )
 from agent.volumes import archives
+from agent.volumes.child_calls import answering
 from agent.volumes.image_content import is_empty
 from agent.volumes.local_driver import check_volume
 from shoal.common.engine_http.call import Call
@@ -27,7 +30,7 @@ from shoal.common.engine_http.router import Handler, Router, handlers_of, handle
 from shoal.model.api import shoal_routes
 from shoal.model.api.volume_transfer import VolumeUse, VolumeUser
 from shoal.model.apps.project_binds import SeedState
-from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
 
 _SERVICE = "com.docker.swarm.service.name"
 
@@ -64,19 +67,30 @@ class VolumeArchiveHandlers:
             return call.json(SeedState())
         except FailedPrecondition:  # it is never seeded
             return call.json(SeedState(exists=True, is_written=True))
-        if call.flag("recorded"):
-            return call.json(await self._engine.seeder.recorded_state(volume))
-        return call.json(await self._engine.seeder.state(volume))
+        seeder = self._engine.seeder
+        read = seeder.recorded_state if call.flag("recorded") else seeder.state
+        async with self._querying(volume.name):
+            return call.json(await read(volume))
+
+    @asynccontextmanager
+    async def _querying(self, name: str) -> AsyncIterator[None]:
+        deadline = answering(name) if self._volumes.is_replicated(name) else nullcontext()
+        async with self._engine.replicated.using(name), deadline:
+            yield
 
     @handles(shoal_routes.VOLUME_BACKUP)
     async def read(self, call: Call) -> web.StreamResponse:
         volume = plain_volume(self._engine, call.text("name"))
         reader = f"a copy ({id(call):x})"
         self._volumes.claim(volume.name, reader)
+        stream = None
         try:
-            stream = await call.stream("application/gzip")
-            await archives.pack(Path(volume.mountpoint), stream.write)
-        except FailedPrecondition as error:
+            async with files_to_read(self._engine, volume.name) as files:
+                stream = await call.stream("application/gzip")
+                await archives.pack(files, stream.write)
+        except ClusterError as error:
+            if stream is None:
+                raise
             _log.warning("volume not read", volume=volume.name, reason=str(error))
             # Abort the response, or the client would keep an incomplete archive.
             if call.request.transport is not None:
@@ -98,7 +112,8 @@ class VolumeArchiveHandlers:
         async with staging_directory(self._engine) as staged:
             await archives.unpack(call.chunks(1 << 18), staged)
             check = partial(self._check_replaceable, call)
-            await replace_files(self._engine, name, staged, labels, check)
+            async with replacement(self._engine, name, staged, labels, check) as replace:
+                await replace()
         return call.empty()
 
     @handles(shoal_routes.VOLUME_USE)
@@ -115,6 +130,7 @@ class VolumeArchiveHandlers:
         of_plugin = self._engine.plugins.records.get(name)
         if of_plugin is None:
             self._volumes.get(name)
+            self._volumes.check_not_replicated(name)
         containers = [self._engine.find(container) for container in users_of(name)]
         for container in containers:
             record = container.record
@@ -148,7 +164,14 @@ class VolumeArchiveHandlers:
             volume = plain_volume(self._engine, name)
         except NotFound:
             return VolumeUse()
-        has_files = not await asyncio.to_thread(is_empty, Path(volume.mountpoint))
+        async with self._querying(name):
+            files = Path(volume.mountpoint)
+            has_files = not await self._volumes.on_files(name, partial(is_empty, files))
+            labels = await self._engine.seeder.labels(volume)
+            # For a replicated volume, this is the mount point: a lookup in it could stall.
+            disk = await asyncio.to_thread(
+                shutil.disk_usage, self._volumes.mount_of(name) or files
+            )
         users = tuple(
             VolumeUser(
                 id=container.id,
@@ -157,11 +180,11 @@ class VolumeArchiveHandlers:
             )
             for container in running_users(self._engine, name)
         )
-        disk = await asyncio.to_thread(shutil.disk_usage, volume.mountpoint)
         return VolumeUse(
             exists=True,
             has_files=has_files,
-            labels=await self._engine.seeder.labels(volume),
+            labels=labels,
             users=users,
             disk_used=disk.used,
+            is_replicated=self._volumes.is_replicated(name),
         )

@@ -90,6 +90,9 @@ class VolumeHandlers:
         return call.json(self._to_wire(self._volumes.get(call.parts["name"])))
 
     def _to_wire(self, volume: Volume) -> dict[str, object]:
+        if self._volumes.is_replicated(volume.name):
+            state = self._volumes.why_closed(volume.name) or "it is mounted on this node"
+            return volume.to_wire() | {"Status": {"Replicated": state}}
         if (mark := self._volumes.outdated.get(volume.name)) is None:
             return volume.to_wire()
         status = {"Outdated": f"service {mark.service} moved to {mark.moved_to}"}
@@ -131,7 +134,7 @@ class VolumeHandlers:
                 continue
             if volume.options:  # as in Docker: a mounted volume takes no space here
                 continue
-            if pruning.matches(volume.labels):
+            if pruning.matches(volume.labels) and not self._volumes.is_replicated(volume.name):
                 size = await self._engine.sizes.of(Path(volume.mountpoint))
                 # Conflict: it is in use again. NotFound: another request removed it.
                 with contextlib.suppress(Conflict, NotFound):

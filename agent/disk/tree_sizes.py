@@ -12,8 +12,10 @@ from pathlib import Path
 from weakref import WeakValueDictionary
 
 from shoal.common.clock import monotonic
+from shoal.common.linux.programs import run_program
 
 _MAX_THREADS = 2
+_DU_SECONDS = 3600.0
 
 
 class _Measurement:
@@ -62,6 +64,15 @@ def size_of(directory: Path) -> int:
                 else:
                     total += _size_of_file(entry, seen)
     return total
+
+
+def allocated_size(directory: Path) -> int:
+    """Return the disk space that a copy of a tree takes. Blocking."""
+    command = ("du", "--summarize", "--block-size=1", "--", str(directory))
+    done = run_program(command, seconds=_DU_SECONDS)
+    if done.status:
+        raise OSError(f"cannot measure {directory}: {done.output[-500:]}")
+    return int(done.output.split()[0])
 
 
 def _size_of_file(entry: os.DirEntry[str], seen: set[tuple[int, int]]) -> int:

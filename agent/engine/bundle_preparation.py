@@ -8,7 +8,7 @@ import asyncio
 import platform
 import posixpath
 from collections.abc import Iterator, Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -112,8 +112,9 @@ class BundlePreparer:
         images = {mount.image for mount in container.record.mounts if mount.image}
         layers_by_image = {image: await self._images.layers(image) for image in images}
         if any(map(bind_path, container.record.host_config.mounts)):
-            await asyncio.to_thread(
-                project_volumes.prepare, container.record, root, with_options
+            await self.volumes.on_files(
+                container.record,
+                partial(project_volumes.prepare, container.record, root, with_options),
             )
         await asyncio.to_thread(self.prepared_mounts.mount, container, layers_by_image)
         if container.record.populate:

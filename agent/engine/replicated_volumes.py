@@ -1,11 +1,14 @@
 """Decides when containers and jobs may use a replicated volume, and ends their use of it."""
 
 import asyncio
+import shutil
+from asyncio.subprocess import DEVNULL
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import ParamSpec, TypeVar
+from typing import Concatenate, ParamSpec, TypeVar
 
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine.container import Container
@@ -13,10 +16,12 @@ from agent.engine.container_index import Registry
 from agent.engine.lifecycle import Lifecycle
 from agent.task_delays import cancelled_at_stop, report_delay
 from agent.volumes import conversions
-from agent.volumes.local_driver import Volumes
+from agent.volumes.local_driver import STAGING, Volumes
 from agent.volumes.replication_interface import ReplicatedStorage
+from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
+from shoal.common.random_values import new_hex_id
 from shoal.model.errors import Unavailable, first_of
 from shoal.model.states import ENDED_FOR_VOLUME
 
@@ -24,6 +29,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _CONVERTING = "it is being converted"
+_BRIEF_SECONDS = 30.0
+_LEFTOVER_SECONDS = 1.0
 
 
 class ReplicatedVolumes:
@@ -43,6 +50,7 @@ class ReplicatedVolumes:
         self._clock = clock
         self._changed = asyncio.Event()
         self._jobs: defaultdict[str, set[asyncio.Timeout]] = defaultdict(set)
+        self._staging_names: set[str] = set()
 
     # -- for the replicator -------------------------------------------------------------------
 
@@ -54,18 +62,21 @@ class ReplicatedVolumes:
             return
         if self.is_in_use(name) or self._jobs.get(name):
             raise conversions.name_taken(name)
-        async with self._changing(name, "it is being created"):
+        async with self.changing(name, "it is being created"):
             await _in_thread(conversions.hold, self._volumes, name, labels, self._clock.now())
 
     async def hold_directory(self, name: str) -> Path:
         if not self._volumes.is_replicated(name):
             conversions.check_convertible(self._volumes.get(name))
-        async with self._changing(name, _CONVERTING):
+        async with self.changing(name, _CONVERTING):
             await self.vacate(name, _CONVERTING, kill=False)
             return await _in_thread(conversions.set_aside, self._volumes, name)
 
     async def open(self, name: str, mount: Path) -> None:
-        self._volumes.set_mount(name, await asyncio.to_thread(_real_path, mount))
+        mount = await asyncio.to_thread(_real_path, mount)
+        if self._volumes.mount_of(name) != mount:
+            await _remove_leftovers(mount, self._staging_names)
+        self._volumes.set_mount(name, mount)
         self._volumes.closed.pop(name, None)
         self.notify()
 
@@ -98,7 +109,7 @@ class ReplicatedVolumes:
         await _in_thread(conversions.drop_original, self._volumes, name)
 
     async def restore_original(self, name: str) -> None:
-        async with self._changing(name, _CONVERTING):
+        async with self.changing(name, _CONVERTING):
             if self._volumes.is_replicated(name):
                 await self.vacate(name, _CONVERTING, kill=False)
             await _in_thread(conversions.restore_original, self._volumes, name)
@@ -114,11 +125,11 @@ class ReplicatedVolumes:
             await _in_thread(remove_tree_if_possible, staging)
 
     async def forget(self, name: str) -> None:
-        async with self._changing(name, "it is being removed"):
+        async with self.changing(name, "it is being removed"):
             await _in_thread(conversions.forget, self._volumes, name)
 
     @asynccontextmanager
-    async def _changing(self, name: str, reason: str) -> AsyncIterator[None]:
+    async def changing(self, name: str, reason: str) -> AsyncIterator[None]:
         """Close a volume of any kind during the block."""
         self._volumes.changing[name] = reason
         try:
@@ -168,6 +179,51 @@ class ReplicatedVolumes:
                 await self._changed.wait()
         report_delay("")
 
+    async def wait_briefly(self, name: str) -> None:
+        """Give a closed volume some time to open, as it does after a remount."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_BRIEF_SECONDS):
+                while self._volumes.why_closed(name):
+                    await self._changed.wait()
+
+    def replicator(self) -> ReplicatedStorage:
+        if self.storage is None:
+            raise Unavailable("the node's replicated volumes are not running")
+        return self.storage
+
+    async def used_bytes(self, name: str) -> int | None:
+        """Return the space in use in a replicated volume, or None if it is not mounted here."""
+        if (mount := self._volumes.mount_of(name)) is None:
+            return None
+        try:  # ext4 answers from memory, also while its device is stalled
+            return (await asyncio.to_thread(shutil.disk_usage, mount)).used
+        except FileNotFoundError:  # it has just been unmounted
+            return None
+
+    @contextmanager
+    def staging_name(self) -> Iterator[str]:
+        """Yield a name for a temporary directory in a volume, which a remount keeps."""
+        self._staging_names.add(name := new_hex_id())
+        try:
+            yield name
+        finally:
+            self._staging_names.remove(name)
+
+    async def in_file_system(
+        self,
+        name: str,
+        work: Callable[Concatenate[Path, P], T],
+        *arguments: P.args,
+        **options: P.kwargs,
+    ) -> T:
+        """Call `work` with the root of a replicated volume's file system, in a child."""
+        async with self.using(name):
+            if (mount := self._volumes.mount_of(name)) is None:
+                raise Unavailable(f"volume {name} is no longer replicated: try again")
+            return await self._volumes.on_files(
+                name, partial(work, mount, *arguments, **options)
+            )
+
     @asynccontextmanager
     async def using(self, name: str) -> AsyncIterator[None]:
         """Keep a volume of any kind in its place during the block.
@@ -176,8 +232,9 @@ class ReplicatedVolumes:
             Unavailable: it is closed, or was vacated, which cancels the block.
         """
         self._volumes.check_open(name)
+        job = asyncio.timeout(None)
         try:
-            async with asyncio.timeout(None) as job:
+            async with job:
                 self._jobs[name].add(job)
                 yield
         except TimeoutError as error:
@@ -190,6 +247,19 @@ class ReplicatedVolumes:
             if not self._jobs[name]:
                 del self._jobs[name]
             self.notify()
+
+
+async def _remove_leftovers(mount: Path, kept: Collection[str]) -> None:
+    """Delete the temporary files of interrupted jobs. The next mount takes what is left."""
+    spared = [word for name in kept for word in ("!", "-name", name)]
+    listing = ("find", str(mount / STAGING), "-mindepth", "1", "-maxdepth", "1", *spared)
+    removal = ("-exec", "rm", "-rf", "--", "{}", "+")
+    with suppress(TimeoutError):
+        async with (
+            asyncio.timeout(_LEFTOVER_SECONDS),
+            child_process(*listing, *removal, stderr=DEVNULL, kill_seconds=0) as child,
+        ):
+            await child.wait()  # it fails if no job has ever run
 
 
 def _real_path(mount: Path) -> Path:

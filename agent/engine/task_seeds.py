@@ -41,12 +41,14 @@ class TaskSeeds:
 
     async def prepare(self, container: Container) -> None:
         for seeding in self._of_local_volumes(container):
-            await seeding.prepare()
+            async with self._engine.replicated.using(seeding.request.volume):
+                await seeding.prepare()
 
     async def apply(self, container: Container) -> None:
         """Write the project files to the volumes just before the container starts."""
         for seeding in () if container.state.running else self._of_local_volumes(container):
-            await seeding.apply()
+            async with self._engine.replicated.using(seeding.request.volume):
+                await seeding.apply()
 
     def progress(self) -> str:
         """Describe the copy the task is running or waiting for; empty if none."""

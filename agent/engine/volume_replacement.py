@@ -1,27 +1,36 @@
-"""Replaces all files of a volume in one step, for restores and moves."""
+"""Reads and replaces all files of a volume, for backups, restores and moves."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from agent.disk.tree_removal import remove_tree_if_possible
+from agent.disk.tree_sizes import allocated_size
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.volumes import archives
+from agent.volumes import archives, replicated_files
 from agent.volumes.local_driver import Volume
+from agent.volumes.seeding.record import Seed
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.libc import sync_file_system
-from shoal.model.errors import Conflict, FailedPrecondition
+from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
+from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
+
+Check = Callable[[], Awaitable[None]]
+"""May refuse a replacement at the last moment, as a running container does."""
+Replace = Callable[[], Awaitable[None]]
 
 
 def plain_volume(engine: Engine, name: str) -> Volume:
-    """Return a volume whose files are in its own directory; refuse any other."""
+    """Return a volume whose files Shoal stores, replicated or not; refuse any other."""
     if (other := engine.plugins.records.get(name)) is not None:
         raise FailedPrecondition(
             f"volume {name} belongs to the plugin {other.driver}: back it up where the"
             " plugin keeps it"
         )
+    engine.volumes.check_open(name)
     volume = engine.volumes.get(name)
     if volume.options:
         raise FailedPrecondition(
@@ -41,6 +50,18 @@ def check_unused(engine: Engine, name: str) -> None:
 
 
 @asynccontextmanager
+async def files_to_read(engine: Engine, name: str) -> AsyncIterator[Path]:
+    """Yield a volume's directory; for a replicated volume, that of a snapshot."""
+    async with engine.replicated.using(name):
+        volume = plain_volume(engine, name)
+        if not engine.volumes.is_replicated(name):
+            yield Path(volume.mountpoint)
+            return
+        async with engine.replicated.replicator().snapshot(name) as root:
+            yield root / FILES_DIRECTORY
+
+
+@asynccontextmanager
 async def staging_directory(engine: Engine) -> AsyncIterator[Path]:
     """Yield an empty directory on the volumes' disk, and remove it afterwards."""
     directory = engine.volumes.new_staging_directory()
@@ -50,21 +71,46 @@ async def staging_directory(engine: Engine) -> AsyncIterator[Path]:
         await uninterrupted(asyncio.to_thread(remove_tree_if_possible, directory))
 
 
-async def replace_files(
+@asynccontextmanager
+async def replacement(
     engine: Engine,
     name: str,
     staged: Path,
     labels: Mapping[str, str],
-    check: Callable[[], Awaitable[None]] | None = None,
-) -> None:
-    """Swap a volume's files with `staged`, creating the volume with `labels` if needed.
+    check: Check | None = None,
+) -> AsyncIterator[Replace]:
+    """Yield a function that swaps a volume's files with those of `staged`, in one step.
 
-    `check` may refuse at the last moment, as a running container does.
+    It creates a missing volume with `labels`. A replicated volume is grown and gets a copy of
+    the files first, so that this step is quick.
     """
+    if not engine.volumes.is_replicated(name):
+        yield partial(_replace_directory, engine, name, staged, labels, check)
+        return
+    replicated = engine.replicated
+    engine.volumes.check_open(name)
+    await replicated.replicator().make_room(
+        name, await asyncio.to_thread(allocated_size, staged)
+    )
+    await replicated.wait_briefly(name)  # growing may have unmounted it
+    with replicated.staging_name() as copy:
+        try:
+            await replicated.in_file_system(name, replicated_files.stage, copy, staged)
+            yield partial(_replace_replicated, engine, name, copy, labels, check)
+        finally:
+            with suppress(Unavailable):  # then the next mount removes it
+                await replicated.in_file_system(name, replicated_files.discard, copy)
+
+
+async def _replace_directory(
+    engine: Engine, name: str, staged: Path, labels: Mapping[str, str], check: Check | None
+) -> None:
     if engine.plugins.records.get(name) is None:
         await asyncio.to_thread(engine.volumes.ensure, name, labels=labels)
-    volume = plain_volume(engine, name)
-    async with engine.seeder.lock(name):
+    async with engine.seeder.lock(name), engine.replicated.using(name):
+        volume = plain_volume(engine, name)
+        if engine.volumes.is_replicated(name):
+            raise _converted(name)
         if check is not None:
             await check()
         check_unused(engine, name)
@@ -73,3 +119,26 @@ async def replace_files(
             await asyncio.to_thread(sync_file_system, staged)
     await asyncio.to_thread(engine.volumes.unmark, name)
     engine.events.publish("volume", "create", name, {"driver": "local"})
+
+
+async def _replace_replicated(
+    engine: Engine, name: str, copy: str, labels: Mapping[str, str], check: Check | None
+) -> None:
+    replicated = engine.replicated
+    await replicated.wait_briefly(name)
+    async with engine.seeder.lock(name):
+        if check is not None:
+            await check()
+        async with replicated.using(name), replicated.changing(name, "it is being restored"):
+            if (mount := engine.volumes.mount_of(name)) is None:
+                raise _converted(name)
+            check_unused(engine, name)
+            if replicated.is_in_use(name):
+                raise Conflict(f"a container starts with volume {name}: stop it first")
+            swap = partial(replicated_files.swap, mount, copy, Seed.of_labels(labels))
+            await engine.volumes.on_files(name, swap)
+    engine.events.publish("volume", "create", name, {"driver": "local"})
+
+
+def _converted(name: str) -> Conflict:
+    return Conflict(f"volume {name} was converted meanwhile: restore it again")

@@ -54,8 +54,8 @@ async def _tar(
         async with child_process(
             *_TAR,
             *_KEPT,
+            f"--directory={directory}",  # with `cwd`, the agent would wait for a stalled volume
             *words,
-            cwd=directory,
             env=environment,
             stdin=PIPE,
             stdout=PIPE,

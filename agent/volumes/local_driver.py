@@ -7,6 +7,7 @@ mount that the replicator provides. Called by the engine and the API, from sever
 once; blocking.
 """
 
+import asyncio
 import contextlib
 import re
 import threading
@@ -14,14 +15,15 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from shlex import quote
+from typing import TypeVar
 
 import msgspec
 import structlog
 from msgspec.structs import replace
-from shoal.model.replication.records import Phase
 
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.volumes import placeholders, sources
+from agent.volumes.child_calls import ChildCalls
 from shoal.common.clock import Clock
 from shoal.common.linux.mountinfo import is_mounted
 from shoal.common.linux.programs import run_program
@@ -30,11 +32,14 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
+from shoal.model.replication.records import Phase
 from shoal.model.volumes.local_volumes import is_on_local_disk
 from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _log = structlog.get_logger(__name__)
+
+T = TypeVar("T")
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _RECORD = "volume.json"
@@ -98,6 +103,7 @@ class Volumes:
             node.
         closed: by volume name, why the replicator lets nothing new use it.
         changing: likewise, for a volume whose directory or placeholder is being replaced.
+        children: runs work on the files of replicated volumes.
     """
 
     def __init__(self, directory: Path, clock: Clock) -> None:
@@ -112,6 +118,7 @@ class Volumes:
                 self._volumes[entry.name] = self._unmounted(entry.name, placeholder)
         self.closed: dict[str, str] = {}
         self.changing: dict[str, str] = {}
+        self.children = ChildCalls()
         self._others: Sequence[tuple[Volume, bool]] = ()
         self._changes = 0
         self._reported = (-1, VolumeReport(), tuple[str, ...]())
@@ -227,6 +234,12 @@ class Volumes:
             elif mount is not None:
                 raise NotFound(f"the node has no copy of volume {name}")
 
+    async def on_files(self, name: str, work: Callable[[], T]) -> T:
+        """Run blocking work on a volume's files; it must be picklable, for a replicated one."""
+        if self.is_replicated(name):
+            return await self.children.run(name, work)
+        return await asyncio.to_thread(work)
+
     def why_closed(self, name: str) -> str:
         """Return why nothing new may use a volume, or ""."""
         if name in self.changing or not (self.is_replicated(name) or self._is_expected(name)):
@@ -312,10 +325,8 @@ class Volumes:
 
     def new_staging_directory(self) -> Path:
         """Create a temporary directory next to the volumes, deleted on agent restart."""
-        directory = self.directory / STAGING / new_hex_id()
-        directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        directory.mkdir(mode=0o755)
-        return directory
+        self.directory.mkdir(parents=True, exist_ok=True)
+        return new_staging_directory(self.directory)
 
     def _make(self, name: str, labels: Mapping[str, str], options: Mapping[str, str]) -> Volume:
         volume = Volume(
@@ -371,13 +382,17 @@ class Volumes:
         for removed in (directory, *earlier):
             remove_tree_if_possible(removed)
 
-    def check_unused(self, name: str, users_of: UsersOf, *, if_claimed: bool = False) -> None:
-        """Refuse to remove a volume of any driver that a container or a service needs."""
+    def check_not_replicated(self, name: str) -> None:
+        """Refuse to remove one node's copy: only the managers delete a replicated volume."""
         if self.is_replicated(name):
             raise Conflict(
                 f"remove {name}: the volume is replicated. To delete both copies and their"
                 f" data, run on a manager: shoal volume rm {quote(name)}"
             )
+
+    def check_unused(self, name: str, users_of: UsersOf, *, if_claimed: bool = False) -> None:
+        """Refuse to remove a volume of any driver that a container or a service needs."""
+        self.check_not_replicated(name)
         claims = list(self._claims.items())
         users = [*users_of(name), *(container for container, names in claims if name in names)]
         if users:
@@ -388,6 +403,14 @@ class Volumes:
                 " service first; or, to delete the volume and its data anyway, run on this"
                 f" node: shoal volume rm {quote(name)}"
             )
+
+
+def new_staging_directory(root: Path) -> Path:
+    """Create a temporary directory among the volumes, or in a replicated one's file system."""
+    directory = root / STAGING / new_hex_id()
+    directory.parent.mkdir(mode=0o700, exist_ok=True)
+    directory.mkdir(mode=0o755)
+    return directory
 
 
 def _report(named: Iterable[tuple[Volume, bool]]) -> VolumeReport:

@@ -1,4 +1,4 @@
-"""Backs up one volume of this node: as a dump if a database runs on it, otherwise its files."""
+"""Backs up one volume of this node: as a database's dump, or its files or their snapshot."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -12,7 +12,12 @@ from agent.engine.backups.guards import check_room, guarded
 from agent.engine.backups.scripts import USERS_COMMAND, Script, launch_of
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.engine.volume_replacement import plain_volume, running_users, staging_directory
+from agent.engine.volume_replacement import (
+    files_to_read,
+    plain_volume,
+    running_users,
+    staging_directory,
+)
 from agent.volumes.backups import snapshots
 from agent.volumes.backups.databases.detection import DATABASES, DataDirectory, data_directories
 from agent.volumes.backups.snapshots import Summary
@@ -44,15 +49,8 @@ class VolumeBackup:
         reader = f"a backup ({new_hex_id()[:12]})"
         self._engine.volumes.claim(self._volume.name, reader)
         try:
-            labels, users = await self._engine.seeder.labels(self._volume), await self._users()
-            if dump := dump_choice.choose_dump(self._volume.name, users):
-                content = SnapshotContent(
-                    format=dump.format, dumped_by=dump.source.service, labels=labels
-                )
-                saved = await self._save_dump(dump, content)
-            else:
-                content = SnapshotContent(labels=labels)
-                saved = await self._save_files(users, content)
+            async with self._engine.replicated.using(self._volume.name):
+                content, saved = await self._save()
         finally:
             self._engine.volumes.release(reader)
         return BackedUp(
@@ -63,9 +61,27 @@ class VolumeBackup:
             warnings=tuple(self._warnings),
         )
 
+    async def _save(self) -> tuple[SnapshotContent, Summary]:
+        labels, users = await self._engine.seeder.labels(self._volume), await self._users()
+        name = self._volume.name
+        has_snapshots = self._engine.volumes.is_replicated(name)
+        if dump := dump_choice.choose_dump(name, users, has_snapshots=has_snapshots):
+            content = SnapshotContent(
+                format=dump.format, dumped_by=dump.source.service, labels=labels
+            )
+            return content, await self._save_dump(dump, content)
+        content = SnapshotContent(labels=labels)
+        if not has_snapshots:
+            return content, await self._save_files(users, content)
+        self._report("saving the files of a snapshot")
+        async with files_to_read(self._engine, name) as files:
+            return content, await snapshots.save_files(self._restic, files, self._tags(content))
+
     def _tags(self, content: SnapshotContent) -> dict[str, str]:
         """Return all tags. `instance` gives a new volume of the same name its own history."""
-        instance = self._volume.created_at.isoformat()
+        records = self._engine.volumes.assigned.replication.records
+        uids = (record.uid for record in records if record.name == self._volume.name)
+        instance = next(uids, self._volume.created_at.isoformat())  # the same on both nodes
         return {**self._job.tags, **content.tags(), "instance": instance}
 
     async def _save_dump(self, dump: Dump, content: SnapshotContent) -> Summary:
@@ -133,6 +149,12 @@ class VolumeBackup:
                     for mount in container.record.mounts
                     if mount.type == "volume" and mount.rw
                 ],
+                anonymous=frozenset(
+                    filter(
+                        self._engine.volumes.is_adoptable,
+                        (m.name for m in container.record.mounts),
+                    )
+                ),
             )
             for container in self._writers()
         ]
@@ -141,7 +163,8 @@ class VolumeBackup:
         volumes = self._engine.volumes
         if name not in volumes or volumes.get(name).options:  # a file server may hang
             return []
-        return await asyncio.to_thread(data_directories, Path(volumes.get(name).mountpoint))
+        files = Path(volumes.get(name).mountpoint)
+        return await volumes.on_files(name, partial(data_directories, files))
 
     async def _programs(self, container: Container) -> frozenset[str]:
         try:

@@ -22,6 +22,7 @@ class VolumeUser(msgspec.Struct, frozen=True, kw_only=True):
         source: None unless it is a task that may dump the volume.
         programs: the names of its processes.
         volumes: its writable volumes, with the databases in each.
+        anonymous: the names of the anonymous ones.
     """
 
     id: str
@@ -30,6 +31,7 @@ class VolumeUser(msgspec.Struct, frozen=True, kw_only=True):
     source: DumpSource | None
     programs: frozenset[str]
     volumes: Sequence[tuple[MountPoint, Sequence[DataDirectory]]]
+    anonymous: frozenset[str] = frozenset()
 
     def serves(self, kind: DumpFormat) -> bool:
         return not self.programs.isdisjoint(DATABASES[kind].servers)
@@ -44,17 +46,29 @@ class Dump(msgspec.Struct, frozen=True):
     directory: str
 
 
-def choose_dump(volume: str, users: Sequence[VolumeUser]) -> Dump | None:
-    """Return the dump to save instead of the files. A label wins over a default."""
+def choose_dump(
+    volume: str, users: Sequence[VolumeUser], *, has_snapshots: bool = False
+) -> Dump | None:
+    """Return the dump to save instead of the files. A label wins over a default.
+
+    A volume with snapshots is dumped by default only if one would lack some of the data.
+    """
     dumps = [
         dump
         for user in users
         if user.source is not None and not user.source.settings.is_off
         for dump in _dumps(volume, user, user.source)
+        if not has_snapshots or user.source.settings.format or _has_data_elsewhere(user, dump)
     ]
     return min(
         dumps, key=lambda d: (d.source.settings.format is None, d.container), default=None
     )
+
+
+def _has_data_elsewhere(user: VolumeUser, dump: Dump) -> bool:
+    """Whether a database keeps data in memory, or may keep its log in another volume."""
+    named = {mount.name for mount, _ in user.volumes}.difference(user.anonymous)
+    return dump.format is DumpFormat.REDIS or len(named) > 1
 
 
 def _dumps(volume: str, user: VolumeUser, source: DumpSource) -> Iterator[Dump]:

@@ -12,7 +12,12 @@ from agent.engine.backups.guards import check_room, guarded
 from agent.engine.backups.loading import DumpLoading
 from agent.engine.engine import Engine
 from agent.engine.task_images import ImagePuller
-from agent.engine.volume_replacement import plain_volume, replace_files, staging_directory
+from agent.engine.volume_replacement import (
+    Replace,
+    plain_volume,
+    replacement,
+    staging_directory,
+)
 from agent.images.store import ImageStore
 from agent.volumes.backups import snapshots
 from agent.volumes.backups.tunnels import RepositoryTunnels
@@ -43,7 +48,7 @@ class VolumeJobs:
         self._store = store
         self._images = images
         self._tunnels = tunnels
-        self._staged: dict[str, tuple[RestoreJob, Path]] = {}
+        self._staged: dict[str, Replace] = {}
         self._swapping = asyncio.Lock()
 
     async def back_up(self, job: BackupJob, report: Report) -> BackedUp:
@@ -63,20 +68,22 @@ class VolumeJobs:
             ):
                 warnings = await self._restore(job, restic, directory, report)
             await asyncio.to_thread(sync_file_system, directory)
-            name = new_hex_id()
-            self._staged[name] = job, directory / FILES_DIRECTORY
-            try:
-                yield Staged(id=name, warnings=warnings)
-            finally:
-                await uninterrupted(self._discard(name))
+            if self._engine.volumes.is_replicated(job.volume):
+                report("copying the files to both nodes")
+            name, files = new_hex_id(), directory / FILES_DIRECTORY
+            async with replacement(self._engine, job.volume, files, job.labels) as replace:
+                self._staged[name] = replace
+                try:
+                    yield Staged(id=name, warnings=warnings)
+                finally:
+                    await uninterrupted(self._discard(name))
 
     async def swap(self, name: str) -> None:
         """Replace a volume's files with staged ones, at most once."""
         async with self._swapping:
             if name not in self._staged:
                 raise NotFound("the restored files are no longer on the node: restore again")
-            job, files = self._staged[name]
-            await replace_files(self._engine, job.volume, files, job.labels)
+            await self._staged[name]()
             del self._staged[name]
 
     async def _discard(self, name: str) -> None:

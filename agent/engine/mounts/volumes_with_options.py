@@ -8,7 +8,7 @@ calls `add_running` for each running container before any unmount. Called by
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from weakref import WeakValueDictionary
@@ -59,6 +59,12 @@ class VolumeMounts:
         """Return the names of the container's replicated volumes."""
         names = {mount.name for mount in record.mounts if mount.type == "volume"}
         return set(filter(self._volumes.is_replicated, names))
+
+    async def on_files(self, record: Record, work: Callable[[], None]) -> None:
+        """Run blocking work on the container's volumes; in a child if one is replicated."""
+        name = min(self.replicated(record), default="")
+        async with mount_deadline([f"volume {name}"] if name else []):
+            await self._volumes.on_files(name, work)
 
     async def mount(self, record: Record) -> None:
         """Mount the container's volumes, or raise InvalidArgument with the reason."""

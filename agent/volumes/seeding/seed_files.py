@@ -13,8 +13,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from agent.volumes.progress import Progress
 from agent.volumes.seeding.entries import ROOT, Entry, Kind, child_of, is_directory, parent_of
-from agent.volumes.seeding.progress import Progress
 
 _CHUNK = 1 << 20
 _BLOCK = 4096

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.volumes.image_content import is_empty
+from agent.volumes.progress import Progress
 from agent.volumes.seeding.entries import ROOT, Entries, Entry, Kind, is_directory
 from agent.volumes.seeding.plan import Action, OtherUsers, Plan, plan_seeding
-from agent.volumes.seeding.progress import Progress
 from agent.volumes.seeding.record import (
     MAX_UNTRACKED_FILES,
     Record,

@@ -1,15 +1,16 @@
-"""Runs the seedings of this host: one at a time for each volume, each in a thread."""
+"""Runs the seedings of this host: one at a time for each volume, each in a thread or child."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from agent.images.progress import PullProgress
-from agent.volumes.local_driver import Volume, Volumes
-from agent.volumes.seeding.progress import Progress
+from agent.volumes.local_driver import ReplicatedVolume, Volume, Volumes, new_staging_directory
+from agent.volumes.progress import Progress
 from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seeded_volume import SeededVolume
@@ -71,11 +72,22 @@ class Seeder:
             del self._progress[name]
 
     async def run_on(self, volume: Volume, work: Callable[[SeededVolume], T]) -> T:
-        return await self.run(volume.name, lambda progress: work(self._open(volume, progress)))
+        """Like `run`. `work` must be picklable: a replicated volume is seeded by a child."""
+        if not isinstance(volume, ReplicatedVolume):
+            return await self.run(volume.name, self._bound(volume, work))
+        progress = self._progress[volume.name] = self._new_progress()
+        try:
+            children = self.volumes.children
+            return await children.run_counting(volume.name, self._bound(volume, work), progress)
+        finally:
+            del self._progress[volume.name]
 
-    def _open(self, volume: Volume, progress: Progress) -> SeededVolume:
+    def _bound(
+        self, volume: Volume, work: Callable[[SeededVolume], T]
+    ) -> Callable[[Progress], T]:
         root = Path(volume.mountpoint)
-        return SeededVolume(root, self.volumes.new_staging_directory, progress)
+        place = root.parent if isinstance(volume, ReplicatedVolume) else self.volumes.directory
+        return partial(_work_on, root, partial(new_staging_directory, place), work)
 
     async def state(self, volume: Volume) -> SeedState:
         """Check a volume for writes; during a long seeding, return its recorded state."""
@@ -89,12 +101,13 @@ class Seeder:
 
     async def recorded_state(self, volume: Volume) -> SeedState:
         """Return the state as of the last check, without reading the volume's files."""
-        return await asyncio.to_thread(self._open(volume, Progress()).recorded_state)
+        read = partial(self._bound(volume, SeededVolume.recorded_state), Progress())
+        return await self.volumes.on_files(volume.name, read)
 
     async def labels(self, volume: Volume) -> Mapping[str, str]:
         """Return a volume's labels plus labels for its last seed, to move the volume."""
         file = RecordFile(Path(volume.mountpoint))
-        seed = await asyncio.to_thread(file.last_seed) or Seed()
+        seed = await self.volumes.on_files(volume.name, file.last_seed) or Seed()
         images = {TRACKED_LABEL: seed.tracked, UNTRACKED_LABEL: seed.untracked}
         kept = {key: value for key, value in volume.labels.items() if key not in images}
         return kept | {label: image for label, image in images.items() if image}
@@ -107,3 +120,12 @@ class Seeder:
         yield
         if origin.tracked:
             await asyncio.to_thread(file.save_origin, origin)
+
+
+def _work_on(
+    root: Path,
+    staging: Callable[[], Path],
+    work: Callable[[SeededVolume], T],
+    progress: Progress,
+) -> T:
+    return work(SeededVolume(root, staging, progress))

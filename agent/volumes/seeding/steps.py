@@ -16,9 +16,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from agent.disk import renames
+from agent.volumes.progress import Progress
 from agent.volumes.seeding.entries import Kind, is_directory, parent_of, same_content
 from agent.volumes.seeding.plan import Action, Step
-from agent.volumes.seeding.progress import Progress
 from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, read_content
 from agent.volumes.seeding.volume_files import (
     PATH_CHANGED,

@@ -15,6 +15,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from agent.runtime.oci import rootfs
+from agent.volumes.progress import Progress
 from agent.volumes.seeding.databases import MARKER_NAMES, main_file, with_journals
 from agent.volumes.seeding.entries import (
     ROOT,
@@ -26,7 +27,6 @@ from agent.volumes.seeding.entries import (
     same_content,
     with_parents,
 )
-from agent.volumes.seeding.progress import Progress
 from agent.volumes.seeding.record import Record
 from agent.volumes.seeding.seed_files import entry_of, link_digest, read_content
 

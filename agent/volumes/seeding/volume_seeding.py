@@ -1,12 +1,11 @@
 """Seeds one volume for one task, doing the slow parts while the old task still runs."""
 
-import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from shlex import quote
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import msgspec
 import structlog
@@ -26,6 +25,8 @@ from agent.volumes.seeding.seeder import Seeder
 from shoal.model.apps.project_binds import content_digest, is_data_image
 
 _log = structlog.get_logger(__name__)
+
+T = TypeVar("T")
 
 
 class SeedImages(Protocol):
@@ -88,31 +89,35 @@ class VolumeSeeding:
         async with self._locked():
             volume = self._seeder.volumes.get(self.request.volume)
             file, seed = RecordFile(Path(volume.mountpoint)), self.request.seed
-            summary = await asyncio.to_thread(file.summary)
+            summary = await self._on_files(file.summary)
             if summary is None or is_due(summary, self.request.service_id, seed):
                 if await self._fill_if_new(volume, summary or Summary()):
                     return
-                if await asyncio.to_thread(file.load) is None:
+                if await self._on_files(file.load) is None:
                     await self._rebuild_record(volume, file)
                 await self._update_if_due(volume, file, may_update=may_update)
-                summary = await asyncio.to_thread(file.summary)
+                summary = await self._on_files(file.summary)
             if may_update and summary and (noted := self._with_task(summary)) != summary:
-                await asyncio.to_thread(file.save_summary, noted)
+                await self._on_files(partial(file.save_summary, noted))
 
     async def _fill_if_new(self, volume: Volume, summary: Summary) -> bool:
         seed = self.request.seed
-        if seed == Seed() or not await self._seeder.run_on(volume, lambda v: v.is_new(seed)):
+        if seed == Seed() or not await self._seeder.run_on(
+            volume, partial(SeededVolume.is_new, seed=seed)
+        ):
             return False
         async with self._unpacked(seed, is_required=True) as unpacked:
             if self._other_users() is not None:
                 return False
             summary = self._with_task(summary)
-            await self._seeder.run_on(volume, lambda files: files.fill(unpacked, summary))
+            await self._seeder.run_on(
+                volume, partial(SeededVolume.fill, unpacked=unpacked, summary=summary)
+            )
         return True
 
     async def _rebuild_record(self, volume: Volume, file: RecordFile) -> None:
         """Rebuild a lost record from the volume's previous seed, or the current one."""
-        origin, current = await asyncio.to_thread(file.last_seed), self.request.seed
+        origin, current = await self._on_files(file.last_seed), self.request.seed
         is_other = origin is not None and origin.key != current.key
         for seed in (origin, current) if origin and is_other else (current,):
             try:
@@ -125,14 +130,15 @@ class VolumeSeeding:
     async def _compare_with(self, volume: Volume, seed: Seed) -> None:
         async with self._unpacked(seed, skip_untracked=is_data_image(seed.untracked)) as files:
             listed = await self._with_entries(files)
-            await self._seeder.run_on(
-                volume, lambda seeded: seeded.rebuild_record(listed, self._mount_points)
+            rebuild = partial(
+                SeededVolume.rebuild_record, unpacked=listed, mount_points=self._mount_points
             )
+            await self._seeder.run_on(volume, rebuild)
 
     async def _update_if_due(
         self, volume: Volume, file: RecordFile, *, may_update: bool
     ) -> None:
-        seed, summary = self.request.seed, await asyncio.to_thread(file.summary)
+        seed, summary = self.request.seed, await self._on_files(file.summary)
         if summary is None or not is_due(summary, self.request.service_id, seed):
             return
         is_held = content_digest(summary.untracked) == content_digest(seed.untracked)
@@ -140,8 +146,8 @@ class VolumeSeeding:
         if not may_update or (seed.untracked and not is_held and not is_written):
             is_written = (await self._seeder.run_on(volume, SeededVolume.state)).is_written
         is_incomplete = summary.applied == Seed() or summary.is_interrupted
-        is_required = is_incomplete or await asyncio.to_thread(
-            is_empty, Path(volume.mountpoint)
+        is_required = is_incomplete or await self._on_files(
+            partial(is_empty, Path(volume.mountpoint))
         )
         async with self._unpacked(
             seed, skip_untracked=is_written or is_held, is_required=is_required
@@ -149,17 +155,19 @@ class VolumeSeeding:
             listed = await self._with_entries(unpacked)
             if may_update:
                 others = self._other_users() or OtherUsers()
-                await self._seeder.run_on(
-                    volume, lambda files: files.update(listed, others, self._with_task)
+                update = partial(
+                    SeededVolume.update, unpacked=listed, others=others, finish=self._with_task
                 )
+                await self._seeder.run_on(volume, update)
 
-    def _with_task(self, summary: Summary) -> Summary:
-        request = self.request
-        service = ServiceSeed(request.service_name, request.seed.key)
-        if summary.services.get(request.service_id) != service:
-            claimants = self._seeder.volumes.services_of(request.volume)
-            summary = with_service(summary, request.service_id, service, claimants)
-        return replace(summary, mount_points=summary.mount_points | self._mount_points)
+    @property
+    def _with_task(self) -> Callable[[Summary], Summary]:
+        """A picklable function that notes the task in a summary."""
+        claimants = self._seeder.volumes.services_of(self.request.volume)
+        return partial(_with_task, self.request, claimants, self._mount_points)
+
+    async def _on_files(self, work: Callable[[], T]) -> T:
+        return await self._seeder.volumes.on_files(self.request.volume, work)
 
     async def _with_entries(self, unpacked: UnpackedSeed) -> UnpackedSeed:
         if (directories := unpacked.directories) not in self._listed:
@@ -215,3 +223,12 @@ class VolumeSeeding:
                 ) from error
             finally:
                 del self._seeder.downloads[name]
+
+
+def _with_task(
+    request: SeedRequest, claimants: list[str], mount_points: frozenset[str], summary: Summary
+) -> Summary:
+    service = ServiceSeed(request.service_name, request.seed.key)
+    if summary.services.get(request.service_id) != service:
+        summary = with_service(summary, request.service_id, service, claimants)
+    return replace(summary, mount_points=summary.mount_points | mount_points)

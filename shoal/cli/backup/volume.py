@@ -88,7 +88,7 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
     await volume.check_exists()
     if arguments.stop:
         await volume.check_stoppable()
-    elif not arguments.before and (await volume.use()).users:
+    elif not arguments.before and (use := await volume.use()).users and not use.is_replicated:
         print(
             f"The {volume.title} is in use: a database needs --before or --stop.",
             file=sys.stderr,

@@ -31,6 +31,7 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
     labels: Mapping[str, str] = field(default_factory=dict)
     users: tuple[VolumeUser, ...] = ()
     disk_used: int | None = None
+    is_replicated: bool = False
 
 
 class VolumePlace(FullJSON, frozen=True, kw_only=True):

@@ -13,8 +13,8 @@ from agent.disk import renames
 from agent.images.progress import PullProgress
 from agent.runtime.task_controller import FilesMissing
 from agent.volumes.local_driver import Volumes
+from agent.volumes.progress import Progress
 from agent.volumes.seeding.plan import OtherUsers
-from agent.volumes.seeding.progress import Progress
 from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.seeder import Seeder
 from agent.volumes.seeding.volume_seeding import SeedRequest, VolumeSeeding

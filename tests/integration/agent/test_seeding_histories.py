@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from agent.volumes.progress import Cancelled
 from agent.volumes.seeding.entries import parent_of, with_parents
 from agent.volumes.seeding.plan import OtherUsers
-from agent.volumes.seeding.progress import Cancelled
 from tests.integration.agent.seeded_host import SeededHost, write_files, write_unnoticeably
 
 pytestmark = pytest.mark.root
