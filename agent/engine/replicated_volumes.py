@@ -171,8 +171,6 @@ class ReplicatedVolumes:
 
     async def wait_until(self, obstacle: Callable[[], str]) -> None:
         """Wait while `obstacle` returns a reason, and report that as the task's delay."""
-        if not obstacle():
-            return
         with cancelled_at_stop():
             while reason := obstacle():
                 report_delay(reason)

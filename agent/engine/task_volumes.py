@@ -49,7 +49,8 @@ async def wait_for_replicated(engine: Engine, task: AssignedTask) -> None:
                 return f"waits for volume {mount.source}: {reason}"
         return ""
 
-    await engine.replicated.wait_until(obstacle)
+    if obstacle():
+        await engine.replicated.wait_until(obstacle)
 
 
 async def wait_for_adopted(engine: Engine, container: Container) -> None:
