@@ -306,9 +306,13 @@ def label_names(schema: Schema) -> Iterator[str]:
 
 
 async def test_traefik_loads_every_option_with_every_accepted_value(
-    traefik: Traefik, a: int
+    own_traefik: Traefik, a: int, b: int
 ) -> None:
-    """Each option gets its own service, with and without required options."""
+    """Each option gets its own service, with and without required options.
+
+    Their malformed health checks go to `a`, so the healthy app has another backend.
+    """
+    traefik = own_traefik
     values = (
         "",
         "true",
@@ -322,7 +326,7 @@ async def test_traefik_loads_every_option_with_every_accepted_value(
         "lax",
         "p2c",
     )
-    apps = Apps(labelled("x_web", f"a.test:{a}"))
+    apps = Apps(labelled("x_web", f"a.test:{b}"))
     needed = {
         "users": USERS,
         "service": "500",
@@ -355,7 +359,11 @@ async def test_traefik_loads_every_option_with_every_accepted_value(
         apps.add(labelled(f"s{number}", http=labels | {name[5:]: value}), addresses)
     assert len(apps.table().routing.http["middlewares"]) > 500
     await traefik.load(apps)
-    assert await traefik.status("https://a.test/") == 200
+    for _ in range(300):  # Traefik switches its entry points one after another
+        if await traefik.status("https://a.test/") == 200:
+            break
+        await asyncio.sleep(0.1)
+    assert (await traefik.seen("https://a.test/"))["name"] == "b"
 
 
 @pytest.mark.root
