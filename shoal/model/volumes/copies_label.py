@@ -9,7 +9,6 @@ import re
 from collections.abc import Iterator, Mapping
 
 from shoal.model.container import Mount
-from shoal.model.defaults import Mode, mode_of
 from shoal.model.formats.units import parse_size
 from shoal.model.plugins import is_volume_plugin
 from shoal.model.replication.records import DEFAULT_SIZE
@@ -100,7 +99,7 @@ def mount_obstacle(mount: Mount) -> str:
 
 def service_obstacle(spec: ServiceSpec) -> str:
     """Return why a service cannot use a replicated volume, or ""."""
-    if mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB):
+    if spec.mode.global_ is not None or spec.mode.global_job is not None:
         return (
             f"service {spec.name} is global, but a replicated volume is mounted on one node at"
             " a time; use the mode replicated"
