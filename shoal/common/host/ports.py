@@ -39,7 +39,7 @@ MANAGER_PORTS = (
     Port("etcd_port", "etcd's peers"),
 )
 VXLAN_PORT = Port("vxlan_port", "VXLAN", socket.SOCK_DGRAM)
-REPLICATION_PORTS = range(10810, 10900)
+REPLICATION_PORTS = range(10809, 11065)
 """Each copy of a replicated volume listens for its primary on one of these TCP ports."""
 
 
