@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from agent.engine.backups.dump_choice import (
     VolumeUser,
@@ -139,3 +140,19 @@ def test_own_dump_command_without_a_clear_volume_is_refused(labels) -> None:
     container = user("app", {"/a": [], "/b": []}, **OWN, **labels)
     with pytest.raises(FailedPrecondition, match=r"label shoal\.backup\.path to one of /a, /b"):
         choose_dump("/a", [container])
+
+
+@pytest.mark.parametrize(
+    ("container", "is_dumped"),
+    [
+        (user(), False),
+        (replace(user(volumes={"/v": POSTGRES, "/a": []}), anonymous=frozenset({"/a"})), False),
+        (user(volumes={"/v": POSTGRES, "/wal": []}), True),
+        (user(dump="postgres"), True),
+        (user(**OWN), True),
+        (user("redis", {"/v": EMPTY}, programs=("redis-server",), path="/v"), True),
+    ],
+)
+def test_volume_with_snapshots_is_dumped_only_by_choice_or_need(container, is_dumped) -> None:
+    assert choose_dump("/v", [container]) is not None
+    assert (choose_dump("/v", [container], has_snapshots=True) is not None) is is_dumped
