@@ -72,6 +72,13 @@ def promote_command(volume: str, hostname: str) -> str:
     return join(("shoal", "volume", "promote", volume, "--node", hostname))
 
 
+def promotable_nodes(view: View, status: ReplicatedVolumeStatus) -> list[str]:
+    """Return the names of the other nodes, or while unconfirmed all, with a usable copy."""
+    volume = view.keyed(ReplicatedVolume, status.name)
+    copies = status.copies if status.state is VolumeState.UNCONFIRMED else status.copies[1:]
+    return _complete_copies(view, volume, copies) if volume is not None else []
+
+
 def _services_by_volume(view: View) -> Mapping[str, tuple[str, ...]]:
     found = defaultdict[str, set[str]](set)
     for service in view.services():

@@ -11,6 +11,7 @@ from manager.control.operations import Operations
 from manager.ingress.certificates.inventory import Inventory
 from manager.orchestration.control_loop.statistics import PASS_BOUNDS, LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
+from manager.replication.status import volume_statuses
 from manager.view import View
 from shoal.model.api.metrics import Sample, sample
 from shoal.model.apps.versions import app_of
@@ -45,7 +46,7 @@ async def manager_samples(backend: Backend) -> list[Sample]:
         states.update(task.status.state for task in view.tasks_of_service(service.id))
         await asyncio.sleep(0)  # let other requests run in a large cluster
     samples += [sample("cluster_tasks", states[state], state.api_name) for state in TaskState]
-    return [*samples, *_node_samples(view), *_certificate_samples(view)]
+    return [*samples, *_node_samples(view), *volume_samples(view), *_certificate_samples(view)]
 
 
 async def _is_current(operations: Operations) -> bool:
@@ -99,6 +100,20 @@ def _node_samples(view: View) -> Iterator[Sample]:
         yield sample("cluster_node_ready", is_ready, *labels, node.role.value, availability)
         yield sample("cluster_node_reserved_cpus", totals.nano_cpus / 1e9, *labels)
         yield sample("cluster_node_reserved_memory_bytes", totals.memory_bytes, *labels)
+
+
+def volume_samples(view: View) -> Iterator[Sample]:
+    """Yield the metrics of the replicated volumes."""
+    for volume in volume_statuses(view):
+        labels = volume.name, volume.app
+        yield sample("volume_current_copies", volume.current_copies, *labels)
+        yield sample("volume_state", 1, *labels, volume.state.value)
+        yield sample("volume_size_bytes", volume.size, *labels)
+        if volume.used is not None:
+            yield sample("volume_used_bytes", volume.used, *labels)
+        for copy in volume.copies:
+            state = "down" if copy.is_down else copy.state.value
+            yield sample("volume_copy_state", 1, *labels, copy.hostname, copy.node, state)
 
 
 def _certificate_samples(view: View) -> Iterator[Sample]:

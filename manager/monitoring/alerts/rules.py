@@ -22,6 +22,13 @@ RESOLVED = "resolved"
 _GIVE_UP_AFTER = timedelta(days=1)
 _RANKS: dict[str, int] = {severity: rank for rank, severity in enumerate(reversed(Severity))}
 _OF_HOSTS = (ProblemKind.HOST_LOST, ProblemKind.DISK_FILLING)
+_OF_DATA = (
+    ProblemKind.BACKUP_FAILED,
+    ProblemKind.VOLUME_UNCONFIRMED,
+    ProblemKind.VOLUME_ONE_COPY,
+    ProblemKind.VOLUME_FILLING,
+)
+"""Risks to a service's data, which say nothing about whether the service works."""
 _MAX_TEXT = 1000
 
 
@@ -50,14 +57,14 @@ class Tracker:
         suffering = {
             name
             for problem in self.problems.values()
-            if problem.kind is not ProblemKind.BACKUP_FAILED
+            if problem.kind not in _OF_DATA
             for name in problem.services
         }
         # Keep an alert firing while its service still has a problem, even with another cause.
         lasting = {
             cause
             for cause, alert in firing.items()
-            if alert.kind not in (*_OF_HOSTS, ProblemKind.BACKUP_FAILED)
+            if alert.kind not in (*_OF_HOSTS, *_OF_DATA)
             and suffering.intersection(alert.services)
         }
         changed = (self.problems.keys() ^ firing.keys()) - lasting

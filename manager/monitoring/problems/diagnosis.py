@@ -7,6 +7,7 @@ from manager.monitoring.problems import cluster, hosts, ingress, volume_backups,
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost, quorum_of
+from manager.monitoring.problems.replicated_volumes import replication_problems
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
@@ -54,6 +55,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         ),
         *unreachable_nodes(view, facts),
         *hosts.taken_ports(view),
+        *replication_problems(view),
         *volumes.left_behind(view, facts),
         *(service_problem(view, group, facts) for group in by_id.values()),
         *cluster.store_problems(view, facts, full),

@@ -43,6 +43,7 @@ def _counter(text: str, *labels: str) -> Metric:
 _CONTAINER = ("container", "service", "stack")
 _SERVICE = ("service", "stack")
 _NODE = ("node", "node_id")
+_VOLUME = ("volume", "stack")
 
 METRICS = {
     "node_info": _gauge("Always 1.", "node", "version"),
@@ -88,6 +89,16 @@ METRICS = {
     "service_desired_tasks": _gauge("Tasks that should run.", *_SERVICE, "mode"),
     "service_running_tasks": _gauge("Running tasks.", *_SERVICE, "mode"),
     "service_update_state": _gauge("1 for the state of the last update.", *_SERVICE, "state"),
+    "volume_current_copies": _gauge(
+        "Current copies of a replicated volume on nodes that are up.", *_VOLUME
+    ),
+    "volume_state": _gauge("1 for the state of a replicated volume.", *_VOLUME, "state"),
+    "volume_copy_state": _gauge(
+        "1 for the state of a copy: primary, current, syncing, stale or down.",
+        *(*_VOLUME, *_NODE, "state"),
+    ),
+    "volume_size_bytes": _gauge("Size of a replicated volume.", *_VOLUME),
+    "volume_used_bytes": _gauge("Approximate data in a replicated volume.", *_VOLUME),
     "certificate_expiry_time_seconds": _gauge(
         "Unix time at which a domain's certificate expires.", "name"
     ),

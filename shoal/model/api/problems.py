@@ -23,6 +23,7 @@ class ProblemKind(StrEnum):
 
     QUORUM_LOST = "quorum-lost"
     HOST_LOST = "host-lost"
+    VOLUME_UNAVAILABLE = "volume-unavailable"
     NODE_UNREACHABLE = "node-unreachable"
     STORE_FILLING = "store-filling"
     DISK_FILLING = "disk-filling"
@@ -40,6 +41,9 @@ class ProblemKind(StrEnum):
     ROLLOUT_STUCK = "rollout-stuck"
     BELOW_REPLICAS = "below-replicas"
     ROLLED_BACK = "rolled-back"
+    VOLUME_UNCONFIRMED = "volume-unconfirmed"
+    VOLUME_ONE_COPY = "volume-one-copy"
+    VOLUME_FILLING = "volume-filling"
     VOLUME_LEFT = "volume-left"
     ROUTE = "route"
     CERTIFICATE = "certificate"

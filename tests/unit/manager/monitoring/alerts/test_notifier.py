@@ -174,6 +174,14 @@ async def test_service_alert_is_not_resolved_when_its_node_is_lost() -> None:
         assert [message.cause for message in await lab.sent_during(60, HOST)] == [HOST.id]
 
 
+async def test_service_alert_is_resolved_while_its_volume_has_one_copy() -> None:
+    one_copy = problem("copies", "volume-one-copy", "warning", services=CRASH.services)
+    async with alerting() as lab:
+        fired = await lab.sent_during(60, CRASH, one_copy)
+        assert {message.cause for message in fired} == {CRASH.id, one_copy.id}
+        assert [message.cause for message in await lab.sent_during(60, one_copy)] == [CRASH.id]
+
+
 async def test_escalated_warning_is_resent_and_reaches_more_channels() -> None:
     async with alerting() as lab:
         await lab.add("ntfy", severity="error")

@@ -1,0 +1,111 @@
+"""Problems of replicated volumes. Volumes with the same cause share one problem."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+from manager.monitoring.problems.wording import listed, sentences, size
+from manager.replication.status import promotable_nodes, promote_command, volume_statuses
+from manager.view import View
+from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
+from shoal.model.api.replicated_volumes import CopyState, ReplicatedVolumeStatus, VolumeState
+
+_FILLING = 0.95
+"""A volume grows at 80%, so one that is this full has failed to grow."""
+_REASONS_SHOWN = 3
+_WITHOUT_SECOND_COPY = (VolumeState.CREATING, VolumeState.CONVERTING, VolumeState.REMOVING)
+"""States in which a volume is not expected to have two current copies."""
+_TITLES = {
+    ProblemKind.VOLUME_UNAVAILABLE: ("{} is unavailable", "{} are unavailable"),
+    ProblemKind.VOLUME_UNCONFIRMED: ("{} cannot fail over yet", "{} cannot fail over yet"),
+    ProblemKind.VOLUME_ONE_COPY: ("{} has one copy only", "{} have one copy only"),
+}
+_LOOK = Action(label="See the copies", command="shoal volume ls", link="/volumes")
+
+
+def replication_problems(view: View) -> Iterator[Problem]:
+    """Yield a problem for each node whose volumes lack a copy, and for each full volume."""
+    groups = defaultdict[tuple[ProblemKind, str], list[ReplicatedVolumeStatus]](list)
+    for volume in volume_statuses(view):
+        if (kind := _kind(volume)) is not None:
+            groups[kind, volume.copies[0].node].append(volume)
+        if volume.used is not None and volume.used >= volume.size * _FILLING:
+            yield _filling(volume, volume.used)
+    for (kind, primary), volumes in groups.items():
+        yield _lacking_copies(view, kind, primary, volumes)
+
+
+def _kind(volume: ReplicatedVolumeStatus) -> ProblemKind | None:
+    if volume.state is VolumeState.UNAVAILABLE:
+        return ProblemKind.VOLUME_UNAVAILABLE
+    if volume.state is VolumeState.UNCONFIRMED:
+        return ProblemKind.VOLUME_UNCONFIRMED
+    if volume.current_copies == 1 and volume.state not in _WITHOUT_SECOND_COPY:
+        return ProblemKind.VOLUME_ONE_COPY
+    return None
+
+
+def _lacking_copies(
+    view: View, kind: ProblemKind, primary: str, volumes: Sequence[ReplicatedVolumeStatus]
+) -> Problem:
+    names, is_plural = [volume.name for volume in volumes], len(volumes) > 1
+    services = tuple(sorted({name for volume in volumes for name in volume.services}))
+    copies = [copy for volume in volumes for copy in volume.copies]
+    reasons = _reasons(volumes)
+    severity, actions = Severity.WARNING, [_LOOK]
+    if kind is ProblemKind.VOLUME_ONE_COPY:
+        reasons.append("Until there are two current copies, a failed disk loses the data")
+    else:
+        actions += _promotions(view, volumes)
+    if kind is ProblemKind.VOLUME_UNAVAILABLE:
+        severity = Severity.CRITICAL if services else Severity.ERROR
+    at_fault = (c for c in copies if c.is_down or c.error or c.state is CopyState.STALE)
+    return Problem(
+        id=f"{kind}/{primary}",
+        kind=kind,
+        severity=severity,
+        title=_TITLES[kind][is_plural].format(f"Volume{'s' * is_plural} {listed(names)}"),
+        reason=sentences(*reasons),
+        since=min((copy.stale_since for copy in copies if copy.stale_since), default=None)
+        if kind is ProblemKind.VOLUME_ONE_COPY
+        else None,
+        services=services,
+        hosts=tuple(sorted({copy.hostname for copy in at_fault})),
+        actions=tuple(actions),
+    )
+
+
+def _reasons(volumes: Sequence[ReplicatedVolumeStatus]) -> list[str]:
+    """Return each different message once. It may begin with a node's name, so keep its case."""
+    by_message = defaultdict[str, list[str]](list)
+    for volume in volumes:
+        by_message[volume.message].append(volume.name)
+    return [f"{listed(names)}: {text}" for text, names in by_message.items()][:_REASONS_SHOWN]
+
+
+def _promotions(view: View, volumes: Sequence[ReplicatedVolumeStatus]) -> Iterator[Action]:
+    """Offer copies that only a person may choose. The dashboard first shows what is lost."""
+    for volume in volumes[:_REASONS_SHOWN]:
+        for node in promotable_nodes(view, volume):
+            yield Action(
+                label=f"Use the copy of {volume.name} on {node}, and lose any newer writes",
+                command=promote_command(volume.name, node),
+                link=_LOOK.link,
+            )
+
+
+def _filling(volume: ReplicatedVolumeStatus, used: int) -> Problem:
+    errors = (f"On {copy.hostname}: {copy.error}" for copy in volume.copies if copy.error)
+    return Problem(
+        id=f"{ProblemKind.VOLUME_FILLING}/{volume.name}",
+        kind=ProblemKind.VOLUME_FILLING,
+        severity=Severity.WARNING,
+        title=f"Volume {volume.name} is almost full",
+        reason=sentences(
+            f"It holds {size(used)} of {size(volume.size)}, and has not grown",
+            *errors,
+            "It grows by itself when the nodes of its copies have enough free disk space",
+        ),
+        services=volume.services,
+        hosts=tuple(copy.hostname for copy in volume.copies),
+        actions=(_LOOK,),
+    )
