@@ -134,12 +134,6 @@ class LocalCopy(Protocol):
     async def hashes(self, first: int, count: int) -> list[bytes]:
         """Return a hash for each of `count` chunks of the image, from chunk `first` on."""
 
-    async def extract(self, target: Path) -> None:
-        """Copy the image's files into the new directory `target`, compare them, and sync them.
-
-        Nothing may run. After an interruption the caller removes `target`.
-        """
-
     async def remove(self) -> None:
         """End every process, and delete the image."""
 
@@ -167,7 +161,7 @@ class LocalCopy(Protocol):
         """Replace the link by a sink: from now on writes are acknowledged with one copy."""
 
     async def probe(self) -> None:
-        """Return when the server has answered a read and a flush through the link.
+        """Return when the server has answered a read through the link.
 
         Waits as long as the server is silent, so the caller sets the deadline; may run beside
         any method. Raises if there is no link, if it ends, or if the server reports an error.

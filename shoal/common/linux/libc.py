@@ -98,6 +98,12 @@ def punch_hole(descriptor: int, offset: int, length: int) -> None:
     check(LIBC.fallocate64(descriptor, _KEEP_SIZE | _PUNCH_HOLE, *span), "fallocate")
 
 
+def reserve_space(descriptor: int, offset: int, length: int) -> None:
+    """Allocate a range of a file. Unlike `os.posix_fallocate`, this never writes to it."""
+    span = ctypes.c_int64(offset), ctypes.c_int64(length)
+    check(LIBC.fallocate64(descriptor, 0, *span), "fallocate")
+
+
 def sync_file_system(directory: StrPath) -> None:
     """Wait until everything written to the directory's file system is on disk."""
     handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
