@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from agent.replication.data_path import CHUNK, DataPathError
-from agent.replication.qemu import command_lines, nbd
-from agent.replication.qemu.command_lines import BOTH, MARKS, TOP
+from agent.replication.qemu import command_lines, file_system, nbd
+from agent.replication.qemu.command_lines import BOTH, DISK, MARKS, NBD_SOCKET
 from agent.replication.qemu.polling import poll_pauses
 from agent.replication.qemu.qmp import Monitor
 
@@ -24,17 +24,13 @@ _FEW_REQUESTS = {"max-workers": 2, "max-chunk": CHUNK}
 class Bitmap:
     """The bitmap of one volume engine. `check_link` raises if the link has changed."""
 
-    def __init__(self, monitor: Monitor, socket: Path) -> None:
-        self._monitor, self._socket = monitor, socket
+    def __init__(self, monitor: Monitor, engine_directory: Path) -> None:
+        self._monitor = monitor
+        self._socket, self._disk = engine_directory / NBD_SOCKET, engine_directory / DISK
         self.progress: tuple[int, int] | None = None
 
     async def start(self) -> None:
         await self._add(0)
-
-    async def flush(self) -> None:
-        """Flush both images."""
-        async with nbd.opened(self._socket, TOP, "the volume engine") as export:
-            await export.flush()
 
     async def mark(self, chunks: Sequence[int]) -> None:
         """Set bits, by writing to a node without storage and merging that node's bitmap."""
@@ -55,7 +51,7 @@ class Bitmap:
         for number in interrupted:
             await self._remove(number)
         await self._add(oldest + 1)
-        await self.flush()
+        await file_system.flush(self._disk)
         check_link()
         await self._remove(oldest)
 

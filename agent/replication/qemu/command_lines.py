@@ -104,7 +104,6 @@ def engine(image: Path) -> list[str]:
         *_node(MARKS, _NOTHING),
         *_export(fuse_export(DISK, TOP, DISK)),
         *_LOCAL_SERVER,
-        *_export(nbd_export(TOP, TOP, writable=False)),
         *_export(nbd_export(MARKS, MARKS, writable=True)),
     ]
 

@@ -152,6 +152,11 @@ async def sync(target: Path) -> None:
     await run("sync the file system", *_BLOCK_PROGRAM, "sync", str(target))
 
 
+async def flush(disk: Path) -> None:
+    """Flush the volume engine's FUSE file, and so both images."""
+    await run("flush the volume", "sync", str(disk))
+
+
 async def detach(*targets: Path) -> None:
     """Unmount and delete mount points, in use or not. Missing ones are skipped."""
     # Listing the parent does not ask a FUSE mount, which may be stalled or dead.

@@ -27,7 +27,7 @@ class VolumeEngine:
         self._image, self._mount_point = image, mount_point
         self._disk, self._size_note = directory / command_lines.DISK, directory / "size"
         monitor = Monitor(directory / command_lines.MONITOR_SOCKET)
-        self.bitmap = Bitmap(monitor, directory / command_lines.NBD_SOCKET)
+        self.bitmap = Bitmap(monitor, directory)
         self.snapshot = Snapshot(monitor, directory, image.directory)
         self.events = directory / f"{command_lines.EVENTS}.out"
         self._events_read = 0
@@ -95,7 +95,7 @@ class VolumeEngine:
             await file_system.unmount(self._mount_point)
         await file_system.detach(self._mount_point)
         await file_system.wait_until_released(self._disk)
-        await self.bitmap.flush()
+        await file_system.flush(self._disk)
         self.require_no_fault()
 
     def require_no_fault(self) -> None:
