@@ -37,6 +37,7 @@ from shoal.model.assignment import (
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NetworkID, ServiceID, TaskID
 from shoal.model.objects import TaskStatus
+from shoal.model.replication.records import AssignedReplication
 from shoal.model.states import TaskState
 
 _log = structlog.get_logger(__name__)
@@ -124,6 +125,8 @@ class Worker:
         self._strays_removed = False
         self.proxies: Proxies | None = None
         self.assign_volumes: Callable[[AssignedVolumes], Awaitable[None]] | None = None
+        self.assign_replication: Callable[[AssignedReplication], None] = lambda _: None
+        """Gets only what a manager sends: the replicators keep their own saved records."""
 
     @property
     def reports(self) -> Reports:
@@ -172,6 +175,7 @@ class Worker:
 
     async def apply(self, stamp: Stamp, assignments: Assignments) -> None:
         """Apply new assignments; return once they are journaled and in progress."""
+        self.assign_replication(assignments.volumes.replication)  # first: writes wait for it
         self._assignments = assignments
         self._payloads.update(assignments)
         self._journal_content = replace(self._journal_content, stamp=stamp)

@@ -1,0 +1,56 @@
+"""Brings a stale copy up to date while the volume is in use, and asks to add it (rule 4)."""
+
+import structlog
+
+from agent.replication.copy import Copy
+from agent.replication.data_path import CHUNK
+from agent.replication.peers import HASHES_PER_CALL, Confirm, Hashes
+from agent.replication.primary import CALL_SECONDS, ask_to_serve, calling, file_system_size
+
+_log = structlog.get_logger(__name__)
+
+
+async def catch_up(copy: Copy) -> None:
+    """Send what the bitmap has noted; compare the images first if that may not be all.
+
+    The replicator cancels this before it switches to the sink, and holds the lock meanwhile.
+    So neither a link nor a join can follow that switch.
+    """
+    serving = await ask_to_serve(copy, CALL_SECONDS)
+    if not serving.has_mark:
+        # The bitmap will be cleared for this copy, so an earlier one must not rely on it.
+        await copy.save(mark=copy.env.ids.new())
+        await _mark_differences(copy)
+    async with copy.lock:
+        await copy.local.use_link(serving.server)
+    copy.woken.set()
+    await copy.local.catch_up()
+    if copy.saved.has_original:  # read the copy back before the original is deleted
+        await _mark_differences(copy)
+        await copy.local.catch_up()
+    saved, size = copy.saved, file_system_size(copy)
+    async with calling(copy) as peer:
+        await peer.confirm(
+            Confirm(uid=copy.uid, attempt=saved.attempt, mark=saved.mark, size=size)
+        )
+    async with copy.lock:
+        await copy.save(join_epoch=copy.record.epoch)
+    _log.info("the other copy has caught up", volume=copy.name, compared=not serving.has_mark)
+
+
+async def _mark_differences(copy: Copy) -> None:
+    """Add the chunks that differ to the bitmap, which notes concurrent writes by itself."""
+    chunks = file_system_size(copy) // CHUNK
+    try:
+        for first in range(0, chunks, HASHES_PER_CALL):
+            count = min(HASHES_PER_CALL, chunks - first)
+            request = Hashes(uid=copy.uid, attempt=copy.saved.attempt, first=first, count=count)
+            async with calling(copy) as peer:
+                theirs = await peer.hashes(request)
+            ours = await copy.local.hashes(first, count)
+            pairs = enumerate(zip(ours, theirs, strict=True), first)
+            if differing := [chunk for chunk, (own, other) in pairs if own != other]:
+                await copy.local.mark(differing)
+            copy.progress = 100 * (first + count) // chunks
+    finally:
+        copy.progress = 0

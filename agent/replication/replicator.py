@@ -1,0 +1,287 @@
+"""Runs one copy of a volume: saves its record, observes, decides, and takes the steps.
+
+Short steps are taken in the loop. Whatever may stall or take long is a job beside it, so
+nothing delays a drop or a fence.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import NoReturn
+
+import structlog
+from msgspec.structs import replace
+
+from agent.replication import lifecycle, primary
+from agent.replication.copy import Copy
+from agent.replication.data_path import DataPathError, NoSpace
+from agent.replication.decider import (
+    PRIMARY_JOBS,
+    SYNC_JOBS,
+    WORK_JOBS,
+    Facts,
+    Job,
+    Plan,
+    Step,
+)
+from agent.replication.failures import Failures
+from agent.replication.faults import Faults
+from agent.replication.growth import grow
+from agent.replication.jobs import Jobs
+from agent.replication.link_watch import LinkWatch
+from agent.replication.reporting import describe
+from shoal.common.aio.background_loops import outcome_of
+from shoal.common.aio.waiting import wait_for_event
+from shoal.model.errors import (
+    ClusterError,
+    Conflict,
+    FailedPrecondition,
+    ResourceExhausted,
+    Unavailable,
+)
+from shoal.model.replication.records import Discard, VolumeRecord
+from shoal.model.replication.reports import CopyReport
+
+_log = structlog.get_logger(__name__)
+
+TICK_SECONDS = 1.0
+"""Between a primary's looks at its file system's usage."""
+SECONDARY_TICK_SECONDS = 10.0
+CHECKPOINT_SECONDS = 10.0
+RESUME_SECONDS = 7.0
+"""How long a cleanly stopped primary waits for the other copy before it asks for a drop."""
+
+_SAVE = "save the volume's record"
+_OBSERVE = "inspect the volume"
+
+
+class Replicator:
+    """Follows one volume's record. `report` is what the managers should know now."""
+
+    def __init__(self, copy: Copy, *, is_saved: bool) -> None:
+        self.copy = copy
+        self.report = CopyReport(record=copy.record, is_complete=copy.saved.is_complete)
+        self._is_saved = is_saved
+        self._record, self._address = copy.record, copy.saved.secondary_address
+        self._discard = copy.saved.discard
+        self._group = asyncio.TaskGroup()
+        self._jobs = Jobs(copy, self._group)
+        self._failures, self._faults = Failures(), Faults()
+        self._watch = LinkWatch(copy)
+        self._had_engine = True  # the previous agent may have had one
+        self._is_refused = False
+        self._abort_reason = ""
+        self._decided = asyncio.Event()
+
+    def assign(self, record: VolumeRecord, address: str) -> None:
+        """Take a record from the managers, and the IP address of its secondary."""
+        if record.epoch >= self._record.epoch and self._discard is None:
+            self._record, self._address = record, address
+            self.copy.woken.set()
+
+    def discard(self, order: Discard) -> bool:
+        """Take an order to delete the copy; return False if it is out of date."""
+        if self._discard is None and order.applies_to(self._record):
+            self._discard = order
+            self.copy.woken.set()
+        return self._discard is not None
+
+    def retry(self) -> None:
+        """Try failed steps again at once."""
+        self._failures.reset()
+        self.copy.woken.set()
+
+    async def wait_until(self, condition: Callable[[Facts], bool]) -> None:
+        """Wait for a decision after which the condition holds, or for the copy's deletion."""
+        self.copy.woken.set()
+        while not self.copy.is_deleted:
+            await self._decided.wait()
+            if condition(self._facts()):
+                return
+
+    async def make_room(self, size: int) -> None:
+        """Grow the volume until `size` more bytes fit, and wait until it is open again."""
+        await self.wait_until(lambda facts: not facts.is_busy(WORK_JOBS))
+        async with self.copy.lock:
+            if self._facts().is_busy(WORK_JOBS) or not self.copy.is_open:
+                raise Unavailable(f"volume {self.copy.name} is not ready: try again")
+            job = self._jobs.start(Job.GROW, lambda copy: grow(copy, size))
+        await asyncio.wait([job])
+        error = Unavailable("it was stopped") if job.cancelled() else job.result()
+        if error is not None:
+            is_full = isinstance(error, NoSpace | ResourceExhausted)
+            kind = ResourceExhausted if is_full else Unavailable
+            raise kind(f"volume {self.copy.name} cannot grow: {error}") from error
+        await self.wait_until(lambda f: f.is_open or bool(self.copy.env.decide(f).closed))
+
+    async def run(self) -> None:
+        """Run until the copy is deleted. Cancelling leaves its processes and its mount."""
+        async with self._group:
+            watcher = self._group.create_task(self._watch_processes(), name="volume processes")
+            while not self.copy.is_deleted:
+                self.copy.woken.clear()
+                async with self.copy.lock:
+                    seconds = await self._turn()
+                self._decided.set()
+                self._decided = asyncio.Event()
+                await wait_for_event(self.copy.woken, seconds)
+            watcher.cancel()
+            self._watch.stop()
+        self._decided.set()
+
+    async def _watch_processes(self) -> NoReturn:
+        while True:
+            await self._decided.wait()
+            await self.copy.local.changed()
+            self.copy.woken.set()
+
+    # -- one turn
+
+    async def _turn(self) -> float:
+        """Decide once, and act; return the seconds until the next turn is due."""
+        for job, error in self._jobs.collect():
+            self._note_outcome(job, error)
+        self._note_outcome(_SAVE, failure := await outcome_of(self._save_orders))
+        self._note_outcome(_OBSERVE, blind := await outcome_of(self._observe))
+        if blind is not None or not self._is_saved:
+            self._publish(replace(self.report, error=self._failures.text))
+            return TICK_SECONDS
+        facts = self._facts()
+        plan = self.copy.env.decide(facts)
+        wanted = [step for step in (plan.step, *plan.jobs) if step is not None]
+        if plan.step is None and not facts.jobs:
+            self._failures.keep_only([_SAVE, *wanted])
+        error = self._failures.text or self._faults.text
+        if plan.closed:
+            self.copy.close(error if error and facts.is_primary else plan.closed)
+        self._publish(describe(facts, plan, self.report, self.copy.progress, error))
+        tick = TICK_SECONDS if facts.is_primary or failure else SECONDARY_TICK_SECONDS
+        return min([tick, *await self._carry_out(plan, facts)])
+
+    async def _carry_out(self, plan: Plan, facts: Facts) -> list[float]:
+        """Take the step and start the jobs; return the seconds for which any must wait."""
+        if plan.step is not None:
+            if not self._failures.wait(plan.step):
+                self._note_outcome(plan.step, await outcome_of(self._step(plan.step, facts)))
+            return [self._failures.wait(plan.step)]
+        waits = []
+        for job in plan.jobs:
+            if wait := self._failures.wait(job):
+                waits.append(wait)
+            else:
+                self._jobs.start(job)
+        return waits
+
+    async def _save_orders(self) -> None:
+        saved = self.copy.saved
+        record, address, discard = orders = (self._record, self._address, self._discard)
+        if self._is_saved and orders == (saved.record, saved.secondary_address, saved.discard):
+            return
+        if (record.primary, record.secondary) != (saved.record.primary, saved.record.secondary):
+            self._jobs.cancel(*SYNC_JOBS)
+            self._faults = Faults()
+        await self.copy.save(record=record, secondary_address=address, discard=discard)
+        self._is_saved, self._is_refused, self._abort_reason = True, False, ""
+        self._failures.reset()
+        _log.info(
+            "volume record saved",
+            volume=record.name,
+            epoch=record.epoch,
+            primary=record.primary,
+            current=record.current,
+        )
+
+    async def _observe(self) -> None:
+        seen = await self.copy.observe()
+        if self._had_engine and not seen.engine:
+            self.copy.may_have_users = self.copy.is_held
+        self._had_engine = bool(seen.engine)
+        self._watch.follow(self._group, is_catching_up=Job.CATCH_UP in self._jobs.running)
+
+    def _facts(self) -> Facts:
+        copy, node = self.copy, self.copy.node
+        cannot_resume = self._failures.seconds_failing(Step.RESUME) >= RESUME_SECONDS
+        is_unanswered = not copy.observed.engine and (self._is_refused or cannot_resume)
+        return Facts(
+            node=node.id,
+            saved=copy.saved,
+            observed=copy.observed,
+            jobs=self._jobs.running,
+            ending=self._jobs.ending,
+            is_held=copy.is_held,
+            is_open=copy.is_open,
+            may_have_users=copy.may_have_users and copy.is_held,
+            is_flushed=copy.is_flushed,
+            is_reverted=copy.reverted_epoch == copy.record.epoch,
+            is_silent=self._watch.is_silent or is_unanswered,
+            is_secondary_down=copy.record.secondary in node.down or self._faults.avoids_copy,
+            should_resign=self._faults.should_resign or bool(node.obstacle),
+            abort_reason=self._abort_reason,
+            is_stopping=node.is_stopping,
+            is_removed=node.is_removed,
+        )
+
+    def _publish(self, report: CopyReport) -> None:
+        if report != self.report:
+            self.report = report
+            self.copy.node.changed()
+
+    # -- steps
+
+    def _step(self, step: Step, facts: Facts) -> Callable[[], Awaitable[None]]:
+        copy = self.copy
+        _log.info("volume step", volume=copy.name, step=step.value, epoch=copy.record.epoch)
+        steps: dict[Step, Callable[[], Awaitable[None]]] = {
+            Step.KILL: self._kill,
+            Step.USE_SINK: self._use_sink,
+            Step.STOP_SERVER: copy.local.stop_server,
+            Step.NOTE_LOST_IMAGE: partial(lifecycle.note_lost_image, copy),
+            Step.START_ALONE: partial(primary.start_alone, copy),
+            Step.RESUME: partial(primary.resume, copy),
+            Step.SEAL: partial(self._seal, is_mirrored=facts.is_mirrored and not facts.is_silent),
+            Step.CANCEL_WORK: self._cancel_work,
+        }
+        return steps[step]
+
+    async def _kill(self) -> None:
+        if (fault := self.copy.observed.fault) is not None:
+            _log.error("I/O error in a volume", volume=self.copy.name, where=fault.value)
+            self._faults.add(fault)
+        self._jobs.cancel(*PRIMARY_JOBS)
+        await self.copy.local.kill()
+
+    async def _use_sink(self) -> None:
+        self._jobs.cancel(*SYNC_JOBS)
+        await self.copy.local.use_sink()
+
+    async def _seal(self, *, is_mirrored: bool) -> None:
+        self._jobs.cancel(*SYNC_JOBS)
+        await primary.seal(self.copy, is_mirrored=is_mirrored)
+
+    async def _cancel_work(self) -> None:
+        self._jobs.cancel(*WORK_JOBS)
+
+    def _note_outcome(self, step: str, error: Exception | None) -> None:
+        if error is None:
+            self._failures.clear(step)
+        else:
+            self._note_failure(step, error)
+        if step == Job.CHECKPOINT:
+            self._failures.pause(step, CHECKPOINT_SECONDS)
+
+    def _note_failure(self, step: str, error: Exception) -> None:
+        is_expected = isinstance(error, ClusterError | DataPathError)
+        reason = str(error) if is_expected else f"internal error: {error!r}"
+        _log.warning(
+            "volume step failed",
+            volume=self.copy.name,
+            step=str(step),
+            reason=reason,
+            exc_info=None if is_expected else error,
+        )
+        is_temporary = isinstance(error, Unavailable | Conflict) or step in SYNC_JOBS
+        self._failures.add(step, reason, is_temporary=is_temporary)
+        if step == Step.RESUME and isinstance(error, FailedPrecondition):
+            self._is_refused = True
+        if step in (Job.CONVERT, Job.REVERT) and not is_temporary:
+            self._abort_reason = reason

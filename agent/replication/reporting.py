@@ -1,0 +1,43 @@
+"""Describes a copy for the managers, who store every change. Pure."""
+
+from agent.replication.decider import Facts, Job, Plan
+from shoal.model.replication.reports import Ask, CopyReport, CopyState
+
+_USAGE_STEPS = 50
+_PROGRESS_STEP = 10
+
+
+def describe(facts: Facts, plan: Plan, last: CopyReport, compared: int, error: str) -> CopyReport:
+    """Return the report that follows `last`. `compared`: percent of a running comparison."""
+    seen = facts.observed
+    used = seen.usage.used if seen.usage else last.used_bytes * facts.is_primary
+    done, total = seen.progress or (compared, 100)
+    return CopyReport(
+        record=facts.record,
+        state=_state(facts, plan, error),
+        is_complete=facts.saved.is_complete and seen.reserved > 0,
+        request=plan.request,
+        used_bytes=steady(last.used_bytes, used, facts.record.size // _USAGE_STEPS),
+        progress=100 * done // max(total, 1) // _PROGRESS_STEP * _PROGRESS_STEP,
+        error=error,
+    )
+
+
+def steady(reported: int, value: int, tolerance: int) -> int:
+    """Return the reported figure again while the real one is close to it."""
+    return reported if reported and value and abs(value - reported) <= tolerance else value
+
+
+def _state(facts: Facts, plan: Plan, error: str) -> CopyState:
+    seen = facts.observed
+    if seen.engine and plan.request is not None and plan.request.ask is Ask.DROP:
+        return CopyState.STALLED
+    if Job.CATCH_UP in facts.jobs and not error:
+        return CopyState.SYNCING
+    if seen.engine and seen.mounted:
+        return CopyState.MOUNTED
+    if seen.server is not None:
+        return CopyState.SERVING
+    if error:
+        return CopyState.FAILED
+    return CopyState.PREPARING if facts.is_primary and not facts.hands_over else CopyState.IDLE
