@@ -6,7 +6,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 from shoal.cli.sandbox.plan import HOME_ROUTER_ADDRESS
 from shoal.model.errors import ClusterError
@@ -214,7 +214,7 @@ def unplug(now: Round) -> Iterator[None]:
 
 _IN = "in ip saddr {peers}"
 _OUT = "out ip daddr {peers}"
-_PARTITIONS = {
+PARTITIONS = {
     "cut off from": (_IN, _OUT),
     "deaf to": (_IN,),
     "unheard by": (_OUT,),
@@ -236,15 +236,24 @@ def partition(now: Round) -> Iterator[None]:
         peers = now.chance.sample(peers, now.chance.randint(1, 2))
     if len(now.unreachable.intersection(MANAGERS)) > 1:  # the majority is on this side
         now.unreachable.update(peers)
-    way = now.chance.choice(list(_PARTITIONS))
+    way = now.chance.choice(list(PARTITIONS))
     now.describe(f"{' and '.join(side)} {way} {', '.join(peers)}")
-    plan = now.hosts.plan
+    with partitioned(now.hosts, side, peers, way):
+        yield
+
+
+@contextmanager
+def partitioned(
+    hosts: Hosts, side: Sequence[str], peers: Sequence[str], way: str
+) -> Iterator[None]:
+    """Filter the packets between hosts and their peers, in one of the `PARTITIONS`."""
+    plan = hosts.plan
     addresses = "{" + ", ".join(plan.host(peer).public_address for peer in peers) + "}"
-    rules = [f"add rule ip faults {r.format(peers=addresses)} drop" for r in _PARTITIONS[way]]
+    rules = [f"add rule ip faults {r.format(peers=addresses)} drop" for r in PARTITIONS[way]]
 
     def filter_packets(script: str) -> None:
         for host in side:
-            nft = ["ip", "netns", "exec", now.hosts.hosts[host]["netns"], "nft", "-f", "-"]
+            nft = ["ip", "netns", "exec", hosts.hosts[host]["netns"], "nft", "-f", "-"]
             subprocess.run(nft, input=script + "\n", text=True, check=True)
 
     filter_packets(_CHAINS + "\n".join(rules))

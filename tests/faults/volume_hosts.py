@@ -1,0 +1,101 @@
+"""The sandbox of the volume trial: three managers whose disks lose data in a power cut."""
+
+import fcntl
+import os
+import shlex
+import shutil
+import signal
+import struct
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from shoal.cli.sandbox import network, processes
+from shoal.cli.sandbox.registry import DEFAULT_BASE
+from shoal.common.linux import libc
+from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
+from tests.e2e.cluster import ROOT, eventually
+from tests.e2e.debian_image import import_debian_image
+from tests.faults.hosts import MANAGERS, Hosts
+from tests.faults.instrumented_host import CLOCK_OFFSET
+from tests.volume_watchdog import watchdog
+
+WATCHDOG_SECONDS = 360
+_EXT4_SHUTDOWN, _WITHOUT_FLUSH = 0x8004587D, struct.pack("I", 2)
+# The sandbox calls it with `host --state DIRECTORY ...`. The disks are in the sandbox's
+# directory, so `shoal sandbox down` removes them.
+_LAUNCHER = """#!/bin/sh -e
+exec >>{records}/"$(hostname).log" 2>&1
+disk=${{3%/*/*}}/disk-$(hostname)
+if [ ! -d "$disk" ]; then
+    mkdir "$disk"; mount -t tmpfs -o size=4g none "$disk"
+    mkfs.ext4 -q -b 4096 -m0 -J size=16 -E assume_storage_prezeroed=1 "$disk/image" 4g
+fi
+mountpoint -q "$3" || mount -o loop,discard "$disk/image" "$3"
+PYTHONPATH={root} exec {python} -m tests.faults.instrumented_host {scratch} "$@"
+"""
+
+
+class VolumeHosts(Hosts):
+    """Each host's state is on its own ext4. `feed` must be called in `WATCHDOG_SECONDS`."""
+
+    feed: Callable[[], None]
+
+    def cut_power(self, *names: str) -> None:
+        """Stop hosts at once: they send nothing more, and lose what they have not synced."""
+        hosts = [self.plan.host(name) for name in names]
+        for pid in [pid for host in hosts for pid in processes.processes_of(host)]:
+            processes.send_signal(pid, signal.SIGSTOP)
+        for host in hosts:
+            network.set_cable(self.plan, host, "down")
+            disk = os.open(host.state, os.O_RDONLY)
+            try:
+                fcntl.ioctl(disk, _EXT4_SHUTDOWN, _WITHOUT_FLUSH)
+            finally:
+                os.close(disk)
+        for host in hosts:
+            self.sandbox("kill", host.name)
+            shutil.rmtree(host.state)  # also unmounts it in other programs' mount namespaces
+
+    def record_state(self) -> None:
+        """Put the volumes, nodes, tasks and the tasks' last output into the history file."""
+        for host in MANAGERS:
+            for path in (REPLICATED_VOLUME_LIST.path(), "/nodes", "/tasks"):
+                self.request(host, "GET", path)
+            for container in self.call(host, "/containers/json?all=1") or ():
+                self.run(host, "logs", "--tail=30", container["Id"])
+
+    def boot(self, name: str) -> None:
+        image = self.plan.directory / f"disk-{name}" / "image"
+        attached = ["losetup", "--associated", str(image)]
+        eventually(lambda: subprocess.check_output(attached), lambda devices: not devices)
+        self.sandbox("start", name)
+
+
+@contextmanager
+def volume_hosts(records: Path, plant: str | None, *flags: str) -> Iterator[VolumeHosts]:
+    """Start the sandbox under a watchdog, with a bug from `instrumented_host.PLANTS`."""
+    with ExitStack() as stack:
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-faults-")))
+        hosts = VolumeHosts(scratch, records, stack)
+        paths = {"scratch": scratch, "records": records, "root": ROOT, "python": sys.executable}
+        quoted = {name: shlex.quote(str(path)) for name, path in paths.items()}
+        (scratch / "shoal").write_text(_LAUNCHER.format(**quoted))
+        (scratch / "shoal").chmod(0o755)
+        (scratch / CLOCK_OFFSET).write_text("0")
+        if plant:
+            (scratch / plant).touch()
+        down = (*hosts.shoal, "sandbox", "down", "--name", hosts.name)
+        hosts.feed = stack.enter_context(
+            watchdog(DEFAULT_BASE / hosts.name, WATCHDOG_SECONDS, down)
+        )
+        stack.callback(hosts.sandbox, "down")
+        hosts.up(len(MANAGERS), 0, *flags)
+        for name in MANAGERS:
+            hosts.feed()
+            import_debian_image(hosts, name)
+            libc.sync_file_system(hosts.plan.host(name).state)
+        yield hosts
