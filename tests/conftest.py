@@ -1,9 +1,10 @@
-"""Setup for all tests: the file descriptor limit, the event loop policy, and options."""
+"""Setup for all tests: the file descriptor limit, the event loop policy, logs, and options."""
 
 import asyncio
 import gc
 
 import pytest
+import structlog
 
 from shoal.supervisor.run import raise_descriptor_limit
 
@@ -16,6 +17,9 @@ def pytest_configure() -> None:
     """
     asyncio.set_event_loop(None)
     raise_descriptor_limit()
+    # A traceback rendered by `rich` blocks the event loop long enough for leases to expire.
+    plain = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
+    structlog.configure(processors=[*structlog.get_config()["processors"][:-1], plain])
 
 
 def pytest_collection_finish() -> None:
