@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 import msgspec
+from typing_extensions import override
 
 CHUNK: Final = 1 << 20
 """The bytes that one hash covers. Every size is a multiple of it."""
@@ -47,6 +48,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     port: int
     key: str
 
+    @override
     def __repr__(self) -> str:
         return f"Endpoint({self.address}, {self.port})"
 
@@ -133,6 +135,12 @@ class LocalCopy(Protocol):
 
     async def hashes(self, first: int, count: int) -> list[bytes]:
         """Return a hash for each of `count` chunks of the image, from chunk `first` on."""
+
+    async def extract(self, target: Path) -> None:
+        """Copy the image's files into the new directory `target`, compare them, and sync them.
+
+        Nothing may run. After an interruption the caller removes `target`.
+        """
 
     async def remove(self) -> None:
         """End every process, and delete the image."""

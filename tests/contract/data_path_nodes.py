@@ -205,7 +205,7 @@ async def promote(node: Node) -> None:
 
 async def stalled(work: Awaitable[None], seconds: float = 0.4) -> asyncio.Future[None]:
     """Start work, and check that it neither ends nor fails for a while."""
-    task = asyncio.ensure_future(work)
+    task = asyncio.ensure_future(work)  # noqa: TID251 - the test awaits it
     await asyncio.wait([task], timeout=seconds)
     assert not task.done(), task.exception()
     return task

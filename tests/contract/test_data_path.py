@@ -78,7 +78,9 @@ async def test_image_has_one_writer_at_a_time(nodes: Nodes) -> None:
             await needs_link()
 
 
-async def test_converted_directory_reaches_both_copies_and_stops_cleanly(nodes: Nodes) -> None:
+async def test_directory_converts_to_two_equal_copies_and_back(
+    nodes: Nodes, tmp_path: Path
+) -> None:
     a, b = nodes
     await a.copy.create(SIZE, a.directory_with({1: b"old"}))
     await b.copy.reserve(SIZE)
@@ -89,8 +91,11 @@ async def test_converted_directory_reaches_both_copies_and_stops_cleanly(nodes: 
     await a.copy.kill()
     assert await a.copy.observe() == Observation(reserved=SIZE)
     assert await compare(a, b) == []
-    await promote(b)
-    assert b.files() == {1: b"old", 2: b"new"}
+    with pytest.raises(DataPathError, match="in use"):
+        await b.copy.extract(tmp_path / "plain")
+    await b.copy.stop_server()
+    await b.copy.extract(tmp_path / "plain")
+    assert b.files(tmp_path / "plain") == {1: b"old", 2: b"new"}
 
 
 async def test_promotion_keeps_synced_writes_and_fences_the_old_primary(nodes: Nodes) -> None:

@@ -185,6 +185,11 @@ class SimulatedCopy:
             chunks = self._image().contents()
             return [chunks.get(chunk, b"") for chunk in range(first, first + count)]
 
+    async def extract(self, target: Path) -> None:
+        async with self._node.step():
+            self._require_idle()
+            self._node.directories[target] = files_of(self._image().contents())
+
     async def remove(self) -> None:
         async with self._node.step():
             self._end_processes()

@@ -29,6 +29,7 @@ def attach(file: str) -> None:
     backing = os.open(file, os.O_RDWR | os.O_DIRECT)
     control = os.open("/dev/loop-control", os.O_RDWR)
     settings = _LOOP_CONFIG.pack(backing, _BLOCK, _AUTOCLEAR | _DIRECT_IO)
+    device = ""
     for attempts_left in reversed(range(_ATTEMPTS)):
         device = f"/dev/loop{fcntl.ioctl(control, _LOOP_CTL_GET_FREE)}"
         try:

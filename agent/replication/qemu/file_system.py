@@ -68,11 +68,10 @@ async def loop_device(file: Path) -> AsyncIterator[str]:
 
 def device_of(file: Path) -> str:
     """Return the name of the loop device that a file is attached to, or ""."""
-    # Only the end of the path is the same in all mount namespaces.
-    ending = os.fsencode(f"/{file.parent.name}/{file.name}\n")
+    path = os.fsencode(file.parent.resolve() / file.name) + b"\n"
     for attribute in Path("/sys/block").glob("loop*/loop/backing_file"):
         with contextlib.suppress(OSError):  # detached meanwhile
-            if attribute.read_bytes().endswith(ending):
+            if attribute.read_bytes() == path:
                 return attribute.parts[3]
     return ""
 

@@ -61,7 +61,6 @@ class Image:
     async def create(self, size: int, source: Path | None, mount_point: Path) -> None:
         """Replace the image by a new one. It is mounted at `mount_point` to be filled."""
         _check_size(size)
-        await file_system.detach(mount_point)
         try:
             await uninterrupted(asyncio.to_thread(self._stage, size))
             files = 0 if source is None else await asyncio.to_thread(_count_files, source)
@@ -73,6 +72,19 @@ class Image:
             await uninterrupted(file_system.detach(mount_point))
             await uninterrupted(asyncio.to_thread(self._staged.unlink, missing_ok=True))
             raise
+
+    async def extract(self, target: Path, mount_point: Path) -> None:
+        """Copy the files out of the image, which is mounted at `mount_point` meanwhile."""
+        try:
+            async with file_system.loop_device(self.file) as device:
+                await file_system.repair(device)
+                await file_system.mount(device, mount_point, read_only=True)
+            await _copy(mount_point, target)
+            await file_system.sync(target)
+            await _compare(mount_point, target)
+        finally:
+            await uninterrupted(file_system.detach(mount_point))
+        await file_system.wait_until_released(self.file)
 
     def flush(self) -> None:
         """Flush what an earlier process wrote: QEMU skips flushes until its first write."""
@@ -124,8 +136,7 @@ class Image:
             if source is None:
                 await asyncio.to_thread(_make_files_directory, mount_point)
             else:
-                copying = "cp", "--archive", "--one-file-system", "-T"
-                await file_system.run("copy the files", *copying, str(source), str(mount_point))
+                await _copy(source, mount_point)
                 await file_system.unmount(mount_point)  # so that they are read from the disk
                 await file_system.mount(device, mount_point, read_only=True)
                 await _compare(source, mount_point)
@@ -177,6 +188,11 @@ def _count_files(source: Path) -> int:
 def _make_files_directory(root: Path) -> None:
     (root / FILES_DIRECTORY).mkdir()
     (root / FILES_DIRECTORY).chmod(0o755)
+
+
+async def _copy(source: Path, target: Path) -> None:
+    command = "cp", "--archive", "--one-file-system", "--no-target-directory"
+    await file_system.run("copy the files", *command, str(source), str(target))
 
 
 async def _compare(original: Path, copy: Path) -> None:

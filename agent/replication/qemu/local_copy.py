@@ -31,6 +31,7 @@ class QemuCopy:
     ) -> None:
         self._image, self._daemons, self._ports, self._watches = image, daemons, ports, watches
         self._peer_symlink = daemons.directory / command_lines.PEER_SYMLINK
+        self._direct_mount = daemons.directory / "image-mount"
         self._engines = [self._engine_of(daemon) for daemon in daemons.all(Role.ENGINE)]
         self._stalling = asyncio.Lock()
         self._writer_change = (
@@ -94,11 +95,14 @@ class QemuCopy:
 
     async def create(self, size: int, source: Path | None = None) -> None:
         async with self._operation(self._writer_change, self._image_change):
-            self._refuse_beside(Role.SERVER, Role.ENGINE)
-            await self._end_engines()
-            await self._daemons.remove(self._daemons.all(Role.SERVER))
-            self._daemons.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            await self._image.create(size, source, self._daemons.directory / "filling")
+            await self._take_image(unless=(Role.SERVER, Role.ENGINE))
+            await self._image.create(size, source, self._direct_mount)
+
+    async def extract(self, target: Path) -> None:
+        async with self._operation(self._writer_change, self._image_change):
+            await self._take_image(unless=(Role.SERVER, Role.ENGINE))
+            await self._flush_image()
+            await self._image.extract(target, self._direct_mount)
 
     async def reserve(self, size: int) -> None:
         async with self._operation(self._image_change):
@@ -112,16 +116,14 @@ class QemuCopy:
         await self.kill()
         await self.stop_server()
         async with self._operation(self._writer_change, self._image_change):
-            await file_system.detach(self._daemons.directory / "filling")
+            await file_system.detach(self._direct_mount)
             await uninterrupted(asyncio.to_thread(self._image.remove))
             with contextlib.suppress(FileNotFoundError):
                 self._daemons.directory.rmdir()
 
     async def serve(self, address: str) -> Endpoint:
         async with self._operation(self._writer_change):
-            self._refuse_beside(Role.ENGINE)
-            await self._end_engines()
-            await self._daemons.remove(self._daemons.all(Role.SERVER))
+            await self._take_image(unless=(Role.ENGINE,))
             await self._flush_image()
             port, key = _free_port(address, self._ports), random_bytes(_KEY_BYTES).hex()
             endpoint = Endpoint(address=address, port=port, key=key)
@@ -149,11 +151,9 @@ class QemuCopy:
         async with self._operation(self._writer_change):
             if self._running_engine() is not None:
                 return
-            self._refuse_beside(Role.SERVER)
             if not any(map(self._daemons.running, _PEERS)):
                 raise DataPathError("the volume engine needs a link or a sink")
-            await self._end_engines()
-            await self._daemons.remove(self._daemons.all(Role.SERVER))
+            await self._take_image(unless=(Role.SERVER,))
             await self._flush_image()
             async with self._daemons.new(Role.ENGINE) as daemon:
                 self._engines.append(engine := self._engine_of(daemon))
@@ -277,9 +277,15 @@ class QemuCopy:
             raise DataPathError(f"there is no image in {self._image.directory}")
         await asyncio.to_thread(self._image.flush)
 
-    def _refuse_beside(self, *roles: Role) -> None:
-        for role in filter(self._daemons.running, roles):
+    async def _take_image(self, *, unless: Sequence[Role]) -> None:
+        """End whatever could write to the image, or raise if it runs in one of these roles."""
+        for role in filter(self._daemons.running, unless):
             raise DataPathError(f"the image is in use by its {role}")
+        await self._end_engines()
+        await self._daemons.remove(self._daemons.all(Role.SERVER))
+        await file_system.detach(self._direct_mount)
+        await file_system.wait_until_released(self._image.file)
+        self._daemons.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def _engine_of(self, daemon: Daemon) -> VolumeEngine:
         return VolumeEngine(daemon, self._image, self.directory)
