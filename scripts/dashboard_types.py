@@ -23,6 +23,13 @@ ROOTS = {
     "api.domains": ("DomainChange", "DomainList"),
     "api.hosts": ("ContainerList", "HostForecast", "Inventory", "Pruned"),
     "api.new_apps": ("NewApp", "NewAppPreview"),
+    "api.replicated_volumes": (
+        "MoveRequest",
+        "PromoteRequest",
+        "ReplicatedVolumeStatus",
+        "ReplicateRequest",
+        "VolumeChange",
+    ),
     "api.tokens": ("CreatedToken", "TokenRequest", "TokenStatus"),
     "api.volume_backups": (
         "AppBackup",

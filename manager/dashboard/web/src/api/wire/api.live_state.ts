@@ -32,7 +32,7 @@ export interface Revisions {
 
 export interface Problem {
   ID: string;
-  Kind: "quorum-lost" | "host-lost" | "node-unreachable" | "store-filling" | "disk-filling" | "registry-login" | "image-missing" | "port-taken" | "no-room" | "no-host" | "wrong-secret" | "out-of-memory" | "unhealthy" | "crash-loop" | "cannot-start" | "task-failed" | "rollout-stuck" | "below-replicas" | "rolled-back" | "volume-left" | "route" | "certificate" | "quorum-at-risk" | "backup-overdue" | "backup-failed" | "backup-missing";
+  Kind: "quorum-lost" | "host-lost" | "volume-unavailable" | "node-unreachable" | "store-filling" | "disk-filling" | "registry-login" | "image-missing" | "port-taken" | "no-room" | "no-host" | "wrong-secret" | "out-of-memory" | "unhealthy" | "crash-loop" | "cannot-start" | "task-failed" | "rollout-stuck" | "below-replicas" | "rolled-back" | "volume-unconfirmed" | "volume-one-copy" | "volume-filling" | "volume-left" | "route" | "certificate" | "quorum-at-risk" | "backup-overdue" | "backup-failed" | "backup-missing";
   Severity: "critical" | "error" | "warning";
   Title: string;
   Reason: string;

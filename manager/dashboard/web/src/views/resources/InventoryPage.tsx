@@ -18,6 +18,10 @@ interface InventoryProps {
   loss: string;
   name?: (row: Row) => ComponentChildren;
   actions?: (reload: () => void) => ComponentChildren;
+  /** Buttons for a row, before the one that removes it. */
+  rowActions?: (row: Row) => ComponentChildren;
+  /** Shown above the list. */
+  children?: ComponentChildren;
 }
 
 const FIRST_NAMES = 5;
@@ -80,7 +84,8 @@ async function removeEverywhere(kind: string, { ID, Name, Nodes }: Row): Promise
     await remove(path`/shoal/v1/nodes/${node}/${kind}/${kind === "images" ? ID : Name}`);
 }
 
-export function InventoryPage({ title, columns, loss, name, actions }: InventoryProps) {
+export function InventoryPage(props: InventoryProps) {
+  const { title, columns, loss, name, actions, rowActions, children } = props;
   const kind = title.toLowerCase();
   const { nodes, revisions } = useLive();
   const isNodeLocal = !["secrets", "configs"].includes(kind);
@@ -109,7 +114,8 @@ export function InventoryPage({ title, columns, loss, name, actions }: Inventory
     [row.Name, row.Detail, row.Tags, row.nodeNames, row.Services, row.Containers].join(" "),
   );
   const removal = (row: Row) =>
-    isUnused(row) && (
+    isUnused(row) &&
+    !row.Replication && (
       <ActionButton
         label="Remove"
         title={`Remove ${shortened(row.Name)}`}
@@ -134,7 +140,15 @@ export function InventoryPage({ title, columns, loss, name, actions }: Inventory
     USERS,
     ...columns,
     CREATED,
-    { title: "", right: true, cell: removal },
+    {
+      title: "",
+      right: true,
+      cell: (row) => (
+        <>
+          {rowActions?.(row)} {removal(row)}
+        </>
+      ),
+    },
   ];
   const buttons = (
     <>
@@ -151,6 +165,7 @@ export function InventoryPage({ title, columns, loss, name, actions }: Inventory
       {inventory.data?.Notices.map((notice) => (
         <Notice tone="warn">{notice}</Notice>
       ))}
+      {children}
       <Loaded from={inventory}>
         {() => (
           <Table

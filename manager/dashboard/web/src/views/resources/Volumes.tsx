@@ -1,12 +1,21 @@
 // The volumes of all nodes. Admins also see the age of each one's last backup.
 import { hasRole } from "@/api/session";
 import { link } from "@/router";
-import { Ago, type Column } from "@/ui";
+import { Ago, type Column, Notice } from "@/ui";
 import { BackupState, useVolumeBackups } from "@/views/backups/VolumeStates";
 import { DRIVER, InventoryPage, NODES, type Row } from "./InventoryPage";
+import { ReplicatedVolumes, useReplicatedVolumes } from "./ReplicatedVolumes";
+import { ReplicateButton } from "./VolumeChanges";
+
+const isAnonymous = (name: string) => /^[0-9a-f]{64}$/.test(name);
+const conversion = ({ Name, Detail, Services, nodeNames }: Row) =>
+  Detail === "local" &&
+  Services.length > 0 &&
+  !isAnonymous(Name) && <ReplicateButton name={Name} nodes={nodeNames} />;
 
 export default function Volumes() {
   const backups = useVolumeBackups(hasRole("admin") ? "/shoal/v1/backup/volumes" : null).data?.Volumes;
+  const replicated = useReplicatedVolumes();
   const backupOf = ({ Name, nodeNames }: Row) =>
     backups?.find(({ Volume, Node }) => Volume === Name && nodeNames.includes(Node));
   const lastBackup: Column<Row> = {
@@ -24,5 +33,10 @@ export default function Volumes() {
     },
   };
   const columns = backups ? [{ ...NODES, minor: true }, lastBackup, DRIVER] : [NODES, DRIVER];
-  return <InventoryPage title="Volumes" columns={columns} loss="Its data will be lost." />;
+  return (
+    <InventoryPage title="Volumes" columns={columns} loss="Its data will be lost." rowActions={conversion}>
+      {replicated.error && <Notice tone="bad">Cannot list replicated volumes: {replicated.error}</Notice>}
+      <ReplicatedVolumes volumes={replicated.data ?? []} />
+    </InventoryPage>
+  );
 }
