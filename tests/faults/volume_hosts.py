@@ -6,13 +6,13 @@ import shlex
 import shutil
 import signal
 import struct
-import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from agent.replication.qemu.file_system import device_of
 from shoal.cli.sandbox import network, processes
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.linux import libc
@@ -26,15 +26,19 @@ from tests.volume_watchdog import watchdog
 WATCHDOG_SECONDS = 360
 _EXT4_SHUTDOWN, _WITHOUT_FLUSH = 0x8004587D, struct.pack("I", 2)
 # The sandbox calls it with `host --state DIRECTORY ...`. The disks are in the sandbox's
-# directory, so `shoal sandbox down` removes them.
+# directory, so `shoal sandbox down` removes them. `mount -o loop` would wait for other tests'
+# stalled volumes, because it looks at the file of every loop device.
 _LAUNCHER = """#!/bin/sh -e
 exec >>{records}/"$(hostname).log" 2>&1
-disk=${{3%/*/*}}/disk-$(hostname)
+disk=${{3%/*/*}}/{name}-$(hostname)
 if [ ! -d "$disk" ]; then
     mkdir "$disk"; mount -t tmpfs -o size=4g none "$disk"
     mkfs.ext4 -q -b 4096 -m0 -J size=16 -E assume_storage_prezeroed=1 "$disk/image" 4g
 fi
-mountpoint -q "$3" || mount -o loop,discard "$disk/image" "$3"
+if ! mountpoint -q "$3"; then
+    device=$(losetup --find --show "$disk/image")
+    mount -o discard "$device" "$3"; losetup --detach "$device"
+fi
 PYTHONPATH={root} exec {python} -m tests.faults.instrumented_host {scratch} "$@"
 """
 
@@ -69,9 +73,8 @@ class VolumeHosts(Hosts):
                 self.run(host, "logs", "--tail=30", container["Id"])
 
     def boot(self, name: str) -> None:
-        image = self.plan.directory / f"disk-{name}" / "image"
-        attached = ["losetup", "--associated", str(image)]
-        eventually(lambda: subprocess.check_output(attached), lambda devices: not devices)
+        image = self.plan.directory / f"{self.name}-{name}" / "image"
+        eventually(lambda: device_of(image), lambda device: not device)
         self.sandbox("start", name)
 
 
@@ -83,7 +86,7 @@ def volume_hosts(records: Path, plant: str | None, *flags: str) -> Iterator[Volu
         hosts = VolumeHosts(scratch, records, stack)
         paths = {"scratch": scratch, "records": records, "root": ROOT, "python": sys.executable}
         quoted = {name: shlex.quote(str(path)) for name, path in paths.items()}
-        (scratch / "shoal").write_text(_LAUNCHER.format(**quoted))
+        (scratch / "shoal").write_text(_LAUNCHER.format(**quoted, name=hosts.name))
         (scratch / "shoal").chmod(0o755)
         (scratch / CLOCK_OFFSET).write_text("0")
         if plant:

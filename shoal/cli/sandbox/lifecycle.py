@@ -252,9 +252,8 @@ class Lifecycle:
         for pid in processes.processes_of(host):  # first, or paused containers would resume
             processes.send_signal(pid, signal.SIGKILL)
         cgroups.thaw(host.container_cgroup)
-        replication.release_loop_devices(host.directory)
         processes.kill_until_none(lambda: processes.processes_of(host), host.name)
-        replication.release_loop_devices(host.directory)  # a dying process may have added one
+        replication.release_loop_devices(host.directory)
         for socket in network.tunnel_sockets(host):  # a reboot would empty their directory
             socket.unlink(missing_ok=True)
         for path in processes.container_namespaces(host):

@@ -3,17 +3,16 @@
 import errno
 import fcntl
 import os
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from shoal.common.clock import SystemClock
 from shoal.common.host.qemu_programs import STORAGE_DAEMON, fetched_directory, find_qemu
-from shoal.common.linux.mountinfo import mounts
 from shoal.model.errors import FailedPrecondition, Internal
 
 _RETRY_SECONDS = 24 * 3600
-_FITHAW, _LOOP_CLR_FD = 0xC0045878, 0x4C01
+_LOOP_CLR_FD = 0x4C01
 
 
 def provide_program(say: Callable[[str], None]) -> None:
@@ -44,22 +43,13 @@ def provide_program(say: Callable[[str], None]) -> None:
 
 
 def release_loop_devices(directory: Path) -> None:
-    """Make the loop devices of a killed host go away with their mounts.
-
-    A file system that was frozen for a snapshot is thawed: its writers could not be killed,
-    and it would keep its device after it is unmounted.
-    """
+    """Detach the loop devices of a killed host, at the latest when they are unmounted."""
     directory = directory.resolve()
     for entry in Path("/sys/block").glob("loop*"):
         if not _has_file_below(entry, directory):
             continue
-        number = (entry / "dev").read_text().strip()
-        for mount in mounts():
-            if mount.device == number and mount.mount_point.is_relative_to(directory):
-                with suppress(OSError), _opened(mount.mount_point) as root:  # if it is frozen
-                    fcntl.ioctl(root, _FITHAW, 0)
         try:
-            with _opened(Path("/dev", entry.name)) as device:
+            with Path("/dev", entry.name).open("rb", buffering=0) as device:
                 if _has_file_below(entry, directory):  # while it is open, nobody can reuse it
                     fcntl.ioctl(device, _LOOP_CLR_FD, 0)
         except OSError as error:
@@ -74,12 +64,3 @@ def _has_file_below(entry: Path, directory: Path) -> bool:
     except OSError:  # it is not attached
         return False
     return Path(file).is_relative_to(directory)
-
-
-@contextmanager
-def _opened(path: Path) -> Iterator[int]:
-    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from shoal.common.clock import monotonic
 from shoal.common.host.qemu_programs import INSTALL_ADVICE, QemuPrograms, find_qemu
 from shoal.common.linux import libc
 from shoal.common.linux.mountinfo import mount_points_below
@@ -26,7 +27,6 @@ TOOLS = {
     "e2fsck": "e2fsprogs",
     "resize2fs": "e2fsprogs",
     "losetup": "mount",
-    "fsfreeze": "util-linux",
 }
 """The other programs that replicated volumes need, with their Debian packages."""
 
@@ -58,13 +58,16 @@ def run_self_test(storage_daemon: str, directory: Path, seconds: float = _SECOND
     Raises:
         FailedPrecondition: a step failed, or the data that was read back differs.
     """
+    began = monotonic()
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with _scratch(directory.resolve()) as scratch:
             _write_and_read(storage_daemon, scratch, seconds)
     except (OSError, FailedPrecondition) as error:
+        is_late = monotonic() - began >= seconds
+        reason = f"it did not finish within {seconds:.0f} s" if is_late else error
         raise FailedPrecondition(
-            f"the self-test of {storage_daemon} in {directory} failed: {error}"
+            f"the self-test of {storage_daemon} in {directory} failed: {reason}"
         ) from error
 
 
@@ -143,7 +146,7 @@ def _exported(storage_daemon: str, scratch: Path, seconds: float) -> Iterator[Pa
         while not (scratch / "pid").exists():
             if daemon.poll() is not None:
                 said = log.read_text(errors="replace").strip()
-                raise FailedPrecondition(said or f"it did not start within {seconds:.0f} s")
+                raise FailedPrecondition(said or "it ended without a message")
             time.sleep(0.02)
         yield disk
     finally:
