@@ -44,6 +44,7 @@ from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import FailedPrecondition, Internal
 from shoal.model.ids import ClusterID, IdSource, NodeID
 from shoal.model.objects import ManagerInfo
+from shoal.model.replication.requests import VolumeRequest
 
 _log = structlog.get_logger(__name__)
 
@@ -85,6 +86,7 @@ def steps(
         lambda view: volumes.correct_volume_reports(view, states),
         lambda view: takeover.end_past_drains(view, known),
         lambda view: map(Delete, view.all_keyed(VolumeHold)),
+        lambda view: map(Delete, view.all_keyed(VolumeRequest)),
         waivers.grant,
     )
 

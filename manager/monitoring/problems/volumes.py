@@ -8,6 +8,7 @@ from shlex import join
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
+from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, current_spec
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
@@ -28,7 +29,8 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     if task is None or not task.status.err.startswith(waits):
         return
     hosts = VolumeHosts(view)
-    if not (required := hosts.required(task, spreads=False)):
+    required = hosts.required(task, spreads=False)
+    if not required or replicated(view, required):  # those have a problem of their own
         return
     advice = hosts.advice(task, required)
     if advice.move:

@@ -18,7 +18,12 @@ from manager.orchestration.allocator import (
     task_addresses,
     virtual_ips,
 )
-from manager.orchestration.control_loop import lifecycle_rules, sidecar_rules, volume_rules
+from manager.orchestration.control_loop import (
+    lifecycle_rules,
+    replication_rules,
+    sidecar_rules,
+    volume_rules,
+)
 from manager.orchestration.control_loop.failing_keys import (
     NEW_TASKS_ERROR,
     NODE_MESSAGE,
@@ -42,6 +47,7 @@ from manager.orchestration.orchestrator import (
     stopped_services,
     task_reaper,
 )
+from manager.orchestration.replication import creation, restored, roles, upkeep, user_requests
 from manager.orchestration.scheduler import (
     anonymous_volumes,
     app_placements,
@@ -72,6 +78,8 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
+from shoal.model.replication.reports import NodeReplication
 from shoal.model.shoal_labels import ABANDON_VOLUMES
 from shoal.model.states import TaskState
 from shoal.model.volumes.locations import (
@@ -335,6 +343,10 @@ def _subnets(event: Event, view: View) -> Iterable[str]:
     OutdatedCopy,
     AnonymousVolumes,
     AppPlacement,
+    ReplicatedVolume,
+    DiscardedCopy,
+    NodeReplication,
+    Cluster,
 )
 def _scheduler(event: Event, view: View) -> Iterable[str]:
     """Wake the scheduler if tasks are pending and the change may let it place them."""
@@ -472,6 +484,10 @@ TABLE: tuple[Row, ...] = (
         UPDATE_MESSAGE,
     ),
     Row("volume holds", _holds, _hold_names, volume_holds.decide),
+    Row("restored volumes", replication_rules.volumes, _single_key, restored.decide),
+    Row("volume requests", replication_rules.volumes, _single_key, user_requests.decide),
+    Row("volume roles", replication_rules.volumes, _single_key, roles.decide),
+    Row("volume upkeep", replication_rules.volumes, _single_key, upkeep.decide),
     Row("orphans", _node, _nodes_of_tasks, task_reaper.orphan_tasks, NODE_MESSAGE),
     Row("removal", _service, _services_of_tasks, service_removal.decide, UPDATE_MESSAGE),
     Row(
@@ -505,6 +521,7 @@ TABLE: tuple[Row, ...] = (
         volume_rules.placed_apps,
         app_placements.decide,
     ),
+    Row("new volumes", replication_rules.new_volumes, _single_key, creation.decide),
     Row("schedule", _scheduler, _single_key, schedule.decide),
     Row("rebalance", _tasks_or_any_node, _services, rebalance.decide, UPDATE_MESSAGE),
     Row("reaper", _reaper, _services_with_remains, task_reaper.decide, UPDATE_MESSAGE),

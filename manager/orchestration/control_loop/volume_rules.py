@@ -8,6 +8,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Event
 from shoal.model.objects import Node, Service, Task
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.volumes.local_volumes import volume_mounts
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
@@ -44,7 +45,7 @@ def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
             return (service.id,)
 
 
-@on_change_of(OutdatedCopy, VolumeClaim, NodeVolumes, Service, Node)
+@on_change_of(OutdatedCopy, VolumeClaim, NodeVolumes, Service, Node, ReplicatedVolume)
 def outdated_copies(event: Event, view: View) -> Iterable[str]:
     """Wake the decider for outdated volume copies, if any are recorded."""
     is_relevant = event.after is None or not isinstance(event.object, Service | Node)

@@ -14,6 +14,7 @@ from manager.view import View
 from shoal.model.changes import Change, Create, Decision, Delete, Group, Update
 from shoal.model.defaults import is_global
 from shoal.model.ids import IdSource, NodeID
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.volumes.local_volumes import is_named_by_node, local_volumes
 from shoal.model.volumes.locations import (
     NodeVolumes,
@@ -112,6 +113,8 @@ def _in_use(view: View) -> set[_Copy]:
         for claim in view.all_keyed(VolumeClaim)
         if view.service_named(claim.service) is not None
     }
+    for volume in view.all_keyed(ReplicatedVolume):
+        found.update((node, volume.name) for node in volume.record.copies)
     for service in view.services():
         if is_global(service.spec):
             volumes = local_volumes(service.spec)

@@ -24,6 +24,7 @@ from manager.orchestration.scheduler.pipeline import (
     refusal,
     relevant_filters,
 )
+from manager.orchestration.scheduler.replicated_volumes import volumes_to_create
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.spread import Rank, SpreadTree, label_readers
 from manager.orchestration.scheduler.volume_hosts import (
@@ -56,7 +57,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     del key, ids
     waiting: dict[GroupKey, list[Task]] = {}
     for task in view.pending_tasks():
-        if task.status.state is TaskState.PENDING:
+        if task.status.state is TaskState.PENDING and not volumes_to_create(view, task):
             waiting.setdefault((task.service_id, task.spec_version), []).append(task)
     if not waiting:
         return NOTHING
@@ -67,10 +68,38 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     return Decision(groups=tuple(groups), failures=tuple(scheduling.failures))
 
 
-class SchedulingPass:
-    """One scheduling pass. Each placement is taken into account by the next."""
+def try_placement(
+    view: View, task: Task, check: Filter, now: datetime
+) -> tuple[NodeID | None, str]:
+    """Return the node that a task would get with one more filter, or why it would get none."""
+    status = TaskStatus(state=TaskState.PENDING, timestamp=now)
+    unplaced = msgspec.structs.replace(task, node_id=None, status=status)
+    for group in SchedulingPass(view, now, trial=check).schedule([unplaced]):
+        for change in group.changes:
+            if isinstance(change.object, Task) and change.object.id == task.id:
+                return change.object.node_id, change.object.status.err
+    return None, "the task whose namespaces it joins has no node yet"
 
-    def __init__(self, view: View, now: datetime) -> None:
+
+def keep_pending(task: Task, why: str, now: datetime) -> Iterable[Group]:
+    """Keep the task PENDING with a reason; write nothing if it is unchanged."""
+    if task.status.err == why:
+        return
+    status = TaskStatus(
+        state=TaskState.PENDING, timestamp=now, message=f"{PENDING_MESSAGE}: {why}", err=why
+    )
+    changed = msgspec.structs.replace(task, status=status, updated_at=now)
+    yield Group((Update(changed),), reason=why)
+
+
+class SchedulingPass:
+    """One scheduling pass. Each placement is taken into account by the next.
+
+    `trial`: a further filter, for a pass that only looks for a node and waits for no volume.
+    """
+
+    def __init__(self, view: View, now: datetime, trial: Filter | None = None) -> None:
+        self._trial = () if trial is None else (trial,)
         self._view = view
         self._now = now
         self._load = Load(view)
@@ -107,7 +136,7 @@ class SchedulingPass:
         if placement is not None and placement.max_replicas:
             tasks_per_node = _tasks_per_node(self._view, first)
         demand = demand_of(first.service_spec, tasks_per_node)
-        filters = relevant_filters(demand)
+        filters = (*relevant_filters(demand), *self._trial)
         if not shares_namespaces(self._view, first.service_spec):
             yield from self._place_all(tasks, demand, filters, tasks_per_node)
             return
@@ -341,7 +370,7 @@ class SchedulingPass:
     def _assign(
         self, task: Task, node: Node, demand: Demand, tasks_per_node: dict[NodeID, int]
     ) -> Iterable[Group]:
-        why = why_volume_is_busy(self._view, task, node.id)
+        why = None if self._trial else why_volume_is_busy(self._view, task, node.id)
         if why is None and is_sidecar(task.service_spec):
             why = self._sidecars.why_ports_are_busy(task, node)
         if why is not None:
@@ -392,17 +421,7 @@ class SchedulingPass:
             )
 
     def _keep_pending(self, task: Task, why: str) -> Iterable[Group]:
-        """Keep the task PENDING with a reason; write nothing if it is unchanged."""
-        if task.status.err == why:
-            return
-        status = TaskStatus(
-            state=TaskState.PENDING,
-            timestamp=self._now,
-            message=f"{PENDING_MESSAGE}: {why}",
-            err=why,
-        )
-        changed = msgspec.structs.replace(task, status=status, updated_at=self._now)
-        yield Group((Update(changed),), reason=why)
+        return keep_pending(task, why, self._now)
 
 
 def _spreads(task: Task, demand: Demand) -> bool:

@@ -2,10 +2,11 @@
 
 Claims follow the tasks that have started, not the scheduler's choices. So a rejected task
 claims nothing, and tasks placed by a leader of an earlier version count too. Tasks of global
-services need no claim, because they are bound to their node.
+services need no claim, because they are bound to their node. The claims of a replicated volume
+always name its primary.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from functools import cache
 
@@ -20,6 +21,7 @@ from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.plugins import SHARED, reported, short_name
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.volumes.local_volumes import IsShared, is_named_by_node, volumes_of_task
@@ -39,15 +41,13 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if service is None or is_one_off(service.spec.labels):
         return NOTHING
     stored = {record.id: record for record in view.all_keyed(VolumeClaim, service.spec.name)}
-    newest = dict(stored)
-    for claim in _claims_of_tasks(view, service, now):
-        if claim.id not in newest or newest[claim.id].task_created_at < claim.task_created_at:
-            newest[claim.id] = claim
     changes: list[Change] = []
     copies: list[OutdatedCopy] = []
-    for claim in newest.values():
+    for claim in _newest((*stored.values(), *_claims_of_tasks(view, service, now))):
         before = stored.get(claim.id)
-        if is_abandoned(view, service.spec, claim.node_id, claim.hostname):
+        if (volume := view.keyed(ReplicatedVolume, claim.volume)) is not None:
+            changes += _at_primary(volume, claim, before)
+        elif is_abandoned(view, service.spec, claim.node_id, claim.hostname):
             changes += [Delete(before)] if before is not None else []
             copies += left_behind(before, "", now) if before is not None else []
         elif before is None:
@@ -62,6 +62,24 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     return Decision(groups=tuple(Group((change,), reason) for change in changes))
 
 
+def _newest(claims: Iterable[VolumeClaim]) -> Iterable[VolumeClaim]:
+    newest: dict[str, VolumeClaim] = {}
+    for claim in claims:
+        if claim.id not in newest or newest[claim.id].task_created_at < claim.task_created_at:
+            newest[claim.id] = claim
+    return newest.values()
+
+
+def _at_primary(
+    volume: ReplicatedVolume, claim: VolumeClaim, before: VolumeClaim | None
+) -> list[Change]:
+    if claim is before:
+        return []
+    node = volume.record.primary
+    claim = replace(claim, node_id=node, hostname=volume.hostnames.get(node, node))
+    return [Create(claim) if before is None else Update(replace(claim, guard=before.guard))]
+
+
 def delete_unused(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Delete a removed service's claims once their volume or node is gone too."""
     del now, ids
@@ -74,6 +92,8 @@ def delete_unused(view: View, key: str, now: datetime, ids: IdSource) -> Decisio
 
 
 def _is_gone(view: View, claim: VolumeClaim) -> bool:
+    if view.keyed(ReplicatedVolume, claim.volume) is not None:
+        return False
     if view.node(claim.node_id) is None:
         return True
     known = view.keyed(NodeVolumes, claim.node_id)

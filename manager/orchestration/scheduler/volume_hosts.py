@@ -4,7 +4,8 @@ A slot that has used a volume returns to that node, or waits. A slot new to a vo
 nodes where its own service uses it, then where other services do, then any node that reports
 it. It gets a new volume only if its spec excludes all of these nodes.
 
-No task goes to a node whose copy of its volume is outdated.
+No task goes to a node whose copy of its volume is outdated. Tasks with a replicated volume go
+to its primary.
 
 Replicas share a node's volume only with the label `shoal.volumes.share`: Swarm stacks rely on
 replicas being spread, each with its node's own volume.
@@ -16,6 +17,13 @@ from shlex import join
 
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.path_pins import written_paths
+from manager.orchestration.scheduler.replicated_volumes import (
+    advice,
+    hostname_of,
+    is_being_deleted,
+    replicated,
+    why_unavailable,
+)
 from manager.orchestration.scheduler.volume_advice import VolumeAdvice, volume_advice
 from manager.orchestration.scheduler.volume_claims import (
     can_abandon,
@@ -29,10 +37,16 @@ from manager.view import View, adopted_volumes
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
-from shoal.model.volumes.local_volumes import is_named_by_node, local_volumes, volumes_of_task
+from shoal.model.volumes.local_volumes import (
+    is_named_by_node,
+    local_volumes,
+    volume_mounts,
+    volumes_of_task,
+)
 from shoal.model.volumes.locations import VolumeClaim, claim_name
 
 HostsByVolume = Mapping[str, frozenset[NodeID]]
@@ -46,7 +60,10 @@ class VolumeHosts:
         self._view = view
         self._is_shared = shared_plugins(view)
         self._outdated = outdated_copies(view)
-        self._hostnames: dict[NodeID, str] = {}
+        self._hostnames = {
+            volume.record.primary: hostname_of(view, volume, volume.record.primary)
+            for volume in view.all_keyed(ReplicatedVolume)
+        }
         self._reported = defaultdict[str, set[NodeID]](set)
         self._used = defaultdict[str, defaultdict[str, set[NodeID]]](lambda: defaultdict(set))
         self._occupied = defaultdict[tuple[str, str], set[NodeID]](set)
@@ -54,7 +71,8 @@ class VolumeHosts:
         for node in view.nodes():
             self._hostnames[node.id] = node.hostname or node.id
             for volume in report_of(view, node.id).local:
-                if (node.id, volume) not in self._outdated:
+                is_old = (node.id, volume) in self._outdated
+                if not is_old and not is_being_deleted(view, node.id, volume):
                     self._reported[volume].add(node.id)
         for claim in view.all_keyed(VolumeClaim):
             self._hostnames.setdefault(claim.node_id, claim.hostname)
@@ -131,6 +149,8 @@ class VolumeHosts:
         else:
             places = [f"{name} on {_either(self._names(at))}" for name, at in required.items()]
             why = f"no host has all its volumes ({', '.join(places)})"
+        if volumes := replicated(self._view, required):
+            return f"{why}; {advice(self._view, volumes[0])}"
         return f"{why}; {self.advice(task, required).sentence()}"
 
     def advice(self, task: Task, required: HostsByVolume) -> VolumeAdvice:
@@ -143,7 +163,8 @@ class VolumeHosts:
     def _hosts_with(self, volume: str, task: Task, *, spreads: bool) -> frozenset[NodeID]:
         spec = current_spec(self._view, task)
         claimed = self._claimed_host(task, volume)
-        if claimed is not None and self._counts(claimed, volume, spec):
+        is_plain = not replicated(self._view, (volume,))
+        if is_plain and claimed is not None and self._counts(claimed, volume, spec):
             return frozenset({claimed})
         if is_named_by_node(volume):
             return frozenset()
@@ -154,7 +175,12 @@ class VolumeHosts:
     def known_hosts(
         self, volume: str, spec: ServiceSpec, occupied: Set[NodeID] = frozenset()
     ) -> frozenset[NodeID]:
-        """Return the usable nodes that already have a volume, excluding `occupied`."""
+        """Return the usable nodes that already have a volume, excluding `occupied`.
+
+        For a replicated volume that is always its primary.
+        """
+        if (copied := self._view.keyed(ReplicatedVolume, volume)) is not None:
+            return frozenset({copied.record.primary})
         for hosts in (
             self._used[volume][spec.name],
             self._in_use(volume),
@@ -196,8 +222,12 @@ class VolumeHosts:
 
 
 def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:
-    """Return the volumes that pin a task to nodes."""
-    return volumes_of_task(task, current_spec(view, task), shared_plugins(view))
+    """Return the volumes that pin a task to nodes; replicated ones do whatever its labels."""
+    pinned = volumes_of_task(task, current_spec(view, task), shared_plugins(view))
+    others = [m.source for m in volume_mounts(task.service_spec) if m.source not in pinned]
+    return (
+        (*pinned, *(volume.name for volume in replicated(view, others))) if others else pinned
+    )
 
 
 def has_local_data(view: View, task: Task) -> bool:
@@ -213,7 +243,7 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
     The orchestrator only waits for the task being replaced. This also covers tasks on a node
     that was down, in a scaled-away slot, or of a removed service with the same name.
     """
-    if held := why_held(view, task, node):
+    if held := why_held(view, task, node) or why_unavailable(view, task, node):
         return held
     volumes, adopted = set(pinned_volumes(view, task)), anonymous_volumes(view, task, node)
     paths = written_paths(view, task.service_spec)

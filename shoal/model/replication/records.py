@@ -20,8 +20,8 @@ class Phase(enum.StrEnum):
 
     CREATING = "creating"
     """The primary formats an image unless it has a complete one, makes the first copy and asks
-    for JOIN, which leads to REPLICATED. No task has written yet, so the leader may choose any
-    other node as the primary."""
+    for JOIN, which leads to REPLICATED. No task has written yet, so if the primary fails, the
+    leader discards the attempt and begins another with a new uid."""
     CONVERTING = "converting"
     """The leader stops the tasks. Once no container uses the primary's plain directory, its
     agent builds an image from it, verifies that and asks for CONVERTED, which leads to

@@ -17,6 +17,9 @@ class Ask(enum.StrEnum):
     unanswered JOIN."""
     JOIN = "join"
     """Add `node` to `current`: it has caught up, is marked complete, and gets every write."""
+    RESIGN = "resign"
+    """The primary cannot use its own image: promote the other copy. There is no answer while
+    that is impossible."""
     GROW = "grow"
     """Set the size to `size`."""
     HAND_OVER = "hand-over"

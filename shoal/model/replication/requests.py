@@ -32,7 +32,7 @@ class Action(enum.StrEnum):
 class VolumeRequest(KeyedObject, frozen=True, kw_only=True, gc=False):
     """A user's request, keyed by the volume's name; a newer one replaces it.
 
-    The leader deletes it when it is done, or sets `error` and leaves it for the user to read.
+    The leader deletes it when it is done, or sets `error` and keeps it for a day.
 
     Attributes:
         uid: the volume that the user meant; empty for CREATE and REPLICATE.

@@ -1,0 +1,54 @@
+"""Wake rules for the deciders of replicated volumes, each of which has a single key."""
+
+from collections.abc import Iterable
+
+from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.view import View
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.placement import AppPlacement
+from shoal.model.changes import Event
+from shoal.model.objects import Cluster, Node, Service, Task
+from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
+from shoal.model.replication.reports import NodeReplication
+from shoal.model.replication.requests import VolumeRequest
+from shoal.model.volumes.local_volumes import volume_mounts
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
+
+_ALL = ("",)
+_OWN = (ReplicatedVolume, VolumeRequest, DiscardedCopy)
+_KINDS = (
+    *(*_OWN, NodeReplication, NodeVolumes, VolumeClaim, VolumeHold),
+    *(Cluster, Node, Service, Task, AppPlacement),
+)
+
+
+@on_change_of(*_KINDS)
+def volumes(event: Event, view: View) -> Iterable[str]:
+    """Wake if the cluster has replicated volumes, and the change may concern them."""
+    match event.object:
+        case NodeReplication(report=report) if report is not None and report.copies:
+            return _ALL
+        case Task() as task if not volume_mounts(task.service_spec):
+            return ()
+        case Node() if _standing(event.before) == _standing(event.after):
+            return ()
+    is_used = isinstance(event.object, _OWN) or any(view.all_keyed(kind) for kind in _OWN)
+    return _ALL if is_used else ()
+
+
+@on_change_of(*_KINDS)
+def new_volumes(event: Event, view: View) -> Iterable[str]:
+    """Wake if tasks are pending, and the change may let their volumes be created."""
+    match event.object:
+        case Node() if _standing(event.before) == _standing(event.after):
+            return ()
+        case Task() as task if task.wanted and not volume_mounts(task.service_spec):
+            return ()
+    return _ALL if view.has_pending_tasks else ()
+
+
+def _standing(node: object) -> tuple[object, ...]:
+    if not isinstance(node, Node):
+        return ()
+    health = (node.state, node.is_connected, node.lost_since, node.left)
+    return *health, node.spec, node.role, node.description, node.subnet, node.manager

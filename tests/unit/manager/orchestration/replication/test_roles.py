@@ -1,0 +1,280 @@
+"""Drops, failover, swaps and replaced copies."""
+
+import pytest
+from msgspec.structs import replace
+
+from shoal.model.replication.records import DiscardedCopy
+from shoal.model.replication.reports import Ask, CopyState, NodeReplication
+from shoal.model.replication.requests import Action
+from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES
+from shoal.model.spec.task import Placement
+from shoal.model.states import TaskState
+from shoal.model.volumes.locations import OutdatedCopy
+from tests.unit.manager.orchestration.replication.cluster import GIB, Agent, Cluster
+
+
+def test_failover_moves_record_claim_and_task_in_one_pass(cluster):
+    cluster.cut("n1")
+    cluster.decide()
+    assert (cluster.roles(), cluster.claims()) == ("n2 (n1)", {"n2"})
+    assert [(t.node_id, t.status.state) for t in cluster.tasks()] == [
+        ("n2", TaskState.ASSIGNED)
+    ]
+
+
+def test_old_primary_returns_as_the_second_copy(cluster):
+    cluster.cut("n1")
+    cluster.run()
+    task = cluster.tasks()
+    cluster.set_node("n1")
+    cluster.run()
+    assert (cluster.roles(), cluster.tasks()) == ("n2 n1", task)
+    assert not cluster.tables.all_keyed(OutdatedCopy)
+
+
+def test_node_that_only_lost_its_session_stays_the_primary(cluster):
+    cluster.set_node("n1", session=False)
+    cluster.decide()
+    assert cluster.roles() == "n1 n2"
+
+
+def test_leader_never_drops_a_copy_unasked(cluster):
+    cluster.agents["n1"].asks["data"] = None
+    cluster.cut("n2")
+    cluster.run()
+    assert cluster.roles() == "n1 n2"
+
+
+def test_request_at_an_old_epoch_is_ignored(cluster):
+    before = cluster.record()
+    cluster.ask(Ask.DROP, node="n2", epoch=before.epoch - 1)
+    cluster.run()
+    assert cluster.record() == before
+
+
+def test_drop_of_a_stale_copy_raises_the_epoch(cluster):
+    for _ in range(2):
+        epoch = cluster.record().epoch
+        cluster.ask(Ask.DROP, node="n2")
+        cluster.run()
+        assert (cluster.roles(), cluster.record().epoch) == ("n1 (n2)", epoch + 1)
+
+
+def test_promotion_wins_over_the_last_drop_of_a_dead_primary(cluster):
+    cluster.ask(Ask.DROP, node="n2")
+    cluster.obey()
+    cluster.cut("n1", "n2")
+    cluster.run()
+    cluster.set_node("n2")
+    cluster.run()
+    assert (cluster.roles(), cluster.place()) == ("n2 (n1)", "n2")
+
+
+def test_join_of_a_node_without_a_copy_adds_nobody(cluster):
+    cluster.cut("n2")
+    cluster.run()
+    cluster.ask(Ask.JOIN, node="n3")
+    cluster.run()
+    assert cluster.roles() == "n1 (n2)"
+
+
+def test_volume_grows_and_never_shrinks(cluster):
+    for size in (4 * GIB, 3 * GIB):
+        cluster.ask(Ask.GROW, size=size)
+        cluster.run()
+        assert cluster.record().size == 4 * GIB
+
+
+def test_service_waits_if_only_a_stale_copy_is_up(cluster):
+    cluster.cut("n2")
+    cluster.run()
+    cluster.cut("n1")
+    cluster.set_node("n2")
+    cluster.run(3600)
+    assert cluster.roles() == "n1 (n2)"
+    assert cluster.place().endswith("that it lacks: shoal volume promote data --node NODE")
+
+
+@pytest.mark.parametrize("damage", ["incomplete", "downgraded"])
+def test_unusable_copy_is_not_promoted(cluster, damage):
+    cluster.agents["n2"].overrides["data"] = {"is_complete": False}
+    cluster.obey()
+    if damage == "downgraded":
+        cluster.put(NodeReplication(id=NodeReplication.id_for("n2")))
+    cluster.cut("n1")
+    cluster.decide()
+    assert cluster.roles() == "n1 n2"
+
+
+@pytest.mark.parametrize("cause", ["resigns", "incomplete"])
+def test_primary_without_a_usable_image_fails_over(cluster, cause):
+    cluster.agents["n1"].overrides["data"] = {"is_complete": cause == "resigns"}
+    if cause == "resigns":
+        cluster.ask(Ask.RESIGN)
+    cluster.run()
+    assert (cluster.roles(), cluster.place()) == ("n2 (n1)", "n2")
+
+
+def test_lost_copy_is_made_anew_after_ten_minutes(cluster):
+    cluster.cut("n2")
+    cluster.run(590)
+    assert cluster.roles() == "n1 (n2)"
+    cluster.run(30)
+    assert cluster.roles() == "n1 n3"
+    cluster.set_node("n2")
+    cluster.run()
+    assert cluster.holders() == ["n1", "n3"]
+    assert not cluster.tables.all_keyed(DiscardedCopy)
+
+
+def test_failed_copy_on_a_live_node_is_made_anew(cluster):
+    cluster.agents["n2"].overrides["data"] = {"state": CopyState.FAILED, "error": "disk full"}
+    cluster.ask(Ask.DROP, node="n2")
+    cluster.run()
+    cluster.agents["n1"].asks.clear()
+    cluster.run(600)
+    assert cluster.roles() == "n1 n3"
+
+
+def test_replaced_copy_stays_until_two_others_are_current(cluster):
+    cluster.agents["n3"].overrides["data"] = {"is_complete": False}
+    cluster.set_node("n2", availability="drain")
+    cluster.run(700)
+    assert (cluster.roles(), cluster.holders()) == ("n1 (n3)", ["n1", "n2", "n3"])
+    cluster.agents["n3"].overrides.clear()
+    cluster.run()
+    assert cluster.holders() == ["n1", "n3"]
+
+
+def test_current_copy_is_not_replaced_while_the_primary_is_down(cluster):
+    cluster.cut("n1", "n2")
+    cluster.run(3600)
+    assert cluster.roles() == "n1 n2"
+
+
+@pytest.mark.parametrize(("removed", "roles"), [("n1", "n2 n3"), ("n2", "n1 n3")])
+def test_removed_node_is_replaced_at_once(cluster, removed, roles):
+    cluster.drop(removed)
+    cluster.run()
+    assert (cluster.roles(), cluster.place()) == (roles, roles[:2])
+
+
+def test_second_copy_is_made_when_a_node_is_added():
+    cluster = Cluster(2)
+    cluster.deploy()
+    cluster.drop("n2")
+    cluster.run()
+    assert (cluster.roles(), cluster.place()) == ("n1", "n1")
+    cluster.agents["n3"] = Agent()
+    cluster.set_node("n3")
+    cluster.run()
+    assert cluster.roles() == "n1 n3"
+
+
+def test_drain_swaps_the_roles_and_both_stay_current(cluster):
+    cluster.agents["n2"].asks["data"] = None
+    cluster.set_node("n1", availability="drain")
+    cluster.run()
+    assert (cluster.roles(), cluster.place(), cluster.claims()) == ("n2 n1", "n2", {"n2"})
+    cluster.set_node("n1")
+    cluster.run(3600)
+    assert cluster.roles() == "n2 n1"
+
+
+def test_swap_waits_for_the_primary(cluster):
+    cluster.agents["n1"].asks["data"] = None
+    assert cluster.request(Action.MOVE, node="n2") == "open"
+    assert cluster.place() == "waits for replicated volume data: it moves to host-n2"
+    assert cluster.roles() == "n1 n2"
+
+
+def test_swap_is_cancelled_when_the_successor_fails(cluster):
+    cluster.agents["n1"].asks["data"] = None
+    cluster.request(Action.MOVE, node="n2")
+    cluster.cut("n2")
+    cluster.run()
+    assert (cluster.record().successor, cluster.place()) == (None, "n1")
+    assert "is down" in cluster.outcome()
+
+
+def test_volume_leaves_two_drained_nodes(cluster):
+    for node in ("n1", "n2"):
+        cluster.set_node(node, availability="drain")
+    cluster.run()
+    assert (cluster.roles(), cluster.place()) == ("n3 n1", "n3")
+
+
+def test_volume_follows_changed_constraints(cluster):
+    cluster.deploy(placement=Placement(constraints=("node.labels.is==n3",)))
+    assert (cluster.roles(), cluster.place()) == ("n3 n1", "n3")
+
+
+def test_drained_copy_is_promoted_only_to_make_a_new_one(cluster):
+    cluster.set_node("n2", availability="drain")
+    cluster.cut("n1")
+    cluster.run(590)
+    assert cluster.roles() == "n1 n2"
+    cluster.run(30)
+    assert (cluster.roles(), cluster.place()) == ("n3 n2", "n3")
+
+
+def test_service_with_a_plain_volume_gets_its_primary_back(cluster):
+    cluster.deploy(plain="cache")
+    cluster.cut("n1")
+    cluster.run(700)
+    assert cluster.record().primary == "n2"
+    cluster.set_node("n1")
+    cluster.run()
+    assert (cluster.record().primary, cluster.place()) == ("n1", "n1")
+
+
+def test_volumes_that_share_services_fail_over_together_or_not_at_all(cluster):
+    cluster.deploy("web", "data logs")
+    cluster.deploy("cron", "logs more")
+    cluster.ask(Ask.DROP, "more", node="n2")
+    cluster.run()
+    cluster.cut("n1")
+    cluster.run()
+    assert cluster.roles() == "n1 n2"
+    cluster.agents["n1"].asks.clear()
+    cluster.set_node("n1")
+    cluster.run()
+    cluster.cut("n1")
+    cluster.run()
+    assert [cluster.place(name) for name in ("db", "web", "cron")] == ["n2"] * 3
+
+
+def test_volumes_on_different_nodes_meet_for_a_new_service():
+    cluster = Cluster(4)
+    cluster.deploy()
+    cluster.deploy("other", "logs")
+    assert (cluster.roles(), cluster.roles("logs")) == ("n1 n2", "n2 n3")
+    cluster.deploy("both", "data logs")
+    assert cluster.roles() == cluster.roles("logs")
+    assert cluster.record().is_redundant
+    assert {cluster.place(name) for name in ("db", "other", "both")} == {
+        cluster.record().primary
+    }
+
+
+@pytest.mark.parametrize("labels", [{PIN_VOLUMES: "false"}, {ABANDON_VOLUMES: "host-n1"}])
+def test_no_label_starts_a_task_without_its_data(cluster, labels):
+    cluster.cut("n2")
+    cluster.deploy(volumes="", plain="data", labels=labels)
+    cluster.cut("n1")
+    cluster.run()
+    assert cluster.place().startswith("waits for volume data on host-n1 (node is down)")
+
+
+def test_replicas_all_run_on_the_primary(cluster):
+    cluster.deploy(replicas=3)
+    cluster.cut("n1")
+    cluster.run()
+    assert [task.node_id for task in cluster.tasks()] == ["n2"] * 3
+
+
+def test_node_without_space_is_not_chosen_as_a_replacement(cluster):
+    cluster.agents["n3"].report = replace(cluster.agents["n3"].report, free_bytes=GIB)
+    cluster.cut("n2")
+    cluster.run(3600)
+    assert cluster.roles() == "n1 (n2)"
