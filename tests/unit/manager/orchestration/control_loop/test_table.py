@@ -80,6 +80,7 @@ def test_new_node_wakes_deciders_that_may_wait_for_it() -> None:
     pending = make_task(state=S.PENDING, node=None)
     keys = woken(Event(after=node), service, node, pending)
     assert keys == {
+        "new volumes": [""],
         "node health": ["n1"],
         "enforcer": ["n1"],
         "orphans": ["n1"],
