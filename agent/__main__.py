@@ -33,6 +33,7 @@ from agent.audit.recorder import Recorder
 from agent.audit.socket_peers import SocketPeers
 from agent.cluster.cluster_agent_factory import ClusterAgentFactory
 from agent.cluster.host_cluster import HostCluster
+from agent.cluster.host_replication import HostReplication
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.network_endpoints import HostNetworkEndpoints
@@ -66,6 +67,7 @@ from agent.task_delays import cancel_waits
 from agent.volumes.local_driver import Volumes
 from shoal.common import log as logging
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock, SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -165,10 +167,11 @@ async def _serve(
     nodes = ClusterAgentFactory(config, engine, images, network, files, clock)
     membership = HostCluster(config.host, supervisor, mesh, nodes.make, clock, nodes.rng)
     endpoints = HostNetworkEndpoints(membership, network.wait_for_network)
+    nodes.replication.follow(membership)
     _connect(engine, images, network, membership, discovery, endpoints)
     await membership.restore()
     await engine.managed_plugins.open(plugin_settings(config, settings), images, stack)
-    await _adopt_containers(engine, dns, images)
+    await _adopt_containers(engine, dns, images, nodes.replication)
     background = await stack.enter_async_context(asyncio.TaskGroup())
     host = host_info(config, settings.host_features, runtimes, clock)
     detach, check = engine.network_endpoints.leave_cluster, network.peer_probe.require_path_to
@@ -180,9 +183,11 @@ async def _serve(
         RestoreHandlers(membership, commands, engine.volumes, config.manager_socket),
         MeshHandlers(mesh, commands),
     )
+    router.bind_lazily("replication", partial(_load_peer_handlers, nodes.replication))
     server, activity = await _api_server(config, engine, images, network, router, stack)
     coroutines = {
         "membership": membership.run(),
+        "replicated volumes": nodes.replication.run(),
         "state files": files.run(),
         "network": network.run(),
         "peer probe": network.peer_probe.run(),
@@ -198,6 +203,13 @@ async def _serve(
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
     return partial(_stop_containers, engine, supervisor, running["membership"])
+
+
+async def _load_peer_handlers(replication: HostReplication) -> tuple[object, ...]:
+    await import_in_thread("agent.api.volume_copies")
+    from agent.api.volume_copies import VolumeCopyHandlers
+
+    return (VolumeCopyHandlers(replication.peer),)
 
 
 async def _start_network(
@@ -216,9 +228,12 @@ async def _start_network(
     return network
 
 
-async def _adopt_containers(engine: Engine, dns: ContainerDns, images: ImageStore) -> None:
-    """Adopt the previous agent's containers, then free unused resources."""
+async def _adopt_containers(
+    engine: Engine, dns: ContainerDns, images: ImageStore, replication: HostReplication
+) -> None:
+    """Adopt the previous agent's containers and volumes, then free unused resources."""
     await engine.adopt()
+    await replication.restore()
     await remove_leftovers(engine)
     await dns.close_unclaimed()
     await images.delete_hidden()

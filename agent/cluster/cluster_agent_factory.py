@@ -4,7 +4,10 @@ import random
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from msgspec.structs import replace
+
 from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.host_replication import HostReplication
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.journal import Journal
 from agent.cluster.network import HostClusterNetwork
@@ -29,6 +32,7 @@ from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import Assignments, ManagerAddress
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MESH_MTU
+from shoal.model.volumes.locations import HostVolumes
 
 
 class InMemorySecrets:
@@ -57,6 +61,7 @@ class ClusterAgentFactory:
         clock: Clock,
     ) -> None:
         self._files = files
+        self.replication = HostReplication(config, engine.replicated)
         self._config = config
         self._engine = engine
         self._images = images
@@ -116,11 +121,16 @@ class ClusterAgentFactory:
         )
         agent.direct = host.direct
         agent.images = images
-        agent.volumes = partial(task_volumes.report, self._engine)
+        worker.assign_replication = self.replication.assign
+        self.replication.join(host, current, agent.description_changed)
+        agent.volumes = self._volumes
         agent.routes = lambda: self._network.routes
         self._network.report_changed = agent.description_changed
         self._engine.plugins.changed = agent.description_changed
         return agent
+
+    def _volumes(self) -> HostVolumes:
+        return replace(task_volumes.report(self._engine), replication=self.replication.report())
 
     def _cluster_network(self, host: HostConfig, node: NodeID) -> HostClusterNetwork:
         mtu = MESH_MTU if mesh_address(host) else 0

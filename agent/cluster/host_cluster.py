@@ -6,7 +6,7 @@ Owns the identity on disk and the `ClusterAgent`, which exists while the host ha
 
 import asyncio
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -73,6 +73,10 @@ class HostCluster:
         self._ended = asyncio.Event()
         self._removed = ""
         self.routes: Callable[[], Sequence[str]] = tuple  # the host's own routes
+        self.on_leave: Callable[[], Awaitable[None]] | None = None
+        """Awaited when this host leaves its cluster, after its tasks are gone."""
+        self.on_removal: Callable[[bool], None] = lambda _: None
+        """Told whether the managers deny that this node is a member."""
         self._journal_loading = asyncio.Lock()  # no session opens before the journal is read
 
     @property
@@ -128,6 +132,7 @@ class HostCluster:
         if self.mesh.removal:  # without the mesh, no manager can say it again
             self._removed = self.mesh.removal
             self._has_identity.clear()
+            self.on_removal(True)
         if identity.role is Role.MANAGER:  # the journal may have this manager's old address
             own = ManagerAddress(node_id=identity.node_id, address=self.config.manager_address)
             self._agent.set_managers((*self._agent.state().managers, own))
@@ -162,6 +167,7 @@ class HostCluster:
         except* PermissionDenied as denied:
             self._removed = str(denied.exceptions[0])
             _log.error("the cluster does not know this node any more", reason=self._removed)
+            self.on_removal(True)
             self._has_identity.clear()
             if self._current is not None and self._current.get().role is Role.MANAGER:
                 await self.manager.stop_removed()
@@ -174,6 +180,7 @@ class HostCluster:
         """Ask the managers again, if they said that this node was removed."""
         if self._removed and self._node_tasks is None:
             self._removed = ""
+            self.on_removal(False)
             self._ended.clear()
             self._has_identity.set()
 
@@ -239,6 +246,8 @@ class HostCluster:
             await announce_leave(agent, current)
         await self.manager.stop()
         await agent.leave()
+        if self.on_leave is not None:
+            await self.on_leave()
         self._agent = self._current = self._renewal = self._attachments = None
         self._identity_removed.set()
         self._removed = ""

@@ -7,7 +7,7 @@ from agent.replication.data_path import MAX_SIZE, NeedsUnmount, NoSpace, Usage
 from agent.replication.peers import Reserve
 from agent.replication.primary import calling
 from agent.replication.sizes import GROW_AT, is_nearly_full, next_sizes
-from shoal.model.errors import ResourceExhausted, Unavailable
+from shoal.model.errors import ClusterError, ResourceExhausted, Unavailable
 from shoal.model.formats.units import format_size
 
 _log = structlog.get_logger(__name__)
@@ -46,7 +46,9 @@ async def _reserve(copy: Copy, usage: Usage, more: int) -> int:
         if size - copy.observed.reserved <= free // 2:
             try:
                 return await _reserve_on_both(copy, size)
-            except (NoSpace, ResourceExhausted) as error:
+            except Unavailable:
+                raise
+            except (NoSpace, ClusterError) as error:
                 _log.info("volume grows by less", volume=copy.name, reason=str(error))
     return await _reserve_on_both(copy, least)
 

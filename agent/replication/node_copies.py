@@ -25,7 +25,9 @@ class NodeCopies:
     Call `restore` before anything else. `changed` is called when `report` may have changed.
     """
 
-    def __init__(self, node: NodeID | None, env: Environment, changed: Callable[[], None]) -> None:
+    def __init__(
+        self, node: NodeID | None, env: Environment, changed: Callable[[], None]
+    ) -> None:
         self._node = NodeState(node, changed)
         self._env = env
         self._replicators: dict[str, Replicator] = {}
@@ -85,8 +87,8 @@ class NodeCopies:
         """Follow this host's membership. Outside a cluster, copies are stopped and kept."""
         if node != self._node.id:
             self.assign(AssignedReplication())
+            self._node.is_stopping = False
         self._node.id, self._node.is_removed = node, is_removed
-        self._node.is_stopping = False
         for replicator in self._replicators.values():
             replicator.copy.woken.set()
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from agent.replication import lifecycle, primary
 from agent.replication.copy import Copy
-from agent.replication.data_path import DataPathError, NoSpace
+from agent.replication.data_path import DataPathError
 from agent.replication.decider import (
     PRIMARY_JOBS,
     SYNC_JOBS,
@@ -109,8 +109,7 @@ class Replicator:
         await asyncio.wait([job])
         error = Unavailable("it was stopped") if job.cancelled() else job.result()
         if error is not None:
-            is_full = isinstance(error, NoSpace | ResourceExhausted)
-            kind = ResourceExhausted if is_full else Unavailable
+            kind = Unavailable if isinstance(error, Unavailable) else ResourceExhausted
             raise kind(f"volume {self.copy.name} cannot grow: {error}") from error
         await self.wait_until(lambda f: f.is_open or bool(self.copy.env.decide(f).closed))
 
@@ -139,8 +138,8 @@ class Replicator:
 
     async def _turn(self) -> float:
         """Decide once, and act; return the seconds until the next turn is due."""
-        for job, error in self._jobs.collect():
-            self._note_outcome(job, error)
+        for job, outcome in self._jobs.collect():
+            self._note_outcome(job, outcome)
         self._note_outcome(_SAVE, failure := await outcome_of(self._save_orders))
         self._note_outcome(_OBSERVE, blind := await outcome_of(self._observe))
         if blind is not None or not self._is_saved:
@@ -169,7 +168,7 @@ class Replicator:
             if wait := self._failures.wait(job):
                 waits.append(wait)
             else:
-                self._jobs.start(job)
+                _ = self._jobs.start(job)
         return waits
 
     async def _save_orders(self) -> None:
@@ -238,7 +237,9 @@ class Replicator:
             Step.NOTE_LOST_IMAGE: partial(lifecycle.note_lost_image, copy),
             Step.START_ALONE: partial(primary.start_alone, copy),
             Step.RESUME: partial(primary.resume, copy),
-            Step.SEAL: partial(self._seal, is_mirrored=facts.is_mirrored and not facts.is_silent),
+            Step.SEAL: partial(
+                self._seal, is_mirrored=facts.is_mirrored and not facts.is_silent
+            ),
             Step.CANCEL_WORK: self._cancel_work,
         }
         return steps[step]

@@ -14,6 +14,7 @@ from agent.api.mesh import MeshHandlers
 from agent.api.metrics import MetricsHandler
 from agent.api.observability import ChartHandlers
 from agent.api.restore import RestoreHandlers
+from agent.api.volume_copies import VolumeCopyHandlers
 from agent.audit.recorder import Recorder
 from manager.api.app import cluster_api
 from manager.api.containers import ContainerHandlers
@@ -47,6 +48,9 @@ def _agent_router(nothing: Any) -> Router:
     async def load_builder() -> tuple[object, ...]:
         return BuildHandlers(nothing), BuildKitHandlers(nothing)
 
+    async def load_copies() -> tuple[object, ...]:
+        return (VolumeCopyHandlers(nothing),)
+
     builds: Any = SimpleNamespace(cache_mounts=nothing, load=load_builder)
     gateway = ClusterGateway(Path("manager.sock"), nothing, nothing)
     router = app.build(nothing, nothing, builds, gateway, nothing, ("", ""), nothing)
@@ -59,6 +63,7 @@ def _agent_router(nothing: Any) -> Router:
         MeshHandlers(nothing, nothing),
         Recorder(nothing, "", nothing, nothing),
     )
+    router.bind_lazily("replication", load_copies)
     return router
 
 

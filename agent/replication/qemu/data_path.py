@@ -5,8 +5,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from agent.replication.data_path import DataPathError
+from agent.replication.free_space import free_space
 from agent.replication.qemu.daemons import Daemons
-from agent.replication.qemu.image import Image, free_space
+from agent.replication.qemu.image import Image
 from agent.replication.qemu.launcher import Launcher
 from agent.replication.qemu.local_copy import QemuCopy
 from shoal.common.host.qemu_programs import find_qemu

@@ -17,6 +17,7 @@ import threading
 from pathlib import Path
 
 from agent.replication.data_path import CHUNK, MAX_SIZE, DataPathError, NoSpace
+from agent.replication.free_space import free_space
 from agent.replication.qemu import file_system, tree_comparison
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.error_text import printable
@@ -24,17 +25,9 @@ from shoal.common.linux import libc
 from shoal.common.linux.synced_files import replace_file, sync_directory
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
-_SPARE_FRACTION, _SPARE_BYTES = 0.05, 1 << 30  # left to the store, logs and images
 _SET_FLAGS, _NO_COPY_ON_WRITE = 0x40086602, 0x800000
 _HASH_BYTES = 16
 _HASH_OF_HOLE = hashlib.sha256(bytes(CHUNK)).digest()[:_HASH_BYTES]
-
-
-def free_space(directory: Path) -> int:
-    """Return the bytes that images may still take on a directory's disk. Blocking."""
-    disk = os.statvfs(next(path for path in (directory, *directory.parents) if path.exists()))
-    spare = min(int(disk.f_blocks * disk.f_frsize * _SPARE_FRACTION), _SPARE_BYTES)
-    return max(disk.f_bavail * disk.f_frsize - spare, 0)
 
 
 class Image:

@@ -144,6 +144,11 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return Path(self.state) / "manager"
 
     @property
+    def replicated_volumes(self) -> Path:
+        """The directory of this host's copies of replicated volumes: `images` and `states`."""
+        return Path(self.state) / "replicated"
+
+    @property
     def link_prefix(self) -> str:
         """The prefix of this host's network interface names (15 bytes at most in all)."""
         if len(self.instance) <= _MAX_LINK_PREFIX:

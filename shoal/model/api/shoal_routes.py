@@ -302,6 +302,21 @@ JOB_SWAP = Route(
     audit="volume restore",
     feature="volume jobs",
 )
+COPY_SERVE = Route(
+    "POST", "/shoal/copies/serve", ADMIN, workers=True, audit=None, feature="replication"
+)
+COPY_HASHES = Route(
+    "POST", "/shoal/copies/hashes", ADMIN, workers=True, audit=None, feature="replication"
+)
+COPY_RESERVE = Route(
+    "POST", "/shoal/copies/reserve", ADMIN, workers=True, audit=None, feature="replication"
+)
+COPY_CONFIRM = Route(
+    "POST", "/shoal/copies/confirm", ADMIN, workers=True, audit=None, feature="replication"
+)
+COPY_SEAL = Route(
+    "POST", "/shoal/copies/seal", ADMIN, workers=True, audit=None, feature="replication"
+)
 IMAGE_ALLOW = Route("GET", "/shoal/images/allow", ADMIN)
 IMAGE_ALLOW_RELAY = Route("GET", "/shoal/images/relay", ADMIN)
 IMAGE_LAYERS = Route("GET", "/shoal/images/layers", ADMIN)
