@@ -25,8 +25,6 @@ class Ask(enum.StrEnum):
     HAND_OVER = "hand-over"
     """The volume is cleanly unmounted and both images are equal. The primary does not mount it
     again before it has seen a higher epoch."""
-    RESIGN = "resign"
-    """Promote the other current copy: this node lacks a program, or its disk has failed."""
     CONVERTED = "converted"
     """The image, with a file system of `size`, has the directory's files and is synced."""
     REVERTED = "reverted"
