@@ -8,6 +8,7 @@ from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
 from manager.view import View, has_mesh, is_returning
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import TaskState
 from shoal.model.volumes.locations import VolumeClaim
 
@@ -63,6 +64,9 @@ def notes(
             for claim in view.all_keyed(VolumeClaim)
             if claim.node_id in map(lost_disk, states) and view.service_named(claim.service)
         ),
+        "replicated volumes that wait for a node, or for `shoal volume promote`": (
+            _lacking_a_copy(view, states)
+        ),
     }
     for sentence, names in lists.items():
         if listed := ", ".join(sorted(set(names) - {""})):
@@ -73,3 +77,11 @@ def notes(
             "autolock is on, with the unlock key from the time of the backup: see"
             " `docker swarm unlock-key`"
         )
+
+
+def _lacking_a_copy(view: View, states: States) -> Iterator[str]:
+    """Yield the replicated volumes of which a node has not responded or has no copy."""
+    for volume in view.all_keyed(ReplicatedVolume):
+        found = (states.get(node) for node in volume.record.copies)
+        if any(state is None or volume.name not in state.volumes for state in found):
+            yield volume.name

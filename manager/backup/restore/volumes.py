@@ -14,6 +14,7 @@ from manager.orchestration.scheduler.outdated_copies import (
 from manager.view import View
 from shoal.model.changes import Change, Update
 from shoal.model.ids import NodeID
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.volumes.local_volumes import is_named_by_node
 from shoal.model.volumes.locations import NodeVolumes, OutdatedCopy, VolumeClaim, copy_name
 
@@ -25,7 +26,7 @@ def follow_moves(view: View, states: States, now: datetime) -> Iterator[Change]:
     """
     copies: list[OutdatedCopy] = []
     outdated = outdated_copies(view)
-    for claim in view.all_keyed(VolumeClaim):
+    for claim in _plain_claims(view):
         claimants = [
             node
             for node, state in states.items()
@@ -69,7 +70,7 @@ def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
 
     The data may have moved, and a node ID may be reused without its disk.
     """
-    claims, outdated = view.all_keyed(VolumeClaim), outdated_copies(view)
+    claims, outdated = _plain_claims(view), outdated_copies(view)
     taken = {(claim.volume, claim.node_id) for claim in claims}
     for claim in claims:
         hosts = {
@@ -98,6 +99,12 @@ def correct_volume_reports(view: View, states: States) -> Iterator[Change]:
             kept = [name for name in known.report.local if name in state.volumes]
             local = (*kept, *(mark.name for mark in state.outdated_volumes))
             yield Update(replace(known, report=replace(known.report, local=local)))
+
+
+def _plain_claims(view: View) -> list[VolumeClaim]:
+    """Return the claims of plain volumes; those of a replicated volume follow its record."""
+    claims = view.all_keyed(VolumeClaim)
+    return [claim for claim in claims if view.keyed(ReplicatedVolume, claim.volume) is None]
 
 
 def lost_disk(node: NodeID) -> NodeID:

@@ -14,7 +14,7 @@ from shoal.model.formats.units import format_size
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume, VolumeRecord
-from shoal.model.replication.reports import CopyReport, CopyState
+from shoal.model.replication.reports import CopyReport, CopyState, ReplicationReport
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.local_volumes import volumes_of_slot
@@ -63,16 +63,20 @@ def obstacle(view: View, node: Node, size: int) -> str:
         return "its version of Shoal has no replicated volumes; upgrade it"
     if report.obstacle:
         return report.obstacle
-    free = max(0, report.free_bytes - _promised(view, node.id))
-    if size > free:
+    if size and size > (free := max(0, report.free_bytes - _promised(view, node.id, report))):
         return f"it has {format_size(free)} of free disk space, and needs {format_size(size)}"
     return ""
 
 
-def _promised(view: View, node: NodeID) -> int:
-    """Return the size of the copies that a node should hold, but has not reported yet."""
+def _promised(view: View, node: NodeID, report: ReplicationReport) -> int:
+    """Return the size of the copies that a node is making, and may not have reserved yet."""
+    settled = {
+        copy.record.uid
+        for copy in report.copies
+        if copy.is_complete or copy.state is CopyState.FAILED
+    }
     records = (volume.record for volume in view.all_keyed(ReplicatedVolume))
-    return sum(r.size for r in records if node in r.copies and not copy_on(view, node, r))
+    return sum(r.size for r in records if node in r.copies and r.uid not in settled)
 
 
 def why_not_for_copies(

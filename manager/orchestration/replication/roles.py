@@ -166,20 +166,18 @@ class _Roles:
         )
         if kept is not None and not self._is_away(kept):
             return kept
-        others = nodes.best_for_copies(
-            view, self._sizes, self._specs, (primary, *filter(None, (kept,)))
-        )
-        if not self._can_run(primary):  # the services wait for a node that they can use
-            others = [node for node in others if self._can_run(node.id)] or others
-        if not others:
-            return kept
-        is_needed = not self._can_run(primary) and self._can_run(others[0].id)
-        is_due = any(
+        is_due = kept is None or any(
             volume.record.phase is Phase.CREATING
             or (volume.away_since is not None and self._has_waited(volume.away_since))
             for volume in self._volumes
         )
-        return others[0].id if kept is None or is_needed or is_due else kept
+        is_stuck = not self._can_run(primary)  # the services wait for a node that they can use
+        if not is_due and not is_stuck:
+            return kept
+        but = (primary,) if kept is None else (primary, kept)
+        able = [node.id for node in nodes.best_for_copies(view, self._sizes, self._specs, but)]
+        helpful = [node for node in able if is_stuck and self._can_run(node)]
+        return next(iter(helpful or (able if is_due else ())), kept)
 
     def swap(self) -> list[Group]:
         """Begin, finish or cancel a planned swap of roles."""

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.backup.restore.report import notes
 from manager.backup.restore.restorer import steps
 from manager.backup.restore.takeover import next_incarnation, surviving_managers
 from manager.backup.restore.volumes import lost_disk
@@ -10,7 +11,7 @@ from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
 from manager.orchestration.orchestrator import job_modes, replicated_mode, rolling_update
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.store.tables import Tables
-from manager.view import is_returning
+from manager.view import is_confirmed, is_returning
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.assignment import (
     AssignedVolumes,
@@ -36,6 +37,8 @@ from shoal.model.objects import (
     Task,
     VirtualIP,
 )
+from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
+from shoal.model.replication.requests import Action, VolumeRequest
 from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeRole, NodeState, TaskState
@@ -214,6 +217,36 @@ def test_volume_copy_in_progress_at_backup_stops_no_task() -> None:
     hold = VolumeHold(id="volume-hold/h", volumes=("data",), source=N1.id, until=at(3610))
     view = restored(service, hold, n1=running(make_task("t1", service)))
     assert lead(view, 3600) == ["n1"]
+
+
+def test_restore_replays_no_request_and_names_unconfirmed_replicated_volumes() -> None:
+    nodes = (ME.id, N1.id)
+    record = VolumeRecord(
+        name="data",
+        uid="u1",
+        epoch=3,
+        phase=Phase.REPLICATED,
+        primary=ME.id,
+        copies=nodes,
+        current=nodes,
+    )
+    volume = ReplicatedVolume(id=ReplicatedVolume.id_for("data"), record=record, incarnation=1)
+    request = VolumeRequest(id=VolumeRequest.id_for("data"), action=Action.REMOVE, uid="u1")
+    claim = VolumeClaim(
+        id=VolumeClaim.id_for("web/1.data"),
+        service="web",
+        slot=1,
+        volume="data",
+        node_id=ME.id,
+        hostname="m1",
+        task_created_at=NOW,
+    )
+    states = {ME.id: running(node=ME), N1.id: replace(running(), volumes=("data",))}
+    view = restored(make_service(), volume, request, claim, **states)
+    assert not view.all_keyed(VolumeRequest)
+    assert not is_confirmed(view, volume)
+    (note,) = (note for note in notes(view, view, ME.id, states, {}) if "data" in note)
+    assert "shoal volume promote" in note
 
 
 def test_service_waits_for_volume_missing_from_its_node() -> None:

@@ -114,3 +114,16 @@ def test_creation_goes_on_elsewhere_when_a_node_fails(failing):
     assert cluster.record().is_redundant
     assert failing not in cluster.holders()
     assert cluster.place() == cluster.record().primary
+
+
+def test_volumes_created_at_once_do_not_overbook_a_disk():
+    cluster = Cluster(2)
+    for agent in cluster.agents.values():
+        agent.report = replace(agent.report, free_bytes=5 * GIB)
+        for number in range(4):  # the record is saved, but no space is reserved yet
+            agent.overrides[f"data{number}"] = {"is_complete": False}
+    cluster.obey()
+    for number in range(4):
+        cluster.deploy(f"db{number}", f"data{number}")
+    assert len(cluster.tables.all_keyed(ReplicatedVolume)) == 2
+    assert "of free disk space, and needs" in cluster.place("db3")

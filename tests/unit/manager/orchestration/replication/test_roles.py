@@ -278,3 +278,48 @@ def test_node_without_space_is_not_chosen_as_a_replacement(cluster):
     cluster.cut("n2")
     cluster.run(3600)
     assert cluster.roles() == "n1 (n2)"
+
+
+def test_copies_of_a_lost_node_do_not_overbook_its_replacement():
+    cluster = Cluster(2)
+    names = [f"data{number}" for number in range(3)]
+    for name in names:
+        cluster.deploy(f"db-{name}", name)
+    cluster.agents["n3"] = spare = Agent()
+    spare.report = replace(spare.report, free_bytes=5 * GIB)
+    spare.overrides = {name: {"is_complete": False} for name in names}
+    cluster.set_node("n3")
+    cluster.drop("n2")
+    cluster.run()
+    assert sorted(map(cluster.roles, names)) == ["n1", "n1 (n3)", "n1 (n3)"]
+
+
+def test_full_disk_does_not_prevent_a_failover_or_a_swap(cluster):
+    for agent in cluster.agents.values():
+        agent.report = replace(agent.report, free_bytes=0)
+    cluster.cut("n1")
+    cluster.run()
+    cluster.set_node("n1")
+    cluster.run()
+    assert cluster.request(Action.MOVE, node="n1") == "done"
+    assert (cluster.roles(), cluster.place()) == ("n1 n2", "n1")
+
+
+def test_host_that_joins_again_under_a_new_id_deletes_its_old_copy(cluster):
+    cluster.drop("n2")
+    cluster.run()
+    cluster.agents["n4"] = cluster.agents.pop("n2")
+    cluster.set_node("n4")
+    cluster.run()
+    assert (cluster.roles(), cluster.holders()) == ("n1 n3", ["n1", "n3"])
+
+
+def test_last_copy_can_be_promoted_after_its_host_joins_again(cluster):
+    cluster.drop("n1")
+    cluster.drop("n2")
+    cluster.agents["n4"] = cluster.agents.pop("n1")
+    cluster.set_node("n4")
+    cluster.run()
+    assert cluster.place().startswith("waits for volume data on host-n1 (node was removed)")
+    assert cluster.request(Action.PROMOTE, node="n4") == "done"
+    assert (cluster.roles(), cluster.place()) == ("n4 n3", "n4")
