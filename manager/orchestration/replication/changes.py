@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.orchestration.replication.nodes import copy_on, is_gone
+from manager.orchestration.replication.nodes import copy_on, has_complete_copy, is_gone, is_up
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.view import View, incarnation_of, is_confirmed
 from shoal.model.changes import Change, Create, Delete, Update
@@ -55,7 +55,7 @@ def change(
     record = replace(record, epoch=next_epoch(view, volume))
     former = [node for node in holders(view, volume) if node not in record.copies]
     discards: list[Change] = []
-    if record.is_redundant:
+    if has_two_live_copies(view, record):
         discard = Discard(name=record.name, uid=record.uid, epoch=record.epoch)
         discards, former = [_discarding(view, node, discard, now) for node in former], []
     changed = replace(
@@ -69,6 +69,13 @@ def change(
         away_since=volume.away_since if record.secondary == volume.record.secondary else None,
     )
     return [Update(changed), *discards, *moved_claims(view, volume, record.primary)]
+
+
+def has_two_live_copies(view: View, record: VolumeRecord) -> bool:
+    """Whether a replaced copy may go. A record also names copies whose nodes are both lost."""
+    return record.is_redundant and all(
+        is_up(view, node) and has_complete_copy(view, node, record) for node in record.current
+    )
 
 
 def removal(

@@ -11,7 +11,13 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.replication import nodes, rules
-from manager.orchestration.replication.changes import change, creation, discarding_all, holders
+from manager.orchestration.replication.changes import (
+    change,
+    creation,
+    discarding_all,
+    has_two_live_copies,
+    holders,
+)
 from manager.orchestration.replication.groups import VolumeGroup, all_groups
 from manager.orchestration.replication.primary_requests import grant
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
@@ -215,7 +221,8 @@ class _Roles:
         for volume in self._volumes:
             record, since = volume.record, volume.away_since
             former = [n for n in holders(self._view, volume) if n not in record.copies]
-            if set(former) != set(volume.former):
+            is_spare = bool(former) and has_two_live_copies(self._view, record)
+            if is_spare or set(former) != set(volume.former):
                 groups += self._changing([(volume, record)], "track replaced copies")
                 continue
             if record.secondary is None or not self._is_away(record.secondary):
