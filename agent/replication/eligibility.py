@@ -47,7 +47,7 @@ class Eligibility:
             if self._test_failure and monotonic() - self._test_started > self._retest_seconds:
                 self._test = None
         if self._test_failure and not self._missing:
-            self._started_test()
+            _ = self._started_test()
         return self._missing or self._test_failure
 
     async def require(self) -> None:

@@ -17,6 +17,7 @@ from shoal.cli.doctor import (
     ports,
     programs,
     remote_access,
+    replication,
     storage,
     underlay,
 )
@@ -39,6 +40,7 @@ CHECKS = (
     Check("programs", programs.programs),
     Check("programs", programs.credential_helpers),
     Check("etcd", programs.etcd),
+    Check("volumes", replication.replication),
     Check("ports", ports.ports),
     Check("ports", remote_access.listening),
     Check("ports", dashboard.dashboard),
