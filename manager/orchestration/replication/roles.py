@@ -33,6 +33,8 @@ from shoal.model.states import Availability
 
 REPLACE_AFTER = timedelta(minutes=10)
 """How long a copy's node may be away before another node gets the copy."""
+RETRY_CREATION_AFTER = timedelta(seconds=30)
+"""The same for a new volume, whose tasks wait. It also paces a creation that keeps failing."""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -97,7 +99,11 @@ class _Roles:
         primary = view.node(lost[0].record.primary)
         since = primary.down_since if primary is not None and not primary.left else None
         # Where the services cannot run, a promotion only serves to make a new second copy.
-        if not self._can_run(node) and since is not None and not self._has_waited(since):
+        if (
+            not self._can_run(node)
+            and since is not None
+            and not self._has_waited(since, REPLACE_AFTER)
+        ):
             return []
         promoted = ((volume, rules.promoted(volume.record, node)) for volume in lost)
         return self._changing(promoted, f"fail over to {hostname_of(view, lost[0], node)}")
@@ -131,6 +137,8 @@ class _Roles:
             if record.phase is not Phase.CREATING or not self._is_unable(
                 record.primary, record
             ):
+                continue
+            if not self._has_waited(volume.created_at, RETRY_CREATION_AFTER):
                 continue
             others = [r.primary for r in self._records if r.phase is not Phase.CREATING]
             able = nodes.best_for_copies(view, self._sizes, self._specs, (record.primary,))
@@ -172,11 +180,7 @@ class _Roles:
         )
         if kept is not None and not self._is_away(kept):
             return kept
-        is_due = kept is None or any(
-            volume.record.phase is Phase.CREATING
-            or (volume.away_since is not None and self._has_waited(volume.away_since))
-            for volume in self._volumes
-        )
+        is_due = kept is None or any(map(self._is_overdue, self._volumes))
         is_stuck = not self._can_run(primary)  # the services wait for a node that they can use
         if not is_due and not is_stuck:
             return kept
@@ -244,10 +248,14 @@ class _Roles:
             names.append(volume.name)
         return [Group(tuple(changes), f"volume {', '.join(names)}: {reason}")] if names else []
 
-    def _has_waited(self, since: datetime) -> bool:
-        if self._now < since + REPLACE_AFTER:
-            self.deadlines.append(since + REPLACE_AFTER)
-        return self._now >= since + REPLACE_AFTER
+    def _is_overdue(self, volume: ReplicatedVolume) -> bool:
+        delay = RETRY_CREATION_AFTER if volume.record.phase is Phase.CREATING else REPLACE_AFTER
+        return volume.away_since is not None and self._has_waited(volume.away_since, delay)
+
+    def _has_waited(self, since: datetime, delay: timedelta) -> bool:
+        if self._now < since + delay:
+            self.deadlines.append(since + delay)
+        return self._now >= since + delay
 
     def _has_working_primary(self, record: VolumeRecord) -> bool:
         """Whether the primary can fill a new copy; if not, the present one may be needed."""

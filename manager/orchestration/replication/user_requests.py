@@ -21,7 +21,7 @@ from manager.orchestration.scheduler.volume_holds import users_of
 from manager.view import View, is_confirmed
 from shoal.model.changes import Change, Create, Decision, Delete, Group
 from shoal.model.ids import IdSource
-from shoal.model.replication.records import DEFAULT_SIZE, Phase, ReplicatedVolume
+from shoal.model.replication.records import DEFAULT_SIZE, DiscardedCopy, Phase, ReplicatedVolume
 from shoal.model.replication.requests import Action, VolumeRequest
 from shoal.model.states import Availability
 
@@ -124,6 +124,8 @@ def _move(
     if node is None or nodes.is_down(view, node.id):
         return "the node to move it to is down or was removed"
     if record.primary == node.id or not nodes.is_up(view, node.id):
+        return []
+    if any(view.keyed(DiscardedCopy, f"{node.id}/{v.record.uid}") for v in group.volumes):
         return []
     sizes = {member.name: member.record.size for member in group.volumes}
     why = nodes.why_not_primary(view, node, group.specs)

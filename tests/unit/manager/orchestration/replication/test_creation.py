@@ -110,7 +110,7 @@ def test_creation_goes_on_elsewhere_when_a_node_fails(failing):
     cluster.agents[failing].overrides["data"] = {"state": CopyState.FAILED, "error": "disk"}
     cluster.agents[failing].asks["data"] = None
     cluster.agents[failing].report = replace(cluster.agents[failing].report, obstacle="disk")
-    cluster.run()
+    cluster.run(60)
     assert cluster.record().is_redundant
     assert failing not in cluster.holders()
     assert cluster.place() == cluster.record().primary
@@ -127,3 +127,15 @@ def test_volumes_created_at_once_do_not_overbook_a_disk():
         cluster.deploy(f"db{number}", f"data{number}")
     assert len(cluster.tables.all_keyed(ReplicatedVolume)) == 2
     assert "of free disk space, and needs" in cluster.place("db3")
+
+
+@pytest.mark.parametrize("healthy", [(), ("n1",)])
+def test_creation_that_fails_everywhere_is_retried_slowly(healthy):
+    cluster = Cluster()
+    for node, agent in cluster.agents.items():
+        if node not in healthy:
+            agent.overrides["data"] = {"state": CopyState.FAILED, "is_complete": False}
+    cluster.deploy()
+    cluster.run(60)
+    assert cluster.record().epoch < 5
+    assert cluster.place().endswith("its two copies are created")

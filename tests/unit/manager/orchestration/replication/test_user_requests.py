@@ -158,3 +158,11 @@ def test_volume_can_be_created_without_a_service():
     cluster.obey()
     assert (cluster.request(Action.CREATE), cluster.roles()) == ("done", "n1 n2")
     assert "exists already" in cluster.request(Action.CREATE, "taken")
+
+
+def test_move_waits_for_a_node_that_is_deleting_its_replaced_copy(cluster):
+    cluster.cut("n2")
+    cluster.request(Action.MOVE, node="n3")
+    cluster.set_node("n2")
+    assert cluster.request(Action.MOVE, node="n2") == "done"
+    assert cluster.roles() == "n2 n3"
