@@ -21,6 +21,7 @@ from shoal.model.access.privileges import of_host_config
 from shoal.model.api import docker_routes
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, Unimplemented
+from shoal.model.volumes.copies_label import check_plain_volume, labels_of
 
 _CONDITIONS = ("", "not-running", "next-exit", "removed")
 
@@ -54,6 +55,9 @@ class ContainerHandlers:
         await check_images(self._trust, request)
         if privilege := next(of_host_config(request.host_config), ""):
             await self._names.check_use(request.image, f"the container has {privilege[:200]}")
+        for mount in request.host_config.mounts:
+            if mount.source not in self._engine.volumes:
+                check_plain_volume(mount.source, labels_of(mount))
         identity, warnings = await self._engine.create(request, call.text("name"))
         return call.json({"Id": identity, "Warnings": warnings}, 201)
 

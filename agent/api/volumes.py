@@ -19,6 +19,7 @@ from shoal.model.api import docker_routes
 from shoal.model.container import EngineJSON
 from shoal.model.errors import Conflict, NotFound, Unimplemented
 from shoal.model.plugins import short_name
+from shoal.model.volumes.copies_label import check_plain_volume
 
 _RELEASE_POLLS, _RELEASE_POLL_SECONDS = 20, 0.05
 
@@ -69,6 +70,8 @@ class VolumeHandlers:
         request = await call.body(VolumeCreate)
         if request.cluster_volume_spec is not None:
             raise Unimplemented("cluster volumes (CSI) are not supported")
+        if request.name not in self._volumes:
+            check_plain_volume(request.name, request.labels)
         plugins, options = self._engine.plugins.volumes, request.driver_opts
         if made := await plugins.ensure(request.name, request.driver, request.labels, options):
             self._engine.events.publish("volume", "create", made.name, {"driver": made.driver})

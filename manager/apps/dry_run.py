@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from manager.apps.dry_run_copies import copy_reports
 from manager.apps.planner import Action, DeployPlan, ServiceStep
 from manager.apps.readiness import NO_NODE, readiness_of
 from manager.orchestration.control_loop.table import TABLE
@@ -120,7 +121,7 @@ class Simulation:
                 for key in keys:
                     for group in row.decide(self.view, key, self._now, self._ids).groups:
                         self._apply(group.changes)
-            self._apply(list(self._reports()))
+            self._apply([*self._reports(), *copy_reports(self.view)])
             if not any(self._dirty):
                 return
 

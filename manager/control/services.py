@@ -10,6 +10,7 @@ from manager.control.credentials import read_header, registry_auth_of, seal_regi
 from manager.control.fixed_addresses import check_fixed_addresses
 from manager.control.lookup import find_service
 from manager.control.references import check_references
+from manager.control.replicated_volumes import check_replicated_volumes
 from manager.control.service_names import random_name
 from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service, updated_endpoint
@@ -201,6 +202,7 @@ def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> N
     check_ports_free(view, spec, owner)
     check_fixed_addresses(view, spec)
     check_routes(view, spec)
+    check_replicated_volumes(view, spec, view.service(owner))
     if cycle := owner_cycle(view, spec):
         raise invalid(
             "Labels",

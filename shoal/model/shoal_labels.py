@@ -42,6 +42,10 @@ SHARE_VOLUMES = "shoal.volumes.share"
 COPIES = "shoal.volumes.copies"
 INITIAL_SIZE = "shoal.volumes.size"
 """Like `COPIES` a label of a volume, not of a service; `volumes.copies_label` reads both."""
+MISPLACED = (
+    "is a label of a volume: put it under volumes.NAME.labels in a Compose file, or use --mount"
+    f" source=NAME,target=PATH,volume-label={COPIES}=2"
+)
 DUMP_COMMAND = "shoal.backup.dump"
 LOAD_COMMAND = "shoal.backup.restore"
 DUMP_PATH = "shoal.backup.path"
@@ -200,5 +204,7 @@ def label_correction(name: str, value: str, known: Mapping[str, Check]) -> str:
     for pattern, check in known.items():
         if name == pattern or (pattern.endswith(".") and name.startswith(pattern)):
             return check(name, value)
+    if name in (COPIES, INITIAL_SIZE):
+        return f"this {MISPLACED}"
     names = (f"{label}FLAG" if label.endswith(".") else label for label in known)
     return f"unknown label: {', '.join(names)}"

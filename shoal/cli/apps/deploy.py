@@ -20,6 +20,7 @@ from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
 from shoal.cli.apps.listings import print_changes
 from shoal.cli.apps.project_folder import ProjectFolder
+from shoal.cli.apps.replication_check import check_manager_replicates
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import find_target, list_replicas
@@ -118,6 +119,7 @@ async def _main(folder: ProjectFolder, client: Client, options: DeployOptions) -
     project = await folder.load(client)
     for warning in project.warnings:
         say(f"warning: {warning}")
+    await check_manager_replicates(client, project)
     domains = parse_domain_flags(project, options.domain, options.services)
     for service, domain in (await remembered_domains(client, project)).items():
         if service not in domains:

@@ -7,12 +7,14 @@ a label that cannot be honoured as absent; the managers refuse it in new specs.
 
 import re
 from collections.abc import Iterator, Mapping
+from shlex import quote
 
 from shoal.model.container import Mount
+from shoal.model.errors import InvalidArgument
 from shoal.model.formats.units import parse_size
 from shoal.model.plugins import is_volume_plugin
 from shoal.model.replication.records import DEFAULT_SIZE
-from shoal.model.shoal_labels import COPIES, INITIAL_SIZE, PIN_VOLUMES, is_on
+from shoal.model.shoal_labels import COPIES, INITIAL_SIZE, MISPLACED, PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 
 _MISSPELLED = re.compile(
@@ -83,6 +85,19 @@ def label_error(labels: Mapping[str, str]) -> str:
     return ""
 
 
+def check_plain_volume(name: str, labels: Mapping[str, str]) -> None:
+    """Refuse the label on a volume that one node would create alone, with a single copy."""
+    if error := label_error(labels):
+        raise InvalidArgument(error, field="Labels")
+    if wants_copies(labels):
+        raise InvalidArgument(
+            "a node cannot create a replicated volume by itself. Put the label on a volume of"
+            " `shoal deploy`, `docker stack deploy` or `docker service create`; or create the"
+            f" volume without it, and run `shoal volume replicate {quote(name or 'VOLUME')}`",
+            field="Labels",
+        )
+
+
 def mount_obstacle(mount: Mount) -> str:
     """Return why a mount's volume cannot be replicated, or ""."""
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
@@ -101,8 +116,8 @@ def service_obstacle(spec: ServiceSpec) -> str:
     """Return why a service cannot use a replicated volume, or ""."""
     if spec.mode.global_ is not None or spec.mode.global_job is not None:
         return (
-            f"service {spec.name} is global, but a replicated volume is mounted on one node at"
-            " a time; use the mode replicated"
+            f"service {spec.name} is global, and such a volume is mounted on one node at a"
+            " time; use the mode replicated"
         )
     if not is_on(spec.labels, PIN_VOLUMES, default=True):
         return (
@@ -114,6 +129,9 @@ def service_obstacle(spec: ServiceSpec) -> str:
 
 def label_errors(spec: ServiceSpec) -> Iterator[str]:
     """Yield a message for each mount whose label cannot be honoured on any cluster."""
+    container = spec.task_template.container_spec
+    if container is not None and COPIES in container.labels:
+        yield f"{COPIES} {MISPLACED}"
     for mount in _mounts(spec):
         title = f"volume {mount.source}" if mount.source else f"the volume at {mount.target}"
         if error := label_error(labels_of(mount)):
