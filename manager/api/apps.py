@@ -9,6 +9,7 @@ from aiohttp import web
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory, remove_volume
+from manager.api.replicated_volumes import remove_replicated
 from manager.apps.removal import AppRemover
 from manager.apps.status import app_status
 from manager.apps.stored_compose_files import KeptFiles
@@ -30,6 +31,7 @@ from shoal.model.api.apps import (
     RollbackRequest,
     Verdict,
 )
+from shoal.model.api.hosts import InventoryItem
 from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.errors import ClusterError, InvalidArgument
@@ -146,10 +148,17 @@ class AppHandlers:
         view = operations.memory
         nodes = VolumeNodes(
             partial(read_inventory, view, agents, "volumes", of_silent_nodes=True),
-            lambda item: remove_volume(agents, find_node(view, item.nodes[0]), item.name),
+            self._remove_volume,
         )
         with_volumes = nodes if call.flag("volumes") else None
         return AppRemover(operations, self._backend.clock, call.parts["app"], with_volumes)
+
+    async def _remove_volume(self, item: InventoryItem) -> None:
+        if item.replication is not None:
+            await remove_replicated(self._backend, item.name)
+        else:
+            node = find_node(self._backend.operations.memory, item.nodes[0])
+            await remove_volume(self._backend.agents, node, item.name)
 
 
 async def _begin(

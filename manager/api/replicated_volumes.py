@@ -1,13 +1,51 @@
 """`/shoal/v1/replicated-volumes`; `shoal.model.api.replicated_volumes` lists the routes."""
 
+from collections.abc import Callable
+from functools import partial
+from http import HTTPStatus
+from typing import TypeVar
+
+import msgspec
 from aiohttp import web
+from msgspec.structs import replace
 
 from manager.access.app_views import visible_volumes
 from manager.api.backend import Backend
+from manager.api.live.node_inventory import ask_node, read_inventory
+from manager.control.wait_until import wait_until
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.replicated_volumes import exists
+from manager.replication import conversion, roles
+from manager.replication.requests import (
+    Plan,
+    checked_names,
+    pending_request,
+    plan_removal,
+)
 from manager.replication.status import requested_statuses, volume_statuses
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.client_request import build_target
+from shoal.common.engine_http.error_statuses import error_from_status
+from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
+from shoal.model.api.replicated_volumes import (
+    MoveRequest,
+    PromoteRequest,
+    ReplicateRequest,
+    VolumeChange,
+)
+from shoal.model.api.volume_transfer import VolumeUse
+from shoal.model.changes import Group
+from shoal.model.defaults import heartbeat_interval
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.replication.requests import VolumeRequest
+
+T = TypeVar("T")
+
+_REMOVAL_SECONDS, _REPORT_SECONDS = 60.0, 10.0
 
 
 class ReplicatedVolumeHandlers:
@@ -22,3 +60,116 @@ class ReplicatedVolumeHandlers:
         await self._backend.read(call)
         statuses = [*volume_statuses(self._memory), *requested_statuses(self._memory)]
         return call.json(visible_volumes(self._memory, statuses))
+
+    @handles(shoal_routes.REPLICATED_VOLUME_CONVERT)
+    async def convert(self, call: Call) -> web.StreamResponse:
+        request = await call.body(ReplicateRequest)
+        request = replace(request, volumes=checked_names(request.volumes))
+        await self._backend.read(call)
+        if request.off:
+            await self._check_containers(request.volumes)
+            plan = partial(conversion.plan_reversion, self._memory, request)
+        else:
+            await self._wait_for_reports(request.volumes)
+            nodes = conversion.volumes_to_convert(self._memory, request)
+            inspected = {name: await self._inspect(name, node) for name, node in nodes.items()}
+            plan = partial(conversion.plan_replication, self._memory, request, inspected)
+        return call.json(await _store(self._backend, plan, only_check=call.flag("check")))
+
+    @handles(shoal_routes.REPLICATED_VOLUME_MOVE)
+    async def move(self, call: Call) -> web.StreamResponse:
+        request = await call.body(MoveRequest)
+        request = replace(request, volumes=checked_names(request.volumes))
+        plan = partial(roles.plan_move, self._memory, request)
+        checked = await _store(self._backend, plan, only_check=True)
+        await self._check_containers(checked.volumes)
+        return call.json(await _store(self._backend, plan, only_check=call.flag("check")))
+
+    @handles(shoal_routes.REPLICATED_VOLUME_PROMOTE)
+    async def promote(self, call: Call) -> web.StreamResponse:
+        request = await call.body(PromoteRequest)
+        request = replace(request, volumes=checked_names(request.volumes))
+        plan = partial(roles.plan_promotion, self._memory, request)
+        return call.json(await _store(self._backend, plan, only_check=call.flag("check")))
+
+    @handles(shoal_routes.REPLICATED_VOLUME_REMOVE)
+    async def remove(self, call: Call) -> web.StreamResponse:
+        name = call.parts["name"]
+        plan = partial(plan_removal, self._memory, name)
+        checked = await _store(self._backend, plan, only_check=True)
+        listed = await read_inventory(self._memory, self._backend.agents, "volumes")
+        for item in listed.items:
+            if item.name == name and item.replication is not None and item.containers:
+                raise Conflict(
+                    f"volume {name} is in use by container {item.containers[0]}: remove that"
+                    " first"
+                )
+        is_check = call.flag("check")
+        return call.json(checked if is_check else await remove_replicated(self._backend, name))
+
+    async def _wait_for_reports(self, names: tuple[str, ...]) -> None:
+        """Wait for the heartbeat that tells the managers of a volume created moments ago."""
+        view = self._memory
+        if unknown := {name for name in names if not exists(view, name)}:
+            listed = await read_inventory(view, self._backend.agents, "volumes")
+            new = unknown.intersection(item.name for item in listed.items)
+            seconds = heartbeat_interval(view.cluster()).total_seconds() + _REPORT_SECONDS
+            await wait_until(view, lambda: all(exists(view, name) for name in new), seconds)
+
+    async def _inspect(self, name: str, node: Node) -> conversion.PlainVolume:
+        if not (await self._unused_by_containers(name, node)).exists:
+            raise NotFound(f"there is no volume {name} on {name_of(node)}")
+        return await self._get(node, build_target("/volumes", name), conversion.PlainVolume)
+
+    async def _check_containers(self, names: tuple[str, ...]) -> None:
+        for status in volume_statuses(self._memory):
+            node = self._memory.node(NodeID(status.copies[0].node))
+            if status.name in names and node is not None and not status.copies[0].is_down:
+                await self._unused_by_containers(status.name, node)
+
+    async def _unused_by_containers(self, name: str, node: Node) -> VolumeUse:
+        """Refuse a volume of a running standalone container: the leader stops only tasks."""
+        target = build_target(shoal_routes.VOLUME_STATUS.path(), query={"name": name})
+        use = await self._get(node, target, VolumeUse)
+        for user in use.users:
+            if not user.service:
+                raise FailedPrecondition(
+                    f"container {user.name} uses volume {name} on {name_of(node)}: stop it"
+                    " first"
+                )
+        return use
+
+    async def _get(self, node: Node, target: str, kind: type[T]) -> T:
+        status, body = await ask_node(self._backend.agents, node, "GET", target)
+        if status != HTTPStatus.OK:
+            raise error_from_status(status, parse_error(status, body).message)
+        return msgspec.json.decode(body, type=kind)
+
+
+async def _store(
+    backend: Backend, plan: Callable[[], Plan], *, only_check: bool
+) -> VolumeChange:
+    def decide() -> tuple[Group, VolumeChange]:
+        made = plan()
+        group = made.group(backend.operations.memory, backend.clock.now())
+        return Group(()) if only_check else group, made.change
+
+    return await backend.operations.writer.write(decide)
+
+
+async def remove_replicated(backend: Backend, name: str) -> VolumeChange:
+    """Delete a replicated volume, and wait until the leader has done so.
+
+    Raises:
+        Conflict: a task uses it.
+        NotFound: there is no such volume.
+    """
+    memory = backend.operations.memory
+    change = await _store(backend, partial(plan_removal, memory, name), only_check=False)
+    if not await wait_until(
+        memory, lambda: not pending_request(memory, name), _REMOVAL_SECONDS
+    ):
+        raise Unavailable(f"the removal of volume {name} goes on: see `shoal volume ls`")
+    if (request := memory.keyed(VolumeRequest, name)) is not None:
+        raise FailedPrecondition(f"volume {name} was not removed: {request.error}")
+    return change

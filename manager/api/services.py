@@ -17,6 +17,7 @@ from manager.control.list_filters import SERVICE_FILTERS, TaskCounts, count_task
 from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
 from manager.control.spec_defaults import as_swarm_reads
+from manager.replication.notices import replication_notices
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.versions import Version
@@ -69,11 +70,12 @@ class ServiceHandlers:
         spec = as_swarm_reads(await call.body(ServiceSpec))
         auth = call.request.headers.get(_AUTH, "")
         ignored = await self._ignored_volume_options(spec)
+        notices = list(replication_notices(self._backend.operations.memory, None, spec))
         await self._versions.before_write(spec)
         service_id = await self._backend.operations.services.create(spec, auth)
         await self._versions.after_write(spec)
         return call.json(
-            {"ID": service_id, "Warnings": [*_warnings(spec), *ignored] or None}, 201
+            {"ID": service_id, "Warnings": [*_warnings(spec), *ignored, *notices] or None}, 201
         )
 
     @handles(docker_routes.SERVICE_UPDATE)
@@ -94,7 +96,8 @@ class ServiceHandlers:
         await self._versions.after_update(before.spec, after)
         view = self._backend.operations.memory
         risks = [risk.message for risk in service_risks(view, before, after)]
-        return call.json({"Warnings": [*_warnings(spec), *ignored, *risks] or None})
+        notices = replication_notices(view, before.spec, after)
+        return call.json({"Warnings": [*_warnings(spec), *ignored, *notices, *risks] or None})
 
     async def _ignored_volume_options(self, spec: ServiceSpec) -> Sequence[str]:
         """Warn about volume options that are ignored because the volume already exists."""

@@ -42,6 +42,7 @@ from manager.apps.volume_options import changed_volumes
 from manager.control.operations import Operations
 from manager.control.plan_context import PlanContext, planning
 from manager.control.store_writer import ATTEMPTS
+from manager.replication.notices import app_notices
 from manager.store.codec import encode_object
 from manager.store.tables import Tables, tables_of
 from manager.view import View
@@ -246,9 +247,9 @@ class Deployer:
         def plan() -> DeployPlan:
             notices = check_ingress_ports(copy, target, is_admin=not caller_is_limited())
             made = settings.added_to(Planner(copy, target, sealer, now, ids).plan(), now)
-            made = replace(
-                made, notices=(*made.notices, *notices, *stop_notices(copy, target, made))
-            )
+            stops = stop_notices(copy, target, made)
+            copies = app_notices(copy, [step.spec_change for step in made.services])
+            made = replace(made, notices=(*made.notices, *notices, *stops, *copies))
             return replace(made, risks=deploy_risks(copy, target, made.services))
 
         planned = await asyncio.to_thread(plan)

@@ -6,6 +6,8 @@ from shlex import quote
 from manager.apps.service_risks import adopted_paths
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
+from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.replication.status import why_no_failover
 from manager.view import View
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.defaults import Mode, mode_of
@@ -35,6 +37,11 @@ def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
 def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[str]:
     host, mounts = name_of(node), data_mounts(service.spec, adopted_paths(view, service))
     volumes = volumes_of_task(task, service.spec) if mounts else ()
+    if copied := replicated(view, volumes):
+        volumes = tuple(name for name in volumes if not replicated(view, (name,)))
+        if why := next(filter(None, (why_no_failover(view, v) for v in copied)), ""):
+            yield f"it stops until another node can take over its replicated volumes: {why}"
+            return
     if volumes and not {host.lower(), node.id} & set(abandoned_hosts(service.spec.labels)):
         yield (
             f"it stops until {host} is active again, because its volume {volumes[0]} is there."

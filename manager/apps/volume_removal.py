@@ -97,7 +97,9 @@ class AppVolumes:
             elif failure := await self._delete(nodes, item, deletes=deletes):
                 left.setdefault(item.name, []).append(failure)
             else:
-                deleted.append(f"{item.name} on {item.hostname}")
+                copies = item.replication.copies if item.replication is not None else ()
+                hosts = " and ".join(copy.hostname for copy in copies) or item.hostname
+                deleted.append(f"{item.name} on {hosts}")
         notes |= {name: "; ".join(failures) for name, failures in left.items()}
         return replace(
             removal,

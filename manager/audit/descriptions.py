@@ -49,6 +49,7 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.replication.requests import VolumeRequest
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
@@ -98,10 +99,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 continue
             case LastBackup() | VolumeBackupRecord() | AppRestore():
                 yield _of_backup(after)
-            case VolumeHold():
-                if not isinstance(change, Update):  # renewals would flood the log
-                    action = "hold" if isinstance(change, Create) else "release"
-                    yield Description("volume", action, ", ".join(after.volumes), group.reason)
+            case VolumeHold() | VolumeRequest():
+                yield from _of_volume(change, after, group.reason)
             case EndedSession():
                 if isinstance(change, Create):
                     yield Description("user", "logout", "")
@@ -189,6 +188,17 @@ def _public_values(stored: StoredObject) -> dict[str, str]:
         if mode_of(stored.spec) is Mode.REPLICATED:
             values["replicas"] = str(replicas_of(stored.spec))
     return values
+
+
+def _of_volume(
+    change: Change, record: VolumeHold | VolumeRequest, reason: str
+) -> Iterator[Description]:
+    if isinstance(record, VolumeRequest):
+        action = f"cancel {record.action}" if isinstance(change, Delete) else str(record.action)
+        yield Description("volume", action, record.name, reason)
+    elif not isinstance(change, Update):  # renewals would flood the log
+        action = "hold" if isinstance(change, Create) else "release"
+        yield Description("volume", action, ", ".join(record.volumes), reason)
 
 
 def _of_backup(record: LastBackup | VolumeBackupRecord | AppRestore) -> Description:

@@ -32,6 +32,7 @@ from shoal.model.defaults import longest_stop_time
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import Availability, TaskState
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
@@ -129,9 +130,20 @@ def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> Volu
                 f" in {HOLD_TIME.seconds} s"
             )
     if source is not None and target is not None:
+        _check_plain(view, volumes, source)
         _check_source(view, volumes, source, target)
         _check_target(view, volumes, source, target)
     return hold
+
+
+def _check_plain(view: View, volumes: tuple[str, ...], source: Node) -> None:
+    """Refuse to copy the files of a replicated volume, as a command before 0.3 would."""
+    for name in volumes:
+        volume = view.keyed(ReplicatedVolume, name)
+        if volume is not None and source.id in volume.record.copies:
+            raise FailedPrecondition(
+                f"volume {name} is replicated: move it with `shoal volume move` of Shoal 0.3"
+            )
 
 
 def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: Node) -> None:

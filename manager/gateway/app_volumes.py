@@ -15,6 +15,7 @@ from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.container import Mount
 from shoal.model.objects import Service
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import NodeState
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
@@ -77,7 +78,9 @@ class VolumeRights:
         """Return the apps in the labels of a volume's copies on ready nodes."""
         if self._copies is None:
             self._copies = await self._hosts.volume_apps()
-        return {app for name, app in self._copies if may_be_same(name, volume)}
+        replicated = self._view.all_keyed(ReplicatedVolume)  # its nodes may be down
+        known = (*self._copies, *((v.name, app_of(v.record.labels)) for v in replicated))
+        return {app for name, app in known if may_be_same(name, volume)}
 
     def _users(self, volume: str) -> set[str]:
         return {

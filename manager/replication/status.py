@@ -4,7 +4,14 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from shlex import join
 
-from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.replication.groups import group_of
+from manager.orchestration.replication.nodes import (
+    best_for_copies,
+    copy_on,
+    why_no_second_node,
+    why_not_primary,
+)
+from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.view import View, is_confirmed
 from shoal.model.api.replicated_volumes import (
@@ -40,6 +47,10 @@ def volume_statuses(view: View) -> list[ReplicatedVolumeStatus]:
     return [_status(view, volume, users.get(volume.name, ())) for volume in volumes]
 
 
+def status_of(view: View, volume: ReplicatedVolume) -> ReplicatedVolumeStatus:
+    return _status(view, volume, _services_by_volume(view).get(volume.name, ()))
+
+
 def requested_statuses(view: View) -> Iterator[ReplicatedVolumeStatus]:
     """Yield the volumes without a record: their conversion has not begun, or has failed."""
     for request in view.all_keyed(VolumeRequest):
@@ -52,20 +63,6 @@ def requested_statuses(view: View) -> Iterator[ReplicatedVolumeStatus]:
                 is_busy=not request.error,
                 failure=request.error,
             )
-
-
-def hostname_of(view: View, volume: ReplicatedVolume, node_id: NodeID) -> str:
-    """Return the name of a copy's node, also after its removal."""
-    node = view.node(node_id)
-    return name_of(node) if node is not None else volume.hostnames.get(node_id, node_id)
-
-
-def copy_report(
-    view: View, volume: ReplicatedVolume, node: NodeID
-) -> reports.CopyReport | None:
-    """Return what a node has last reported about its copy."""
-    stored = view.keyed(reports.NodeReplication, node)
-    return stored.report.copy_of(volume.record.uid) if stored and stored.report else None
 
 
 def promote_command(volume: str, hostname: str) -> str:
@@ -97,7 +94,7 @@ def _status(
     copies = tuple(_copy(view, volume, node) for node in nodes)
     pending = request if request is not None and not request.error else None
     state, message = _state(view, volume, copies, pending)
-    report = copy_report(view, volume, record.primary)
+    report = copy_on(view, record.primary, volume.record)
     return ReplicatedVolumeStatus(
         name=volume.name,
         app=app_of(record.labels),
@@ -115,7 +112,7 @@ def _status(
 
 def _copy(view: View, volume: ReplicatedVolume, node: NodeID) -> CopyStatus:
     record, is_down = volume.record, is_lost(view.node(node))
-    own, primary = (copy_report(view, volume, each) for each in (node, record.primary))
+    own, primary = (copy_on(view, each, volume.record) for each in (node, record.primary))
     state, percent = CopyState.STALE, None
     if node in record.current:
         state = CopyState.PRIMARY if node == record.primary else CopyState.CURRENT
@@ -149,15 +146,36 @@ def _state(
     up = [copy for copy in copies if copy.node in record.current and not copy.is_down]
     if not up and record.phase is not Phase.CREATING:
         return VolumeState.UNAVAILABLE, _why_unavailable(view, volume, copies)
+    if copies[0].is_down and up and (why := why_no_failover(view, volume)):
+        return VolumeState.UNAVAILABLE, f"{_absence(view, copies[0])}, and {why}"
     busy = _BUSY.get(record.phase) or (_REQUESTED.get(request.action) if request else None)
     if busy is not None or record.successor is not None:
         return busy or VolumeState.MOVING, _errors(copies) or _step(view, volume, copies)
-    report = copy_report(view, volume, record.primary)
+    report = copy_on(view, record.primary, volume.record)
     if copies[0].error and report is not None and report.state is reports.CopyState.FAILED:
         return VolumeState.UNAVAILABLE, _errors(copies)
     if len(up) < COPIES:
-        return VolumeState.ONE_COPY, _why_one_copy(volume, copies)
-    return VolumeState.OK, _errors(copies)
+        return VolumeState.ONE_COPY, _why_one_copy(view, volume, copies)
+    return VolumeState.OK, _errors(copies) or why_no_failover(view, volume)
+
+
+def why_no_failover(view: View, volume: ReplicatedVolume) -> str:
+    """Return why a volume's services could not move to its other copy right now, or ""."""
+    second = volume.record.secondary
+    if second is None or (node := view.node(second)) is None:
+        return f"volume {volume.name} has one copy only"
+    why = why_not_primary(view, node, group_of(view, (volume.name,)).specs)
+    if is_lost(node) or second not in volume.record.current:
+        why = why or ("it is down" if is_lost(node) else "its copy has not caught up yet")
+    return why and f"{hostname_of(view, volume, second)} cannot take over: {why}"
+
+
+def _why_no_new_copy(view: View, volume: ReplicatedVolume) -> str:
+    record, specs = volume.record, group_of(view, (volume.name,)).specs
+    sizes = {volume.name: record.size}
+    if best_for_copies(view, sizes, specs, (record.primary,)):
+        return ""
+    return why_no_second_node(view, sizes, specs, record.primary)
 
 
 def _errors(copies: tuple[CopyStatus, ...]) -> str:
@@ -199,7 +217,7 @@ def _complete_copies(
     view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]
 ) -> list[str]:
     """Return the names of the nodes whose copy a person could promote."""
-    found = ((copy, copy_report(view, volume, NodeID(copy.node))) for copy in copies)
+    found = ((copy, copy_on(view, NodeID(copy.node), volume.record)) for copy in copies)
     return [
         c.hostname for c, report in found if report and report.is_complete and not c.is_down
     ]
@@ -208,7 +226,7 @@ def _complete_copies(
 def _step(view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]) -> str:
     """Say what a busy volume is doing."""
     record, primary = volume.record, copies[0].hostname
-    report = copy_report(view, volume, record.primary)
+    report = copy_on(view, record.primary, volume.record)
     if record.successor is not None:
         return f"its services move to {hostname_of(view, volume, record.successor)}"
     if record.phase in (Phase.CONVERTING, Phase.REVERTING):
@@ -220,20 +238,18 @@ def _step(view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]) 
         return "it waits for the leader"
     if record.phase is Phase.CREATING and (report is None or not report.is_complete):
         return f"{primary} creates its file system"
-    return _why_one_copy(volume, copies)
+    return _why_one_copy(view, volume, copies)
 
 
-def _why_one_copy(volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]) -> str:
+def _why_one_copy(view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]) -> str:
     if copies[0].is_down:
         return f"{copies[0].hostname} is down, and another node takes over"
     second = next((copy for copy in copies if copy.node == volume.record.secondary), None)
     if second is None:
-        return "no other node can hold a copy; `shoal doctor` on a node says why it cannot"
+        return _why_no_new_copy(view, volume) or "another node is about to get a copy"
     if second.is_down:
-        return (
-            f"{second.hostname} is down. Its copy catches up when it returns; after 10 minutes"
-            " another node gets a new copy, if one can hold it"
-        )
+        later = _why_no_new_copy(view, volume) or "after 10 minutes another node gets a new one"
+        return f"{second.hostname} is down. Its copy catches up when it returns; {later}"
     if errors := _errors(copies):
         return errors
     if second.percent is None:

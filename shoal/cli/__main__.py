@@ -55,7 +55,7 @@ GROUPS = {
         Verb(
             "volume",
             "shoal.cli.backup.volume",
-            "list, remove, back up, restore or move volumes",
+            "list, remove, back up, restore, move or replicate volumes",
         ),
         Verb("backup", "shoal.cli.backup.command", "back up the cluster, now or on a schedule"),
         Verb(

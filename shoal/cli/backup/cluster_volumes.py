@@ -2,7 +2,7 @@
 
 import argparse
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -15,6 +15,7 @@ from shoal.cli.apps.app_selection import (
     list_apps,
 )
 from shoal.cli.apps.targets import volume_name
+from shoal.cli.backup import replicated_volumes
 from shoal.cli.backup.host_volume import ON_A_MANAGER, HostVolume, find_volume, is_manager
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
@@ -23,6 +24,12 @@ from shoal.cli.subcommands import Subcommands
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
+from shoal.model.api.replicated_volumes import (
+    CopyState,
+    CopyStatus,
+    ReplicatedVolumeStatus,
+    VolumeState,
+)
 from shoal.model.api.shoal_routes import INVENTORY, VOLUME_REMOVE
 from shoal.model.apps.names import service_name
 from shoal.model.errors import (
@@ -33,6 +40,9 @@ from shoal.model.errors import (
     Unimplemented,
 )
 from shoal.model.formats.units import format_size
+from shoal.model.formats.wording import utc_text
+
+_HEADINGS = ("VOLUME", "APP", "NODE", "SIZE", "STATE", "USED BY")
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -76,11 +86,24 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
         volumes = await _volumes_of(client, arguments.app, volumes)
     if arguments.json:
         print(msgspec.json.encode(volumes).decode())
+    elif any(volume.replication for volume in volumes):
+        print_table((*_HEADINGS, "COPIES"), ((*_row(v), _copies_text(v)) for v in volumes))
     else:
-        print_table(("VOLUME", "APP", "NODE", "SIZE", "STATE", "USED BY"), map(_row, volumes))
-    for notice in inventory.notices:
+        print_table(_HEADINGS, map(_row, volumes))
+    names = {volume.name for volume in volumes}
+    statuses = [s for s in await replicated_volumes.list_replicated(client) if s.name in names]
+    sys.stdout.flush()
+    for notice in (*inventory.notices, *_replication_notices(statuses)):
         print(printable(notice), file=sys.stderr)
     return 0
+
+
+def _replication_notices(statuses: Sequence[ReplicatedVolumeStatus]) -> Iterator[str]:
+    for status in statuses:
+        if status.message and status.state is not VolumeState.PLAIN:
+            yield f"{status.name}: {status.message}"
+        if status.failure:
+            yield replicated_volumes.failure_text(status)
 
 
 async def _volumes_of(
@@ -99,7 +122,24 @@ def _row(volume: InventoryItem) -> tuple[str, ...]:
     users = ",".join((*volume.services, *volume.containers))
     size = "-" if volume.size is None else format_size(volume.size)
     state = volume.state or ("in use" if users else "unused")
+    if (status := volume.replication) is not None:
+        size = f"{size} of {format_size(status.size)}"
+        state = state if status.state is VolumeState.OK else status.state
     return volume.name, volume.app or "-", volume.hostname, size, state, users or "-"
+
+
+def _copies_text(volume: InventoryItem) -> str:
+    copies = volume.replication.copies if volume.replication is not None else ()
+    return ", ".join(f"{copy.hostname} ({_copy_state(copy)})" for copy in copies) or "-"
+
+
+def _copy_state(copy: CopyStatus) -> str:
+    state = str(copy.state)
+    if copy.percent is not None:
+        state += f" {copy.percent}%"
+    elif copy.stale_since is not None and copy.state is CopyState.STALE:
+        state += f" since {utc_text(copy.stale_since)}"
+    return f"{state}, node down" if copy.is_down else state
 
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
@@ -113,11 +153,48 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.all_nodes or app_flag(arguments):
         _check_manager_version(known)
     names = dict.fromkeys(_full_name(text, arguments, known) for text in arguments.volumes)
-    found = [copy for name in names for copy in await _copies(client, name, arguments, known)]
+    replicated = await _replicated(client, list(names), arguments, known)
+    known = [volume for volume in known if volume.replication is None]
+    plain = [
+        name
+        for name in names
+        if name not in replicated
+        or (arguments.all_nodes and any(v.name == name for v in known))
+    ]
+    found = [copy for name in plain for copy in await _copies(client, name, arguments, known)]
+    for name in replicated:
+        await replicated_volumes.remove(client, name)
     for volume in found:
         await client.send("DELETE", VOLUME_REMOVE.path(), query=volume.query)
         print(f"Removed {volume.title}", flush=True)
     return 0
+
+
+async def _replicated(
+    client: Client,
+    names: list[str],
+    arguments: argparse.Namespace,
+    known: Sequence[InventoryItem],
+) -> list[str]:
+    """Return the replicated volumes among those to remove; raise if one cannot be removed."""
+    if not any(volume.replication for volume in known):
+        return []
+    replicated = await replicated_volumes.replicated_among(client, names, arguments.node)
+    for name in replicated:
+        if arguments.node:
+            raise InvalidArgument(
+                f"volume {name} is replicated, and one copy cannot be deleted alone. To keep"
+                f" the data on one node, run `shoal volume replicate --off {name}`; to delete"
+                " the data on both, leave out --node"
+            )
+        others = [v.hostname for v in known if v.name == name and v.replication is None]
+        if others and not arguments.all_nodes:
+            raise InvalidArgument(
+                f"volume {name} is replicated, and {others[0]} has a plain volume of that name:"
+                f" choose that one with --node {others[0]}, or add --all-nodes"
+            )
+        await replicated_volumes.remove(client, name, only_check=True)
+    return replicated
 
 
 def _full_name(text: str, arguments: argparse.Namespace, known: Sequence[InventoryItem]) -> str:

@@ -1,4 +1,4 @@
-"""`shoal volume backup|restore|move|use`; `cluster_volumes` has `ls` and `rm`."""
+"""`shoal volume`, and its commands `backup`, `restore`, `move` and `use`."""
 
 import argparse
 import sys
@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from multidict import MultiDict
 
 from shoal.cli.apps.targets import volume_name
-from shoal.cli.backup import cluster_volumes, files
+from shoal.cli.backup import cluster_volumes, files, replicated_volumes
 from shoal.cli.backup.host_volume import (
     HostVolume,
     find_restore_target,
@@ -75,6 +75,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     use.add_argument("--node", metavar="NODE", default="", help="the node that has the copy")
     add_connection_arguments(use)
     use.set_defaults(action=_use)
+    replicated_volumes.add_commands(commands)
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -159,6 +160,8 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _move(client: Client, arguments: argparse.Namespace) -> int:
     names = tuple(dict.fromkeys(arguments.volumes))
+    if await replicated_volumes.replicated_among(client, names, arguments.node):
+        return await replicated_volumes.move(client, names, arguments)
     source = await find_volume(client, names[0], arguments.node)
     target = await find_volume(client, names[0], arguments.to)
     names = await _with_anonymous_volumes(source, names)
@@ -204,6 +207,11 @@ async def _with_anonymous_volumes(
 
 async def _use(client: Client, arguments: argparse.Namespace) -> int:
     names = tuple(dict.fromkeys(arguments.volumes))
+    if replicated := await replicated_volumes.replicated_among(client, names, ""):
+        raise InvalidArgument(
+            f"volume {replicated[0]} is replicated: `shoal volume move` uses its other current"
+            " copy, and `shoal volume promote` a stale one"
+        )
     target = await find_volume(client, names[0], arguments.node, choose=outdated)
     copies = [replace(target, name=name) for name in names]
     for volume in copies:

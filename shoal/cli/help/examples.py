@@ -42,6 +42,9 @@ shoal domain rm shop.example.com
 shoal volume backup shop_data data.backup
 shoal volume restore shop_data data.backup
 shoal volume move shop_data --to node2
+shoal volume replicate shop/data
+shoal volume replicate shop/data --off
+shoal volume promote shop/data --node node2
 shoal backup cluster.backup
 shoal backup verify cluster.backup
 shoal backup schedule @hourly --to s3://backups/shoal --volumes

@@ -20,6 +20,7 @@ from shoal.cli.subcommands import Subcommands
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.hosts import HostForecast, Inventory
+from shoal.model.api.replicated_volumes import CopyState
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.wording import counted, first_names
@@ -89,7 +90,7 @@ async def _confirm(warnings: Sequence[str], arguments: argparse.Namespace) -> No
 async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
     """Return what the cluster would lose with these nodes."""
     volumes = await cluster.get(shoal_routes.INVENTORY.path(kind="volumes"), Inventory)
-    losses = []
+    losses = list(lost_copies(volumes, {node.id for node in nodes}))
     for node in nodes:
         own = [v.name for v in volumes.items if node.id in v.nodes and v.detail == "local"]
         if own:
@@ -119,6 +120,26 @@ async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
     if topology := await mesh_topology(cluster):
         losses += lost_paths(topology.peers, {node.id for node in nodes})
     return losses
+
+
+def lost_copies(volumes: Inventory, leaving: set[str]) -> Iterator[str]:
+    """Yield a warning for each replicated volume that has a current copy on a leaving node."""
+    for status in filter(None, (volume.replication for volume in volumes.items)):
+        current = [
+            c for c in status.copies if c.state in (CopyState.PRIMARY, CopyState.CURRENT)
+        ]
+        lost = " and ".join(copy.hostname for copy in current if copy.node in leaving)
+        kept = [copy.hostname for copy in current if copy.node not in leaving]
+        if lost and kept:
+            yield (
+                f"volume {status.name} is left with one copy, on {kept[0]}, until another node"
+                " has a new one"
+            )
+        elif lost:
+            yield (
+                f"the cluster loses the data in volume {status.name}, which is current only on"
+                f" {lost}. To keep it, first run: shoal volume move {status.name} --to NODE"
+            )
 
 
 def lost_paths(peers: Sequence[MeshPeer], leaving: set[str]) -> Iterator[str]:

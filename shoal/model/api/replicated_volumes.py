@@ -32,7 +32,7 @@ class VolumeState(StrEnum):
     OK = "ok"
     ONE_COPY = "one copy only"
     UNAVAILABLE = "unavailable"
-    """No current copy is on a node that is up."""
+    """No current copy is on a node that is up and can run its services."""
     UNCONFIRMED = "unconfirmed"
     """The cluster was restored, and it is not known yet which copy is current."""
     CREATING = "creating"

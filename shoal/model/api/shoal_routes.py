@@ -266,6 +266,10 @@ HOLD_RELEASE = Route("DELETE", "/shoal/v1/volume/holds/{id}", ADMIN)
 REPLICATED_VOLUME_LIST = Route(
     "GET", "/shoal/v1/replicated-volumes", VIEWER, stream=True, scope=Scope.HANDLER
 )
+REPLICATED_VOLUME_CONVERT = Route("POST", "/shoal/v1/replicated-volumes/replicate", ADMIN)
+REPLICATED_VOLUME_MOVE = Route("POST", "/shoal/v1/replicated-volumes/move", ADMIN)
+REPLICATED_VOLUME_PROMOTE = Route("POST", "/shoal/v1/replicated-volumes/promote", ADMIN)
+REPLICATED_VOLUME_REMOVE = Route("DELETE", "/shoal/v1/replicated-volumes/{name}", ADMIN)
 
 # Access control
 ACCESS_STATUS = Route("GET", "/shoal/v1/access", ADMIN)
