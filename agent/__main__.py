@@ -85,6 +85,7 @@ _log = structlog.get_logger(__name__)
 
 _NO_CONTROL = -1
 _END_SECONDS = 8.0
+_VOLUME_SECONDS = 20.0  # to unmount replicated volumes, while the network is still up
 _AFTER_GRACE_SECONDS = 20.0  # for SIGKILL to work, and for plugins to stop
 
 
@@ -202,7 +203,9 @@ async def _serve(
     if supervisor is not None:
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
-    return partial(_stop_containers, engine, supervisor, running["membership"])
+    return partial(
+        _stop_containers, engine, nodes.replication, supervisor, running["membership"]
+    )
 
 
 async def _load_peer_handlers(replication: HostReplication) -> tuple[object, ...]:
@@ -304,14 +307,19 @@ def _start_background(
 
 
 async def _stop_containers(
-    engine: Engine, supervisor: SupervisorClient | None, membership: "asyncio.Task[None]"
+    engine: Engine,
+    replication: HostReplication,
+    supervisor: SupervisorClient | None,
+    membership: "asyncio.Task[None]",
 ) -> None:
-    """Close the session, so no new tasks are placed here, then stop containers."""
+    """Close the session, so no new tasks are placed here; stop containers, then volumes."""
     membership.cancel()
     graces = (
         grace_at_shutdown(container) for container in engine.registry if container.state.running
     )
-    seconds = max(STOP_CONTAINERS_SECONDS, max(graces, default=0) + _AFTER_GRACE_SECONDS)
+    grace = max(graces, default=0)
+    for_volumes = _VOLUME_SECONDS if replication.report().copies else 0
+    seconds = max(STOP_CONTAINERS_SECONDS, grace + _AFTER_GRACE_SECONDS + for_volumes)
     _exit_after(seconds + _END_SECONDS)
     if supervisor is not None and seconds > STOP_CONTAINERS_SECONDS:
         try:
@@ -319,7 +327,11 @@ async def _stop_containers(
         except ClusterError as error:
             _log.warning("shutdown may not wait for containers", reason=str(error))
     await asyncio.wait([membership], timeout=_END_SECONDS / 2)
-    await engine.stop_for_shutdown()
+    async with asyncio.TaskGroup() as group:
+        stopped = group.create_task(engine.stop_for_shutdown(), name="stop containers")
+        # A container that writes to a stalled volume cannot die until the volume is stopped.
+        await asyncio.wait([stopped], timeout=grace + _AFTER_GRACE_SECONDS / 4)
+        await replication.shut_down(_VOLUME_SECONDS)
     await engine.managed_plugins.plugins.stop_for_shutdown()
 
 

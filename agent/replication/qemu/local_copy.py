@@ -264,6 +264,7 @@ class QemuCopy:
     async def _end_engines(self) -> None:
         for engine in self._engines:
             await engine.daemon.kill()
+            engine.lift_dirty_page_limit()
         await file_system.detach(
             self.directory, *(path for engine in self._engines for path in engine.mount_points)
         )

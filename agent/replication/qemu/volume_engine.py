@@ -2,9 +2,11 @@
 
 import asyncio
 import os
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
+import structlog
 
 from agent.replication.data_path import DataPathError, Fault, Usage
 from agent.replication.qemu import command_lines, file_system
@@ -13,8 +15,10 @@ from agent.replication.qemu.daemons import Daemon, Daemons
 from agent.replication.qemu.image import Image
 from agent.replication.qemu.qmp import Monitor
 from agent.replication.qemu.snapshot import Snapshot
+from shoal.common.linux import dirty_pages
 from shoal.common.linux.synced_files import replace_file
 
+_log = structlog.get_logger(__name__)
 _FAULTS = {command_lines.LOCAL: Fault.LOCAL_DISK, command_lines.PEER: Fault.OTHER_COPY}
 
 
@@ -83,20 +87,42 @@ class VolumeEngine:
 
     async def mount(self) -> None:
         if file_system.mounted_device(self._mount_point):
+            self._limit_dirty_pages()  # the agent that mounted it may have died before this
             return
         async with file_system.loop_device(self._disk) as device:
             await file_system.repair(device)
             self._note_size(await asyncio.to_thread(file_system.size_of, self._image.file))
             await file_system.mount(device, self._mount_point)
+            self._limit_dirty_pages()
 
     async def unmount(self) -> None:
         self.fault()  # the file system's errors can be seen only while it is mounted
         if file_system.mounted_device(self._mount_point):
-            await file_system.unmount(self._mount_point)
+            self.lift_dirty_page_limit()  # afterwards the device may be somebody else's
+            try:
+                await file_system.unmount(self._mount_point)
+            except BaseException:
+                self._limit_dirty_pages()
+                raise
         await file_system.detach(self._mount_point)
         await file_system.wait_until_released(self._disk)
         await file_system.flush(self._disk)
         self.require_no_fault()
+
+    def lift_dirty_page_limit(self) -> None:
+        """Reset the loop device for its next user."""
+        self._configure_device(dirty_pages.lift_dirty_page_limit)
+
+    def _limit_dirty_pages(self) -> None:
+        """Keep a stalled volume from slowing the store, which must record the drop."""
+        self._configure_device(dirty_pages.limit_dirty_pages)
+
+    def _configure_device(self, change: Callable[[str], None]) -> None:
+        if device := file_system.device_of(self._disk):
+            try:
+                change(device)
+            except OSError as error:  # in a container, /sys can be read-only
+                _log.warning("dirty page limit not changed", device=device, reason=str(error))
 
     def require_no_fault(self) -> None:
         if (fault := self.fault()) is not None:

@@ -18,6 +18,7 @@ from shoal.cli.install import links, unit_files
 from shoal.cli.install.layout import PACKAGE_HOME, is_packaged, own_program
 from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
 from shoal.cli.sandbox import cgroups, mounts, processes
+from shoal.cli.sandbox.replication import release_loop_devices
 from shoal.common.host.config import HostConfig
 from shoal.common.host.supervisor_messages import (
     MAX_STOP_CONTAINERS_SECONDS,
@@ -59,6 +60,11 @@ def _host_steps(config: HostConfig) -> Iterator[Step]:
         yield Step(f"disable {UNIT}" + ("" if is_packaged() else " and remove it"), _disable)
     yield from links.docker_path_removal_steps(config)
     yield Step(f"keep volumes, images and the cluster's data in {config.state}")
+    if any((images := config.replicated_volumes / "images").glob("*")):
+        yield Step(
+            f"keep this host's copies of replicated volumes as disk images in {images};"
+            " to get plain directories, run `shoal volume replicate --off` first"
+        )
 
 
 def _other_installation(config: HostConfig) -> Path | None:
@@ -103,7 +109,8 @@ def _stop(config: HostConfig) -> None:
 def _clean_up(config: HostConfig) -> None:
     """Clean up kernel state as a reboot would; containers may outlive a stopped host."""
     group = f"shoal/{config.instance}"
-    for pid in (left := cgroups.members(group)):
+    # Replicated volumes must work until their containers have ended.
+    for pid in (left := cgroups.members(group) - cgroups.members(f"{group}/volumes")):
         processes.send_signal(pid, signal.SIGTERM)
     processes.wait_until_ended(left, 10)
     processes.kill_until_none(partial(cgroups.members, group), "containers")
@@ -114,6 +121,8 @@ def _clean_up(config: HostConfig) -> None:
     own = [path for path in mounts.mounts_below(state) if state not in (path, path.parent)]
     for path in reversed(own):
         mounts.detach(path)
+    release_loop_devices(run / "replicated")
+    mounts.detach_below(run / "replicated")
     if config.run == HostConfig().run:  # any other directory may be shared
         mounts.detach_below(run)
         shutil.rmtree(run)

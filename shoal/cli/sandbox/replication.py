@@ -9,6 +9,7 @@ from pathlib import Path
 
 from shoal.common.clock import SystemClock
 from shoal.common.host.qemu_programs import STORAGE_DAEMON, fetched_directory, find_qemu
+from shoal.common.linux.dirty_pages import lift_dirty_page_limit
 from shoal.model.errors import FailedPrecondition, Internal
 
 _RETRY_SECONDS = 24 * 3600
@@ -51,6 +52,8 @@ def release_loop_devices(directory: Path) -> None:
         try:
             with Path("/dev", entry.name).open("rb", buffering=0) as device:
                 if _has_file_below(entry, directory):  # while it is open, nobody can reuse it
+                    with suppress(OSError):  # then the agent could not set it either
+                        lift_dirty_page_limit(entry.name)
                     fcntl.ioctl(device, _LOOP_CLR_FD, 0)
         except OSError as error:
             if error.errno != errno.ENXIO:  # it has just been detached
