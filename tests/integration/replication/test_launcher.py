@@ -1,6 +1,6 @@
 """A volume's processes outlive the agent, and none runs that the next agent does not know.
 
-`tests/machine` checks the protection against low memory, which needs `CAP_SYS_RESOURCE`.
+The protection against low memory needs `CAP_SYS_RESOURCE`, so `tests/machine` runs that test.
 """
 
 import asyncio
@@ -18,11 +18,15 @@ from agent.replication.qemu import launcher
 from agent.replication.qemu.launcher import Launcher
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.pidfd import ProcessID, identify, is_alive
+from shoal.common.linux.process_files import process_file
 
 pytestmark = [
     pytest.mark.root,
     pytest.mark.skipif(os.getuid() != 0, reason="needs root for cgroups"),
 ]
+
+_CAP_SYS_RESOURCE = 1 << 24
+_FLAGS, _IO_FLUSHER = 8, 0x180000  # in /proc/PID/stat: PF_MEMALLOC_NOIO and PF_LOCAL_THROTTLE
 
 # Starts a process and dies, either after that or at the moment before it records the process.
 AGENT = """
@@ -105,3 +109,18 @@ def test_process_with_a_reused_pid_is_not_adopted(tmp_path: Path) -> None:
     earlier = ProcessID(pid=own.pid, started=own.started - 1)
     (tmp_path / "server.process").write_bytes(msgspec.json.encode(earlier))
     assert launcher.find(tmp_path, "server") is None
+
+
+async def test_process_is_protected_against_low_memory(
+    starter: Launcher, tmp_path: Path
+) -> None:
+    status = process_file("self", "status")
+    if not int(status.partition("CapEff:")[2].split()[0], 16) & _CAP_SYS_RESOURCE:
+        pytest.skip("needs CAP_SYS_RESOURCE")
+    report = "cat /proc/self/oom_score_adj /proc/self/stat >&2"
+    await (await starter.start(("sh", "-c", report), tmp_path, "link")).wait()
+    score, stat = launcher.error_output(tmp_path, "link").splitlines()
+    assert score == "-1000"
+    assert int(stat.split()[_FLAGS]) & _IO_FLUSHER == _IO_FLUSHER
+    # Containers would inherit it from the agent.
+    assert not int(process_file("thread-self", "stat").split()[_FLAGS]) & _IO_FLUSHER
