@@ -171,8 +171,8 @@ class LocalCopy(Protocol):
     async def probe(self) -> None:
         """Return when the server has answered a read through the link.
 
-        Waits as long as the server is silent, so the caller sets the deadline; may run beside
-        any method. Raises if there is no link, if it ends, or if the server reports an error.
+        Waits as long as the server is silent or cannot read its disk, so the caller sets the
+        deadline; may run beside any method. Raises if there is no link, or if it ends.
         """
 
     async def start_engine(self) -> None:

@@ -50,6 +50,12 @@ class RealNode:
     def data(self) -> Path:
         return self.copy.directory / FILES_DIRECTORY
 
+    async def remove(self) -> None:
+        try:
+            await self.copy.remove()
+        finally:
+            await self.path.close()
+
     async def restart_agent(self) -> None:
         await self.path.close()
         self.path = self._new_path()
@@ -152,17 +158,12 @@ async def real_nodes(
         pytest.skip(str(error))
     cgroup = f"/shoaltest-{secrets.token_hex(3)}"
     a, b = (RealNode(directory / name, cgroup, program) for name in "ab")
-    with watchdog(directory, seconds):
-        try:
-            yield a, b
-        finally:
-            for node in (a, b):
-                await node.copy.remove()
-                await node.path.close()
-            hierarchies = cgroups.detect()
-            left = cgroups.processes(hierarchies, cgroup)
-            await eventually(lambda: cgroups.kill_and_remove(hierarchies, cgroup))
-    assert set(left) <= {os.getpid()}  # the launcher's thread may not have ended yet
+    async with contextlib.AsyncExitStack() as stack:
+        stack.enter_context(watchdog(directory, seconds))
+        stack.push_async_callback(eventually, lambda: cgroups.remove(cgroups.detect(), cgroup))
+        for node in (b, a):
+            stack.push_async_callback(node.remove)
+        yield a, b
     assert [*a.run.glob("*"), *b.run.glob("*"), *a.images.glob("vol*")] == []
 
 

@@ -63,9 +63,7 @@ class Bitmap:
         errors, and a disk reports a failed flush only once.
         """
         await self._end_job()
-        # Cancelling a job makes an NBD target fail the requests that wait for a connection,
-        # and with them the application's writes. `blkdebug` does not pass that on.
-        target = {"driver": "blkdebug", "image": command_lines.peer_node()}
+        target = command_lines.peer_node()
         await self._monitor.run("blockdev-add", {"node-name": _CATCH_UP, **target})
         job = {
             "job-id": _CATCH_UP,

@@ -30,8 +30,7 @@ BOTH: Final = "both"
 LOCAL: Final = "local"
 PEER: Final = "peer"
 MARKS: Final = "marks"
-PROBE: Final = "probe"
-_DATA: Final = "data"
+DATA: Final = "data"
 IO_THREAD: Final = "io"
 
 # Requests wait for a connection instead of failing: a time-out would leave ext4 read-only.
@@ -66,7 +65,7 @@ def server(image: Path, endpoint: Endpoint) -> list[str]:
         *("--object", "tls-creds-psk,id=tls,endpoint=server,dir=."),
         *_node(LOCAL, file_node(image)),
         *("--nbd-server", f"addr.type=inet,{address},tls-creds=tls"),
-        *_export(nbd_export(_DATA, LOCAL, writable=True)),
+        *_export(nbd_export(DATA, LOCAL, writable=True)),
     ]
 
 
@@ -74,14 +73,12 @@ def link(endpoint: Endpoint) -> list[str]:
     address = {"type": "inet", "host": endpoint.address, "port": str(endpoint.port)}
     return [
         *("--object", "tls-creds-psk,id=tls,endpoint=client,dir=."),
-        *_node(PEER, {**_nbd_client(address), "tls-creds": "tls"}),
-        *_write_only_export(PEER),
-        *_export(nbd_export(PROBE, PEER, writable=False)),
+        *_local_export({**_nbd_client(address), "tls-creds": "tls"}),
     ]
 
 
 def sink() -> list[str]:
-    return _write_only_export(_NOTHING)
+    return _local_export(_NOTHING)
 
 
 def engine(image: Path) -> list[str]:
@@ -114,8 +111,12 @@ def file_node(path: Path) -> dict[str, Any]:
 
 
 def peer_node() -> dict[str, Any]:
-    """Describe a connection to whichever link or sink is in use."""
-    return _nbd_client({"type": "unix", "path": f"../{PEER_SYMLINK}"})
+    """Describe a connection to whichever link or sink is in use.
+
+    The wrapper also shields it from a job's cancellation, which would fail the requests that
+    wait for a connection, and with them the application's writes.
+    """
+    return _write_only(_nbd_client({"type": "unix", "path": f"../{PEER_SYMLINK}"}))
 
 
 def fuse_export(name: str, node: str, file: str) -> dict[str, Any]:
@@ -137,21 +138,22 @@ def nbd_export(name: str, node: str, *, writable: bool) -> dict[str, Any]:
 
 
 def _nbd_client(address: Mapping[str, str]) -> dict[str, Any]:
-    return {"driver": "nbd", "server": address, "export": _DATA, "reconnect-delay": _FOR_EVER}
+    return {"driver": "nbd", "server": address, "export": DATA, "reconnect-delay": _FOR_EVER}
 
 
-def _write_only_export(target: str | Mapping[str, Any]) -> list[str]:
-    """Export a node so that reads fail.
+def _write_only(node: Mapping[str, Any]) -> dict[str, Any]:
+    """Wrap a node so that reads fail.
 
     After a read error of the local disk `quorum` asks its other child, and would believe a sink
-    or a stale copy.
+    or a stale copy. Those cannot refuse it themselves: an NBD server hangs up on a read error,
+    and its client then repeats the read for ever.
     """
     refusal = {"event": "none", "iotype": "read"}
-    return [
-        *_node(_DATA, {"driver": "blkdebug", "image": target, "inject-error": [refusal]}),
-        *_LOCAL_SERVER,
-        *_export(nbd_export(_DATA, _DATA, writable=True)),
-    ]
+    return {"driver": "blkdebug", "image": node, "inject-error": [refusal]}
+
+
+def _local_export(node: Mapping[str, Any]) -> list[str]:
+    return [*_node(DATA, node), *_LOCAL_SERVER, *_export(nbd_export(DATA, DATA, writable=True))]
 
 
 def _node(name: str, options: Mapping[str, Any]) -> list[str]:

@@ -6,6 +6,7 @@ A process counts only once its directory has the file `ready`; the next agent ki
 
 import asyncio
 import enum
+import os
 import shutil
 import signal
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -24,6 +25,7 @@ from shoal.common.random_values import random_bytes
 
 _NAME, _READY = "daemon", "ready"
 _START_SECONDS = 30.0
+_LOG_BLOCKS = 512  # of 512 bytes
 
 
 class Role(enum.StrEnum):
@@ -67,6 +69,12 @@ class Daemon:
         self.send_kill()
         if self.process is not None:
             await self.process.wait()
+
+    def limit_log(self) -> None:
+        """Empty a large log. It is in memory, and each failed connection adds a line."""
+        log = self.directory / f"{_NAME}.log"
+        if log.stat().st_blocks > _LOG_BLOCKS:
+            os.truncate(log, 0)
 
     def failure(self) -> str:
         """Return the last line of the process's error output, without the program's name."""

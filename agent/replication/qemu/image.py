@@ -38,18 +38,20 @@ class Image:
         self.file = directory / "image"
         self._staged = directory / "image.new"
         self._note = directory / "reserved"
+        self._reserved: int | None = None
 
     def reserved(self) -> int:
-        try:
-            return int(self._note.read_bytes()) if self.file.exists() else 0
-        except FileNotFoundError:
-            return 0
+        """Return the reserved bytes. Only the first call needs the disk, which may fail."""
+        if self._reserved is None:
+            exists = self._note.exists() and self.file.exists()
+            self._reserved = int(self._note.read_bytes()) if exists else 0
+        return self._reserved
 
     def reserve(self, size: int) -> None:
         _check_size(size)
         if size > (before := self.reserved()):
             self._allocate(self.file, before, size)
-            replace_file(self._note, str(size).encode())
+            self._note_reserved(size)
 
     async def create(self, size: int, source: Path | None, mount_point: Path) -> None:
         """Replace the image by a new one. It is mounted at `mount_point` to be filled."""
@@ -105,8 +107,13 @@ class Image:
     def remove(self) -> None:
         if self.directory.exists():
             self._note.unlink(missing_ok=True)
+            self._reserved = 0
             shutil.rmtree(self.directory)
             sync_directory(self.directory.parent)
+
+    def _note_reserved(self, size: int) -> None:
+        replace_file(self._note, str(size).encode())
+        self._reserved = size
 
     def _stage(self, size: int) -> None:
         self._staged.unlink(missing_ok=True)
@@ -139,9 +146,9 @@ class Image:
     def _publish(self, size: int) -> None:
         _flush(self._staged)
         if self.reserved() > size:  # the note must never promise more than the image has
-            replace_file(self._note, str(size).encode())
+            self._note_reserved(size)
         self._staged.replace(self.file)
-        replace_file(self._note, str(size).encode())
+        self._note_reserved(size)
 
 
 def _check_size(size: int) -> None:

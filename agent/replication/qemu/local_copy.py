@@ -13,6 +13,7 @@ from agent.replication.data_path import DataPathError, Endpoint, NoSpace, Observ
 from agent.replication.qemu import command_lines, file_system, nbd
 from agent.replication.qemu.daemons import Daemon, Daemons, Role
 from agent.replication.qemu.image import Image
+from agent.replication.qemu.snapshot import delete_snapshot_files
 from agent.replication.qemu.volume_engine import VolumeEngine
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux import inotify
@@ -61,6 +62,8 @@ class QemuCopy:
             server, link = self._daemons.running(Role.SERVER), self._daemons.running(Role.LINK)
             engine = self._running_engine()
             self._observed_processes = [d for d in self._daemons.all(*Role) if d.is_running]
+            for daemon in self._observed_processes:
+                daemon.limit_log()
             self._observed = Observation(
                 reserved=self._image.reserved(),
                 server=server.endpoint if server else None,
@@ -268,10 +271,8 @@ class QemuCopy:
         await file_system.detach(
             self.directory, *(path for engine in self._engines for path in engine.mount_points)
         )
-        for engine in list(self._engines):
-            await asyncio.to_thread(engine.snapshot.delete_files)
-            self._daemons.forget(engine.daemon)
-            self._engines.remove(engine)
+        while self._engines:
+            self._daemons.forget(self._engines.pop().daemon)
 
     async def _flush_image(self) -> None:
         if not self._image.reserved():
@@ -286,6 +287,7 @@ class QemuCopy:
         await self._daemons.remove(self._daemons.all(Role.SERVER))
         await file_system.detach(self._direct_mount)
         await file_system.wait_until_released(self._image.file)
+        await asyncio.to_thread(delete_snapshot_files, self._image.directory)
         self._daemons.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def _engine_of(self, daemon: Daemon) -> VolumeEngine:
@@ -307,7 +309,7 @@ class QemuCopy:
 
 def _through(link: Daemon) -> AbstractAsyncContextManager[nbd.Export]:
     path = link.directory / command_lines.NBD_SOCKET
-    return nbd.opened(path, command_lines.PROBE, "the link to the other copy")
+    return nbd.opened(path, command_lines.DATA, "the link to the other copy")
 
 
 def _check_of(link: Daemon) -> Callable[[], None]:

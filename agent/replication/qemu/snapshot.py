@@ -90,13 +90,8 @@ class Snapshot:
                 await self._route_writes_through(MIDDLE)
             if node in nodes:
                 await self._monitor.run("blockdev-del", {"node-name": node})
-        await asyncio.to_thread(self.delete_files)
+        await asyncio.to_thread(delete_snapshot_files, self._scratch)
         self._marker.unlink(missing_ok=True)
-
-    def delete_files(self) -> None:
-        """Free the disk space of a snapshot, also of one from before a reboot. Blocking."""
-        for name in (_OLD_BLOCKS, _OVERLAY_FILE):
-            (self._scratch / name).unlink(missing_ok=True)
 
     async def _add_file(self, node: str, length: int) -> None:
         file = self._scratch / node
@@ -111,6 +106,12 @@ class Snapshot:
     async def _route_writes_through(self, node: str) -> None:
         top = {"node-name": TOP, "driver": "raw", "file": node}
         await self._monitor.run("blockdev-reopen", {"options": [top]})
+
+
+def delete_snapshot_files(scratch: Path) -> None:
+    """Free the disk space of a snapshot, also after its volume engine has ended. Blocking."""
+    for name in (_OLD_BLOCKS, _OVERLAY_FILE):
+        (scratch / name).unlink(missing_ok=True)
 
 
 def _make_sparse_file(file: Path, length: int) -> None:

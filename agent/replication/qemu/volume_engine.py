@@ -43,7 +43,6 @@ class VolumeEngine:
 
     async def start(self, daemons: Daemons) -> None:
         """Start the process. A second monitor logs its events, also while no agent runs."""
-        await asyncio.to_thread(self.snapshot.delete_files)
         self._disk.touch()
         self.events.touch()
         requests = self.events.with_suffix(".in")
