@@ -249,14 +249,17 @@ class Replicator:
             _log.error("I/O error in a volume", volume=self.copy.name, where=fault.value)
             self._faults.add(fault)
         self._jobs.cancel(*PRIMARY_JOBS)
+        self._watch.stop()
         await self.copy.local.kill()
 
     async def _use_sink(self) -> None:
         self._jobs.cancel(*SYNC_JOBS)
+        self._watch.stop()
         await self.copy.local.use_sink()
 
     async def _seal(self, *, is_mirrored: bool) -> None:
         self._jobs.cancel(*SYNC_JOBS)
+        self._watch.stop()
         await primary.seal(self.copy, is_mirrored=is_mirrored)
 
     async def _cancel_work(self) -> None:

@@ -1,13 +1,16 @@
 """Describes a copy for the managers, who store every change. Pure."""
 
-from agent.replication.decider import Facts, Job, Plan
+from agent.replication.decider import Facts, Job, Plan, Step
+from shoal.model.replication.records import Phase
 from shoal.model.replication.reports import Ask, CopyReport, CopyState
 
 _USAGE_STEPS = 50
 _PROGRESS_STEP = 10
 
 
-def describe(facts: Facts, plan: Plan, last: CopyReport, compared: int, error: str) -> CopyReport:
+def describe(
+    facts: Facts, plan: Plan, last: CopyReport, compared: int, error: str
+) -> CopyReport:
     """Return the report that follows `last`. `compared`: percent of a running comparison."""
     seen = facts.observed
     used = seen.usage.used if seen.usage else last.used_bytes * facts.is_primary
@@ -36,8 +39,11 @@ def _state(facts: Facts, plan: Plan, error: str) -> CopyState:
         return CopyState.SYNCING
     if seen.engine and seen.mounted:
         return CopyState.MOUNTED
+    if seen.engine and facts.record.phase is Phase.CREATING:
+        return CopyState.PREPARING  # an error is about the other copy
     if seen.server is not None:
         return CopyState.SERVING
-    if error:
+    waits_for_secondary = plan.step is Step.RESUME or plan.request is not None
+    if error and not waits_for_secondary:
         return CopyState.FAILED
     return CopyState.PREPARING if facts.is_primary and not facts.hands_over else CopyState.IDLE
