@@ -1,11 +1,14 @@
 """Brings a stale copy up to date while the volume is in use, and asks to add it (rule 4)."""
 
+import asyncio
+
 import structlog
 
 from agent.replication.copy import Copy
 from agent.replication.data_path import CHUNK
 from agent.replication.peers import HASHES_PER_CALL, Confirm, Hashes
 from agent.replication.primary import CALL_SECONDS, ask_to_serve, calling, file_system_size
+from shoal.model.errors import first_of
 
 _log = structlog.get_logger(__name__)
 
@@ -45,12 +48,20 @@ async def _mark_differences(copy: Copy) -> None:
         for first in range(0, chunks, HASHES_PER_CALL):
             count = min(HASHES_PER_CALL, chunks - first)
             request = Hashes(uid=copy.uid, attempt=copy.saved.attempt, first=first, count=count)
-            async with calling(copy) as peer:
-                theirs = await peer.hashes(request)
-            ours = await copy.local.hashes(first, count)
-            pairs = enumerate(zip(ours, theirs, strict=True), first)
-            if differing := [chunk for chunk, (own, other) in pairs if own != other]:
+            if differing := await _differing_chunks(copy, request):
                 await copy.local.mark(differing)
             copy.progress = 100 * (first + count) // chunks
     finally:
         copy.progress = 0
+
+
+async def _differing_chunks(copy: Copy, request: Hashes) -> list[int]:
+    try:
+        async with asyncio.TaskGroup() as group:
+            ours = group.create_task(copy.local.hashes(request.first, request.count))
+            async with calling(copy) as peer:
+                theirs = await peer.hashes(request)
+    except ExceptionGroup as errors:
+        raise first_of(errors) from None
+    pairs = enumerate(zip(ours.result(), theirs, strict=True), request.first)
+    return [chunk for chunk, (own, other) in pairs if own != other]

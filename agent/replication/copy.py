@@ -65,6 +65,7 @@ class Copy:
         lock: held while a step is decided and taken. A job or a primary's call takes it for a
             change that must not come between the two.
         woken: set to have the replicator decide again.
+        failed_remount: when and why the last growth that needed an unmount has failed.
         progress: percent of the running comparison.
     """
 
@@ -83,6 +84,7 @@ class Copy:
         self.is_deleted = False
         self.reverted_epoch: int | None = None
         self.progress = 0
+        self.failed_remount: tuple[float, Exception] | None = None
         self._saving = asyncio.Lock()
 
     @property

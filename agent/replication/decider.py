@@ -22,7 +22,7 @@ class Step(enum.StrEnum):
     """A short step, during which nothing else is decided. None waits for a stalled volume."""
 
     KILL = "stop the volume"
-    """Kill the volume engine, so that no write is acknowledged any more, and cancel its jobs."""
+    """Kill the volume engine, so that it acknowledges no more writes, and cancel its jobs."""
     USE_SINK = "go on with one copy"
     STOP_SERVER = "stop serving the copy"
     NOTE_LOST_IMAGE = "note the loss of the image"
@@ -228,7 +228,12 @@ def _start_step(facts: Facts) -> Step | None:
 
 def _can_resume(facts: Facts) -> bool:
     """Rule 6: without a clean stop the images may differ, so the other copy is dropped."""
-    return facts.saved.is_sealed and facts.record.is_redundant and not facts.should_resign
+    return facts.saved.is_sealed and facts.record.is_redundant and not _resigns(facts)
+
+
+def _resigns(facts: Facts) -> bool:
+    """An unfit primary must not drop the good copy, and then overwrite it with its own."""
+    return facts.should_resign and facts.record.is_redundant and not facts.is_secondary_down
 
 
 def _primary_work(facts: Facts) -> Job | None:
@@ -290,7 +295,7 @@ def _request(facts: Facts) -> CopyRequest | None:
     epoch = record.epoch
     if facts.hands_over and not facts.has_data_path:
         return CopyRequest(ask=Ask.HAND_OVER, epoch=epoch, node=record.successor)
-    if facts.should_resign and record.is_redundant and not seen.engine:
+    if _resigns(facts) and not seen.engine:
         return CopyRequest(ask=Ask.RESIGN, epoch=epoch)
     if _needs_drop(facts):
         return CopyRequest(ask=Ask.DROP, epoch=epoch, node=facts.partner)

@@ -3,14 +3,18 @@
 import structlog
 
 from agent.replication.copy import Copy
-from agent.replication.data_path import MAX_SIZE, NeedsUnmount, NoSpace, Usage
+from agent.replication.data_path import MAX_SIZE, DataPathError, NeedsUnmount, NoSpace, Usage
 from agent.replication.peers import Reserve
 from agent.replication.primary import calling
 from agent.replication.sizes import GROW_AT, is_nearly_full, next_sizes
+from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, ResourceExhausted, Unavailable
 from shoal.model.formats.units import format_size
 
 _log = structlog.get_logger(__name__)
+
+REMOUNT_RETRY_SECONDS = 600.0
+"""The pause after a failed growth that has restarted the volume's containers."""
 
 
 async def grow(copy: Copy, more: int = 0) -> None:
@@ -29,13 +33,23 @@ async def grow(copy: Copy, more: int = 0) -> None:
     try:
         await copy.local.grow(size)
     except NeedsUnmount:
-        reason = "it is unmounted to grow, which this host cannot do while it is in use"
-        copy.close(reason)
+        await _grow_unmounted(copy, size)
+    _log.info("volume has grown", volume=copy.name, size=size)
+
+
+async def _grow_unmounted(copy: Copy, size: int) -> None:
+    if copy.failed_remount and monotonic() - copy.failed_remount[0] < REMOUNT_RETRY_SECONDS:
+        raise DataPathError(str(copy.failed_remount[1]))
+    reason = "it is unmounted to grow, which this host cannot do while it is in use"
+    copy.close(reason)
+    try:
         await copy.env.host.vacate(copy.name, reason, kill=False)
         await copy.local.unmount()
         await copy.local.grow(size)
-        await copy.local.mount()
-    _log.info("volume has grown", volume=copy.name, size=size)
+    except (DataPathError, ClusterError) as error:
+        copy.failed_remount = (monotonic(), error)
+        raise
+    await copy.local.mount()
 
 
 async def _reserve(copy: Copy, usage: Usage, more: int) -> int:

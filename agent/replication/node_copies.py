@@ -42,6 +42,7 @@ class NodeCopies:
             if saved.has_name:
                 self._node.names[saved.record.name] = saved.record.uid
             self._add(saved, is_saved=True)
+            await self._replicators[saved.record.uid].restore()
 
     async def run(self) -> NoReturn:
         """Run the replicators until cancelled, which stops no volume."""

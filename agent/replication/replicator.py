@@ -7,7 +7,6 @@ nothing delays a drop or a fence.
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import NoReturn
 
 import structlog
 from msgspec.structs import replace
@@ -29,6 +28,7 @@ from agent.replication.faults import Faults
 from agent.replication.growth import grow
 from agent.replication.jobs import Jobs
 from agent.replication.link_watch import LinkWatch
+from agent.replication.process_watch import ProcessWatch
 from agent.replication.reporting import describe
 from shoal.common.aio.background_loops import outcome_of
 from shoal.common.aio.waiting import wait_for_event
@@ -60,18 +60,25 @@ class Replicator:
 
     def __init__(self, copy: Copy, *, is_saved: bool) -> None:
         self.copy = copy
-        self.report = CopyReport(record=copy.record, is_complete=copy.saved.is_complete)
+        self.report = CopyReport(record=copy.record)
         self._is_saved = is_saved
         self._record, self._address = copy.record, copy.saved.secondary_address
         self._discard = copy.saved.discard
         self._group = asyncio.TaskGroup()
         self._jobs = Jobs(copy, self._group)
         self._failures, self._faults = Failures(), Faults()
-        self._watch = LinkWatch(copy)
+        self._watch, self._processes = LinkWatch(copy), ProcessWatch(copy)
         self._had_engine = True  # the previous agent may have had one
         self._is_refused = False
         self._abort_reason = ""
         self._decided = asyncio.Event()
+
+    async def restore(self) -> None:
+        """Make the first report tell whether the image of a saved copy still exists."""
+        if isinstance(seen := await outcome_of(self.copy.observe), Exception):
+            self._note_failure(_OBSERVE, seen)
+        is_complete = self.copy.saved.is_complete and self.copy.observed.reserved > 0
+        self.report = replace(self.report, is_complete=is_complete)
 
     def assign(self, record: VolumeRecord, address: str) -> None:
         """Take a record from the managers, and the IP address of its secondary."""
@@ -116,7 +123,6 @@ class Replicator:
     async def run(self) -> None:
         """Run until the copy is deleted. Cancelling leaves its processes and its mount."""
         async with self._group:
-            watcher = self._group.create_task(self._watch_processes(), name="volume processes")
             while not self.copy.is_deleted:
                 self.copy.woken.clear()
                 async with self.copy.lock:
@@ -124,15 +130,9 @@ class Replicator:
                 self._decided.set()
                 self._decided = asyncio.Event()
                 await wait_for_event(self.copy.woken, seconds)
-            watcher.cancel()
+            self._processes.stop()
             self._watch.stop()
         self._decided.set()
-
-    async def _watch_processes(self) -> NoReturn:
-        while True:
-            await self._decided.wait()
-            await self.copy.local.changed()
-            self.copy.woken.set()
 
     # -- one turn
 
@@ -195,15 +195,19 @@ class Replicator:
         if self._had_engine and not seen.engine:
             self.copy.may_have_users = self.copy.is_held
         self._had_engine = bool(seen.engine)
+        self._processes.follow(self._group)
         self._watch.follow(self._group, is_catching_up=Job.CATCH_UP in self._jobs.running)
 
     def _facts(self) -> Facts:
         copy, node = self.copy, self.copy.node
         cannot_resume = self._failures.seconds_failing(Step.RESUME) >= RESUME_SECONDS
         is_unanswered = not copy.observed.engine and (self._is_refused or cannot_resume)
+        saved = copy.saved
+        if self._record.primary != node.id == saved.record.primary:
+            saved = replace(saved, record=self._record)  # a failed disk must not delay a fence
         return Facts(
             node=node.id,
-            saved=copy.saved,
+            saved=saved,
             observed=copy.observed,
             jobs=self._jobs.running,
             ending=self._jobs.ending,
