@@ -19,6 +19,8 @@ WORKERS = ("w1", "w2")
 PATIENCE = 180
 SLOW_HEARTBEAT = "20s"
 
+pytestmark = pytest.mark.timeout(3 * PATIENCE)
+
 
 class Database:
     """A service on a replicated volume, and the files that it has synced there."""
