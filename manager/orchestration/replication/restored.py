@@ -80,6 +80,10 @@ def _settle(view: View, volume: ReplicatedVolume, saved: Saved, now: datetime) -
     if is_newest(record, saved):
         reason = f"the nodes of volume {volume.name} have confirmed its record"
         return Group(tuple(change(view, volume, record, now)), reason)
+    if later := {
+        n: saved[n] for n in record.copies if n in saved and saved[n].uid != record.uid
+    }:
+        return _adopt(view, later, now)  # the volume was removed, and its name used again
     if same or not all(fresh_report(view, node) for node in record.copies):
         return None
     if (node := _node_with_directory(view, record)) is not None:

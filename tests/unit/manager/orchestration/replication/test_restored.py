@@ -136,3 +136,16 @@ def test_copy_from_another_cluster_does_not_take_over_a_plain_volume(cluster):
     other.set_node("n9")
     other.run()
     assert not other.tables.all_keyed(ReplicatedVolume)
+
+
+def test_recreated_volume_is_adopted_though_an_old_copy_is_left(cluster):
+    backup, old = cluster.backup(), cluster.record().uid
+    cluster.cut("n2")
+    cluster.remove()
+    cluster.request(Action.REMOVE)
+    cluster.deploy()
+    uid = cluster.record().uid
+    cluster.set_node("n2")
+    cluster.restore(backup)
+    assert (cluster.record().uid, cluster.roles(), cluster.place()) == (uid, "n1 n3", "n1")
+    assert cluster.agents["n2"].saved["data"].uid == old
