@@ -12,6 +12,9 @@ from shoal.model.errors import first_of
 
 _log = structlog.get_logger(__name__)
 
+_WORTH_COMPARING = 0.1
+"""To send this share of a volume takes about as long as to compare all of it."""
+
 
 async def catch_up(copy: Copy) -> None:
     """Send what the bitmap has noted; compare the images first if that may not be all.
@@ -20,17 +23,17 @@ async def catch_up(copy: Copy) -> None:
     So neither a link nor a join can follow that switch.
     """
     serving = await ask_to_serve(copy, CALL_SECONDS)
-    if not serving.has_mark:
-        # The bitmap will be cleared for this copy, so an earlier one must not rely on it.
-        await copy.save(mark=copy.env.ids.new())
-        await _mark_differences(copy)
     async with copy.lock:
         await copy.local.use_link(serving.server)
     copy.woken.set()
-    await copy.local.catch_up()
+    if not serving.has_mark:
+        await copy.save(mark=copy.env.ids.new())  # no earlier copy may rely on the bitmap now
+        await copy.local.checkpoint()
+        await _mark_differences(copy)
+    await _send(copy)
     if copy.saved.has_original:  # read the copy back before the original is deleted
         await _mark_differences(copy)
-        await copy.local.catch_up()
+        await _send(copy)
     saved, size = copy.saved, file_system_size(copy)
     async with calling(copy) as peer:
         await peer.confirm(
@@ -39,6 +42,17 @@ async def catch_up(copy: Copy) -> None:
     async with copy.lock:
         await copy.save(join_epoch=copy.record.epoch)
     _log.info("the other copy has caught up", volume=copy.name, compared=not serving.has_mark)
+
+
+async def _send(copy: Copy) -> None:
+    """Send the bitmap's blocks. That cannot be resumed, but a comparison skips what arrived."""
+    try:
+        await copy.local.catch_up()
+    except BaseException:
+        sent, _ = copy.observed.progress or (0, 0)
+        if sent >= _WORTH_COMPARING * file_system_size(copy):
+            await copy.save(mark=copy.env.ids.new())
+        raise
 
 
 async def _mark_differences(copy: Copy) -> None:

@@ -213,8 +213,8 @@ class LocalCopy(Protocol):
     async def checkpoint(self) -> None:
         """Flush both images, and clear the bitmap of the writes before that. *Stalls*.
 
-        Only while the other copy is complete. Raises and clears nothing unless the same link
-        ran from start to end.
+        Only while the other copy is complete, or before a comparison. Raises and clears
+        nothing unless the same link ran from start to end.
         """
 
     async def grow(self, size: int) -> None:

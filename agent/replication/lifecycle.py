@@ -4,6 +4,7 @@ from agent.replication.copy import Copy
 from agent.replication.primary import wait_for_tasks
 from agent.replication.sizes import size_for_files, whole_chunks
 from shoal.model.errors import Unavailable
+from shoal.model.replication.records import Phase
 
 
 async def hold(copy: Copy) -> None:
@@ -45,6 +46,21 @@ async def reserve(copy: Copy) -> None:
 async def note_lost_image(copy: Copy) -> None:
     """Forget what was known about an image that is gone, before a blank one replaces it."""
     await copy.save(is_complete=False, mark="", is_sealed=False)
+
+
+async def save_first_record(copy: Copy) -> None:
+    """Begin a copy's saved state. If the copy is already current, its state was lost."""
+    record = copy.record
+    has_data = record.phase in (Phase.REPLICATED, Phase.REVERTING)
+    if has_data and copy.node.id in record.current and (await copy.observe()).reserved:
+        peer = record.secondary if record.primary == copy.node.id else None
+        is_running = copy.observed.engine != ""
+        # It may have asked for a join. Without a peer, a running link counts for nothing.
+        await copy.save(
+            is_complete=True, join_epoch=record.epoch, peer=None if is_running else peer
+        )
+    else:
+        await copy.save()
 
 
 async def evict(copy: Copy) -> None:

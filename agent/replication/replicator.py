@@ -172,15 +172,18 @@ class Replicator:
         return waits
 
     async def _save_orders(self) -> None:
+        if not self._is_saved:
+            await lifecycle.save_first_record(self.copy)
+            self._is_saved = True
         saved = self.copy.saved
         record, address, discard = orders = (self._record, self._address, self._discard)
-        if self._is_saved and orders == (saved.record, saved.secondary_address, saved.discard):
+        if orders == (saved.record, saved.secondary_address, saved.discard):
             return
         if (record.primary, record.secondary) != (saved.record.primary, saved.record.secondary):
             self._jobs.cancel(*SYNC_JOBS)
             self._faults = Faults()
         await self.copy.save(record=record, secondary_address=address, discard=discard)
-        self._is_saved, self._is_refused, self._abort_reason = True, False, ""
+        self._is_refused, self._abort_reason = False, ""
         self._failures.reset()
         _log.info(
             "volume record saved",

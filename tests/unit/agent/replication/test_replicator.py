@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from agent.replication.data_path import DataPathError
+from agent.replication.data_path import CHUNK, DataPathError
 from agent.replication.peers import Confirm, Seal, Serve
 from manager.orchestration.replication import rules
 from shoal.model.errors import Conflict, PermissionDenied, Unavailable
@@ -320,3 +320,41 @@ async def test_steady_writes_change_no_report(pair: Pair) -> None:
         await pair.a.commit(1 + second % 2, b"%d" % second)
         await asyncio.sleep(1)
         assert [node.agent.report() for node in pair.nodes.values()] == before
+
+
+@with_pair
+async def test_interrupted_copy_goes_on_with_the_chunks_that_still_differ(pair: Pair) -> None:
+    await pair.create()
+    await pair.b.lose_power()
+    await pair.grant_drop()
+    for chunk in range(1, 91):
+        await pair.a.commit(chunk, b"new")
+    pair.lan.delay = lambda *_: 0.1
+    await pair.b.start()
+    pair.send()
+    await until(lambda: len(pair.b.files) > 70)
+
+    pair.b.copy.crash_server()
+    await until(lambda: pair.a.copy.state.progress is None)
+    await until(lambda: pair.a.copy.state.progress)
+
+    assert pair.a.copy.state.progress[1] <= 25 * CHUNK
+    await pair.grant_join()
+    assert pair.b.files == pair.a.files
+
+
+@with_pair
+async def test_only_copy_is_mounted_after_the_loss_of_its_saved_state(pair: Pair) -> None:
+    await pair.create()
+    await pair.b.lose_power()
+    await pair.grant_drop()
+    await pair.a.commit(2, b"alone")
+    await pair.a.lose_power()
+    pair.a.states.saved.clear()
+
+    await pair.a.start()
+    pair.send(pair.a)
+    await pair.grant_drop()  # it may have asked for a join
+
+    await until(lambda: pair.a.volumes.is_open)
+    assert pair.a.files == {1: b"first", 2: b"alone"}
