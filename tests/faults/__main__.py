@@ -122,9 +122,9 @@ def _try_volumes(options: argparse.Namespace, records: Path, flags: list[str]) -
         except AssertionError:
             hosts.record_state()
             raise
-    if trial.outages:
-        median, longest = statistics.median(trial.outages), max(trial.outages)
-        _say(f"commits resumed during a fault after {median:.1f} s, at most {longest:.1f} s")
+    for fault, outages in sorted(trial.outages.items()):
+        times = f"{statistics.median(outages):.1f} s (median), {max(outages):.1f} s at most"
+        _say(f"{fault}: in {len(outages)} rounds, commits resumed after {times}")
     return f"{counts['commits']} acknowledged commits and {counts['failovers']} failovers"
 
 

@@ -67,9 +67,33 @@ def _update_all_at_once() -> None:
     force_setattr(row, "decide", update_all_at_once)
 
 
+def _go_on_without_a_drop() -> None:
+    from agent.replication import decider
+
+    needs_sink = decider._needs_sink
+
+    def is_impatient(facts: decider.Facts) -> bool:
+        return needs_sink(facts) or (facts.is_silent and not facts.observed.sink)
+
+    patch.object(decider, "_needs_sink", is_impatient).start()
+
+
+def _ignore_flushes() -> None:
+    from agent.replication.qemu import command_lines
+
+    file_node = command_lines.file_node
+
+    def without_flushes(path: Path) -> dict[str, Any]:
+        return file_node(path) | {"cache": {"direct": True, "no-flush": True}}
+
+    patch.object(command_lines, "file_node", without_flushes).start()
+
+
 PLANTS: dict[str, Callable[[], None]] = {
     "any-stamp": _take_any_stamp,
     "all-at-once": _update_all_at_once,
+    "no-drop": _go_on_without_a_drop,
+    "no-flush": _ignore_flushes,
 }
 
 if __name__ == "__main__":

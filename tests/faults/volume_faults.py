@@ -35,10 +35,11 @@ def power_cut(target: Target) -> Iterator[Injected]:
 
 
 def power_cut_both(target: Target) -> Iterator[Injected]:
+    """Only the partner returns at first, so it must have synced every acknowledged write."""
     target.hosts.cut_power(target.victim, target.partner)
-    yield Injected(f"and {target.partner} lose power", is_survivable=False)
-    target.hosts.boot(target.victim)
     target.hosts.boot(target.partner)
+    yield Injected(f"and {target.partner} lose power; the latter boots", is_survivable=True)
+    target.hosts.boot(target.victim)
 
 
 def unplug(target: Target) -> Iterator[Injected]:

@@ -3,7 +3,7 @@
 import json
 import random
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import contextmanager
 from itertools import pairwise
@@ -31,8 +31,8 @@ class VolumeTrial:
     """Starts the databases. A violation raises `AssertionError`.
 
     Attributes:
-        outages: the seconds until both databases committed again, for each fault that had to
-            be survived.
+        outages: the seconds until both databases committed again, in the rounds that waited for
+            that, by fault.
     """
 
     def __init__(self, hosts: VolumeHosts, seed: int, say: Callable[[str], None]) -> None:
@@ -41,7 +41,7 @@ class VolumeTrial:
         self._say = say
         self._ledgers = {name: Ledger(hosts.records / f"{name}.txt") for name in DATABASES}
         self._is_settled = False
-        self.outages: list[float] = []
+        self.outages = defaultdict[str, list[float]](list)
         for name in DATABASES:
             self._create(name)
         self.settle()
@@ -64,8 +64,8 @@ class VolumeTrial:
             self._say(description)
             if seconds is None and injected.is_survivable and was_settled:
                 self._await_commits()
-                self.outages.append(time.monotonic() - began)
-                self._say(f"  both commit after {self.outages[-1]:.1f} s")
+                self.outages[fault].append(time.monotonic() - began)
+                self._say(f"  both commit after {self.outages[fault][-1]:.1f} s")
                 time.sleep(0.5)  # a deposed primary gets time to acknowledge something
             else:
                 time.sleep(_UNSURVIVABLE_SECONDS if seconds is None else seconds)
