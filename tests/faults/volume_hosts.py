@@ -14,6 +14,7 @@ from pathlib import Path
 
 from agent.replication.qemu.file_system import device_of
 from shoal.cli.sandbox import network, processes
+from shoal.cli.sandbox.plan import HostPlan
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.linux import libc
 from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
@@ -28,23 +29,28 @@ _EXT4_SHUTDOWN, _WITHOUT_FLUSH = 0x8004587D, struct.pack("I", 2)
 # The sandbox calls it with `host --state DIRECTORY ...`. The disks are in the sandbox's
 # directory, so `shoal sandbox down` removes them. `mount -o loop` would wait for other tests'
 # stalled volumes, because it looks at the file of every loop device.
+#
+# The copies get a disk of their own, which etcd does not flush. It is a file in a further ext4,
+# whose page cache acts as its write cache: direct writes that were not flushed are lost, too.
 _LAUNCHER = """#!/bin/sh -e
 exec >>{records}/"$(hostname).log" 2>&1
-disk=${{3%/*/*}}/{name}-$(hostname)
-if [ ! -d "$disk" ]; then
-    mkdir "$disk"; mount -t tmpfs -o size=4g none "$disk"
-    mkfs.ext4 -q -b 4096 -m0 -J size=16 -E assume_storage_prezeroed=1 "$disk/image" 4g
-fi
-if ! mountpoint -q "$3"; then
-    device=$(losetup --find --show "$disk/image")
-    mount -o discard "$device" "$3"; losetup --detach "$device"
-fi
+attach() {{
+    mkdir -p "$2"; ! mountpoint -q "$2" || return 0
+    [ -e "$1" ] || mkfs.ext4 -q -b 4096 -m0 -J size=8 -E assume_storage_prezeroed=1 "$1" "$3"
+    device=$(losetup --find --show "$1")
+    mount "$device" "$2"; losetup --detach "$device"
+}}
+disks=${{3%/*/*}}/{name}-$(hostname) cache=${{3%/*}}/write-cache
+[ -d "$disks" ] || {{ mkdir "$disks"; mount -t tmpfs -o size=8g none "$disks"; }}
+attach "$disks/state" "$3" 2g
+attach "$disks/cache" "$cache" 5g
+attach "$cache/copies" "$3/replicated" 4g
 PYTHONPATH={root} exec {python} -m tests.faults.instrumented_host {scratch} "$@"
 """
 
 
 class VolumeHosts(Hosts):
-    """Each host's state is on its own ext4. `feed` must be called in `WATCHDOG_SECONDS`."""
+    """Each host has its own disks. `feed` must be called in `WATCHDOG_SECONDS`."""
 
     feed: Callable[[], None]
 
@@ -55,14 +61,12 @@ class VolumeHosts(Hosts):
             processes.send_signal(pid, signal.SIGSTOP)
         for host in hosts:
             network.set_cable(self.plan, host, "down")
-            disk = os.open(host.state, os.O_RDONLY)
-            try:
-                fcntl.ioctl(disk, _EXT4_SHUTDOWN, _WITHOUT_FLUSH)
-            finally:
-                os.close(disk)
+            for disk in _disks(host):
+                _shut_down(disk)
         for host in hosts:
             self.sandbox("kill", host.name)
-            shutil.rmtree(host.state)  # also unmounts it in other programs' mount namespaces
+            for disk in _disks(host):  # also unmounts them in other programs' mount namespaces
+                shutil.rmtree(disk)
 
     def record_state(self) -> None:
         """Put the volumes, nodes, tasks and the tasks' last output into the history file."""
@@ -73,9 +77,21 @@ class VolumeHosts(Hosts):
                 self.run(host, "logs", "--tail=30", container["Id"])
 
     def boot(self, name: str) -> None:
-        image = self.plan.directory / f"{self.name}-{name}" / "image"
-        eventually(lambda: device_of(image), lambda device: not device)
+        disks = self.plan.directory / f"{self.name}-{name}"
+        eventually(lambda: any(map(device_of, disks.iterdir())), lambda is_used: not is_used)
         self.sandbox("start", name)
+
+
+def _disks(host: HostPlan) -> tuple[Path, Path]:
+    return host.directory / "write-cache", host.state
+
+
+def _shut_down(mount_point: Path) -> None:
+    root = os.open(mount_point, os.O_RDONLY)
+    try:
+        fcntl.ioctl(root, _EXT4_SHUTDOWN, _WITHOUT_FLUSH)
+    finally:
+        os.close(root)
 
 
 @contextmanager

@@ -36,6 +36,10 @@ DEVICES = {Path("/dev/fuse"): "fuse", Path("/dev/loop-control"): "loop"}
 _DATA_BYTES = 16 << 20  # a faulty build damages megabytes of this in every run
 _IMAGE_BYTES = 32 << 20
 _SECONDS = 120
+_FILE_SYSTEM_ADVICE = (
+    ". Copies need free space on a file system that can reserve it and allows sparse files of"
+    " 1 TiB, such as ext4 or XFS"
+)
 
 
 def check_requirements() -> QemuPrograms:
@@ -98,16 +102,17 @@ def _scratch(directory: Path) -> Iterator[Path]:
 def _write_and_read(storage_daemon: str, scratch: Path, seconds: float) -> None:
     """Only child processes use the export, because they may block until its daemon ends."""
 
-    def run(*command: str) -> str:
+    def run(*command: str, advice: str = "") -> str:
         result = run_program(command, seconds=seconds + 10)
         if result.status:
-            raise FailedPrecondition(f"{command[0]}: {result.output or 'no output'}")
+            raise FailedPrecondition((result.output or f"{command[0]} failed") + advice)
         return result.output
 
     image, mount = scratch / "image", scratch / "mount"
     (scratch / "data").write_bytes(os.urandom(_DATA_BYTES))
-    run("fallocate", "-l", str(_IMAGE_BYTES), str(image))
+    run("fallocate", "-l", str(_IMAGE_BYTES), str(image), advice=_FILE_SYSTEM_ADVICE)
     run("mkfs.ext4", "-q", "-b", "4096", "-m0", "-E", "nodiscard", str(image))
+    run("truncate", "--size=1T", str(image), advice=_FILE_SYSTEM_ADVICE)
     with _exported(storage_daemon, scratch, seconds) as disk:
         attach = ("losetup", "--find", "--show", "--sector-size=4096", "--direct-io=on")
         device = run(*attach, str(disk)).split()[-1]

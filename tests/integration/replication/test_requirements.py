@@ -76,6 +76,17 @@ def test_self_test_ends_a_daemon_that_stalls(tmp_path: Path) -> None:
     assert (mount_points_below(tmp_path), engines_below(tmp_path)) == ([], [])
 
 
+def test_self_test_refuses_a_file_system_that_cannot_reserve_space(tmp_path: Path) -> None:
+    mount = """mkdir mount; mkfs.ext3 -q image 80m; device=$(losetup -f --show image)
+        mount "$device" mount; losetup --detach $device"""
+    subprocess.run(["sh", "-ec", mount], cwd=tmp_path, check=True)
+    try:
+        with pytest.raises(FailedPrecondition, match=r"not supported.* such as ext4 or XFS"):
+            run_self_test(find_qemu().storage_daemon, tmp_path / "mount/test")
+    finally:
+        subprocess.run(["umount", "--lazy", tmp_path / "mount"], check=True)
+
+
 async def test_eligibility_follows_installation_and_self_test(tmp_path, monkeypatch) -> None:
     real, programs, runs = find_qemu().storage_daemon, tmp_path / "bin", tmp_path / "runs"
     for module in (qemu_programs, eligibility):
