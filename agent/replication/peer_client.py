@@ -11,6 +11,7 @@ from agent.replication.peers import Confirm, Hashes, PeerRequest, Reserve, Seal,
 from shoal.common.engine_http.client import Client, Streams
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.common.host.config import HostConfig
+from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context
 from shoal.model.api import shoal_routes
@@ -81,11 +82,14 @@ class AgentPeer:
         context = client_context(self._identity)
         try:
             async with asyncio.timeout(_CONNECT_SECONDS):
-                return await asyncio.open_connection(
+                reader, writer = await asyncio.open_connection(
                     self._address, self._port, ssl=context, server_hostname=self._node
                 )
+            if not writer.is_closing() and (connection := writer.get_extra_info("socket")):
+                enable_keep_alive(connection)
         except (OSError, TimeoutError) as error:
             raise Unavailable(
                 f"{self._name} does not respond ({str(error) or 'timed out'}): check that port"
                 f" {self._port}/tcp is open between the two nodes"
             ) from error
+        return reader, writer

@@ -95,6 +95,8 @@ class Replicator:
 
     def retry(self) -> None:
         """Try failed steps again at once."""
+        if self.copy.observed.link is None:  # its call may have been lost with the other node
+            self._jobs.cancel(Job.CATCH_UP)
         self._failures.reset()
         self.copy.woken.set()
 

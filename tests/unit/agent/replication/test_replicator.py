@@ -1,6 +1,7 @@
 """A node's side of drop, promotion, fence, join and start, step by step."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -358,3 +359,55 @@ async def test_only_copy_is_mounted_after_the_loss_of_its_saved_state(pair: Pair
 
     await until(lambda: pair.a.volumes.is_open)
     assert pair.a.files == {1: b"first", 2: b"alone"}
+
+
+@with_pair
+async def test_repeated_serve_call_does_not_spoil_a_joining_copy(pair: Pair) -> None:
+    pair.publish(NEW)
+    await pair.asked(Ask.JOIN)
+    saved = pair.b.states.saved[UID]
+    repeated = Serve(uid=UID, attempt=saved.attempt, mark=saved.mark, size=SIZE)
+
+    with pytest.raises(Conflict):
+        await pair.b.agent.peer(A, UID).serve(repeated)
+
+    assert pair.b.states.saved[UID].is_complete
+
+
+@with_pair
+async def test_copy_that_went_on_alone_is_compared_with_a_promoted_stale_one(
+    pair: Pair,
+) -> None:
+    await pair.create()
+    await pair.a.agent.stop_cleanly()  # both images have the same mark, and keep it
+    for node in pair.nodes.values():
+        await node.lose_power()
+    await pair.a.start()
+    await pair.grant_drop()
+    await until(lambda: pair.a.volumes.is_open)
+    await pair.a.commit(2, b"given up by the person who promotes")
+
+    await pair.b.start()
+    pair.publish(rules.promoted(pair.record, B))
+    await pair.grant_join()
+
+    assert pair.a.files == pair.b.files == {1: b"first"}
+
+
+@with_pair
+async def test_call_to_a_dead_node_does_not_delay_the_catch_up_at_its_return(
+    pair: Pair,
+) -> None:
+    await pair.create()
+    pair.a.to = lambda *_: SimpleNamespace(serve=lambda _: asyncio.Event().wait())
+    pair.publish(rules.dropped(pair.record, B))
+    await until(lambda: pair.a.report.state is CopyState.SYNCING)
+    await asyncio.sleep(1)
+    pair.a.agent.assign(AssignedReplication(down=(B,)))
+    await asyncio.sleep(1)
+
+    del pair.a.to
+    pair.send()
+
+    async with asyncio.timeout(5):
+        await pair.grant_join()
