@@ -1,5 +1,6 @@
 """Chooses the node on which to restore a volume whose own node is down or removed. Pure."""
 
+from manager.backup.replicated_targets import primary_of, why_not_restored
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_advice import is_lost
@@ -14,6 +15,10 @@ from shoal.model.volumes.locations import VolumeClaim
 
 def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:
     """Pick a node, preferring one that meets constraints and has related volumes."""
+    if (primary := primary_of(view, volume)) is not None:
+        if is_lost(view.node(primary)):
+            raise FailedPrecondition(why_not_restored(volume))
+        return RestoreTarget()
     claims = [claim for claim in view.all_keyed(VolumeClaim) if claim.volume == volume]
     having = {node.id for node in view.nodes() if volume in report_of(view, node.id).local}
     homes = {claim.node_id for claim in claims} or having

@@ -5,6 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.backup.replicated_targets import check_only_primary, primary_of
 from manager.control.lookup import find_node
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler import outdated_copies
@@ -40,13 +41,16 @@ MAX_VOLUMES = 100
 
 
 def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
+    """Yield the nodes that have a volume's files; of a replicated one, only its primary."""
     outdated = outdated_copies.outdated_copies(view)
     anonymous = {
         r.node_id for r in view.all_keyed(AnonymousVolumes) if volume in r.names.values()
     }
+    primary = primary_of(view, volume)
     for node in view.nodes():
         claims, report = _claims(view, (volume,), node.id), report_of(view, node.id)
-        if claims or volume in (*report.local, *report.other):
+        is_here = bool(claims) or volume in (*report.local, *report.other)
+        if node.id == primary if primary is not None else is_here:
             late = list(_late(view, volume, node.id, claims))
             yield VolumePlace(
                 node_id=node.id,
@@ -123,6 +127,8 @@ def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> Volu
         target=target.id if target is not None else None,
         until=now + HOLD_TIME,
     )
+    for volume in volumes:
+        check_only_primary(view, volume, hold.nodes)
     for other in view.all_keyed(VolumeHold):
         if _overlap(hold, other):
             raise Conflict(

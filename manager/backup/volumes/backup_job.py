@@ -21,6 +21,7 @@ from manager.view import View
 from shoal.model.backup import MANUAL, SCHEDULED
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 from shoal.model.formats.wording import utc_text
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import abandoned_hosts
 from shoal.model.volume_backups import (
     FinishedBackup,
@@ -211,6 +212,9 @@ def _continues(
     """Whether a volume is that of the record, or was moved here with its data."""
     if (before := record.origin) is None or before.volume != origin.volume:
         return False
+    replicated = view.keyed(ReplicatedVolume, origin.volume)
+    if replicated and record.last and replicated.created_at <= record.last.at:
+        return True  # whichever copy is in use, and whenever that was made
     if before.node_id == origin.node_id:
         return before.created_at == origin.created_at
     if record.last is None:  # it was restored to a node that its service does not use

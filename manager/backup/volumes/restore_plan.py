@@ -5,6 +5,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from manager.backup.replicated_targets import primary_of, why_not_restored
 from manager.backup.volumes.catalog import Saved, newest_of_each
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
 from manager.backup.volumes.restore_targets import (
@@ -63,9 +64,12 @@ def plan_restore(
         if not lost:
             raise FailedPrecondition(f"no volume of app {app} is on a down or removed node")
         pairs, targets = [pair for pair in pairs if pair[1] in lost], lost
+    stuck = [t for _, t in pairs if is_homeless(view, t) and primary_of(view, t.volume)]
+    omissions += (why_not_restored(target.volume) for target in stuck)
     pairs = [pair for pair in pairs if pair[1].can_move or pair[1] not in lost]
+    paired = {target for _, target in pairs}
+    pairs = [pair for pair in pairs if pair[1] not in stuck]
     if not request.volumes:
-        paired = {target for _, target in pairs}
         left = (t for t in targets if t not in paired and (t in lost or not t.is_excluded))
         omissions += (_not_restored(target, is_lost=target in lost) for target in left)
     if not pairs:

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from manager.backup.replicated_targets import primary_name
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume, mount_name, volumes_of_app
 from manager.control.lookup import find_node
@@ -18,6 +19,7 @@ from manager.view import View, adopted_volumes
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import NodeRole
 from shoal.model.volume_backups import RestoredVolume
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
@@ -82,6 +84,8 @@ def _unused(view: View, app: str, volume: str) -> AppVolume:
         for node in sorted(view.nodes(), key=is_lost)
         if volume in report_of(view, node.id).local and (node.id, volume) not in outdated
     ]
+    if (replicated := view.keyed(ReplicatedVolume, volume)) is not None:
+        places = [(replicated.record.primary, primary_name(view, replicated))]
     node_id, hostname = places[0] if places else (NOWHERE, "")
     return AppVolume(
         app=app, name=volume, copy=FIRST_COPY, volume=volume, node_id=node_id, hostname=hostname
