@@ -38,5 +38,6 @@ def why_not_restored(name: str) -> str:
     return (
         f"replicated volume {name} cannot be restored while its primary is down: `shoal volume"
         " ls` shows whether another copy can take over. To give up its copies and all data"
-        f" since the backup, first run `shoal volume rm {quote(name)}`"
+        " since the backup: remove its services with `docker service rm`, run"
+        f" `shoal volume rm {quote(name)}`, deploy again, and then restore"
     )
