@@ -20,6 +20,7 @@ from manager.backup.volumes.node_jobs import StagedRestore
 from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.restore_holds import RestoreHolds
 from manager.backup.volumes.restore_plan import aftermath, undeployed
+from manager.backup.volumes.restore_replication import asks_for_copies, replicate
 from manager.backup.volumes.restore_rights import check_unprivileged
 from manager.backup.volumes.restore_targets import services_using, targets_of
 from manager.backup.volumes.selection import storing
@@ -52,6 +53,7 @@ class RestoreJob:
         self._view = tools.memory
         self._restore = restore
         self._all_holds = RestoreHolds(tools, restore, restore.volumes)
+        self._to_replicate: dict[RestoredVolume, Mapping[str, str]] = {}
 
     async def run(self) -> None:
         error = ""
@@ -60,6 +62,10 @@ class RestoreJob:
                 renewing = group.create_task(self._all_holds.keep_renewing(), name="holds")
                 await self._replace_all()
                 renewing.cancel()
+            for volume, labels in self._to_replicate.items():
+                await self._step(f"Replicating volume {volume.name}")
+                if warning := await replicate(self._tools, volume, labels):
+                    await self._step(f"Warning: {warning}")
             await self._wait_for_services()
         except Exception as failure:  # noqa: BLE001 - stored for the user
             error = f"{failure_text(failure).rstrip('.')}. {aftermath(self._restore)}"
@@ -184,6 +190,9 @@ class RestoreJob:
         labels = dict(SnapshotContent.of(snapshot.tags).labels)
         if APP_LABEL in labels or self._restore.app != self._restore.from_app:
             labels[APP_LABEL] = self._restore.app
+        if asks_for_copies(self._view, volume, labels):
+            use = await self._tools.node_volumes.use(*_place(volume))
+            self._to_replicate |= {} if use.has_files else {volume: labels}
         staged = await stack.enter_async_context(
             self._tools.node_jobs.stage_restore(
                 volume.node_id,
