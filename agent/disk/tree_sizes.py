@@ -12,10 +12,8 @@ from pathlib import Path
 from weakref import WeakValueDictionary
 
 from shoal.common.clock import monotonic
-from shoal.common.linux.programs import run_program
 
 _MAX_THREADS = 2
-_DU_SECONDS = 3600.0
 
 
 class _Measurement:
@@ -66,13 +64,20 @@ def size_of(directory: Path) -> int:
     return total
 
 
-def allocated_size(directory: Path) -> int:
-    """Return the disk space that a copy of a tree takes. Blocking."""
-    command = ("du", "--summarize", "--block-size=1", "--", str(directory))
-    done = run_program(command, seconds=_DU_SECONDS)
-    if done.status:
-        raise OSError(f"cannot measure {directory}: {done.output[-500:]}")
-    return int(done.output.split()[0])
+def measure_files(directory: Path) -> tuple[int, int]:
+    """Return the allocated bytes and the number of a tree's files. Holes take no room."""
+    size, inodes = 0, set()
+    pending = [str(directory)]
+    while pending:
+        with os.scandir(pending.pop()) as entries:
+            for entry in entries:
+                status = entry.stat(follow_symlinks=False)
+                if status.st_ino not in inodes:
+                    inodes.add(status.st_ino)
+                    size += status.st_blocks * 512
+                if entry.is_dir(follow_symlinks=False):
+                    pending.append(entry.path)
+    return size, len(inodes)
 
 
 def _size_of_file(entry: os.DirEntry[str], seen: set[tuple[int, int]]) -> int:

@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from agent.disk.tree_removal import remove_tree_if_possible
-from agent.disk.tree_sizes import allocated_size
+from agent.disk.tree_sizes import measure_files
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.volumes import archives, replicated_files
@@ -89,9 +89,8 @@ async def replacement(
         return
     replicated = engine.replicated
     engine.volumes.check_open(name)
-    await replicated.replicator().make_room(
-        name, await asyncio.to_thread(allocated_size, staged)
-    )
+    size, _ = await asyncio.to_thread(measure_files, staged)
+    await replicated.replicator().make_room(name, size)
     await replicated.wait_briefly(name)  # growing may have unmounted it
     with replicated.staging_name() as copy:
         try:

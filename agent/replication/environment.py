@@ -1,11 +1,10 @@
 """Puts together what the replicators of a real node work with."""
 
 import asyncio
-import os
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 
 from agent.config import AgentConfig
+from agent.disk.tree_sizes import measure_files
 from agent.replication.copy import Environment
 from agent.replication.peer_client import AgentPeers
 from agent.replication.qemu.data_path import QemuDataPath
@@ -40,19 +39,3 @@ def real_environment(
         require=require,
         measure=lambda directory: asyncio.to_thread(measure_files, directory),
     )
-
-
-def measure_files(directory: Path) -> tuple[int, int]:
-    """Return the allocated bytes and the number of a tree's files. Holes take no room."""
-    size, inodes = 0, set()
-    pending = [str(directory)]
-    while pending:
-        with os.scandir(pending.pop()) as entries:
-            for entry in entries:
-                status = entry.stat(follow_symlinks=False)
-                if status.st_ino not in inodes:
-                    inodes.add(status.st_ino)
-                    size += status.st_blocks * 512
-                if entry.is_dir(follow_symlinks=False):
-                    pending.append(entry.path)
-    return size, len(inodes)
