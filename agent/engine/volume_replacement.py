@@ -89,8 +89,8 @@ async def replacement(
         return
     replicated = engine.replicated
     engine.volumes.check_open(name)
-    size, _ = await asyncio.to_thread(measure_files, staged)
-    await replicated.replicator().make_room(name, size)
+    size, files = await asyncio.to_thread(measure_files, staged)
+    await replicated.replicator().make_room(name, size, files)
     await replicated.wait_briefly(name)  # growing may have unmounted it
     with replicated.staging_name() as copy:
         try:

@@ -99,6 +99,6 @@ class ReplicatedStorage(Protocol):
         """Mount a read-only snapshot of the file system during the block; yield its root."""
         ...
 
-    async def make_room(self, name: str, size: int) -> None:
-        """Grow the file system until `size` more bytes fit; ResourceExhausted if it cannot."""
+    async def make_room(self, name: str, size: int, files: int) -> None:
+        """Grow the file system until more bytes and files fit, or raise ResourceExhausted."""
         ...

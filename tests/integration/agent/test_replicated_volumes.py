@@ -258,7 +258,7 @@ class Storage:
     async def snapshot(self, name: str) -> AsyncIterator[Path]:
         yield shutil.copytree(self.mount, self.mount.with_name("snapshot"))
 
-    async def make_room(self, name: str, size: int) -> None:
+    async def make_room(self, name: str, size: int, files: int) -> None:
         self.room = size
 
 
