@@ -6,7 +6,7 @@ from agent.replication.copy import Copy
 from agent.replication.data_path import MAX_SIZE, DataPathError, NeedsUnmount, NoSpace, Usage
 from agent.replication.peers import Reserve
 from agent.replication.primary import calling
-from agent.replication.sizes import GROW_AT, is_nearly_full, next_sizes
+from agent.replication.sizes import BYTES_PER_INODE, GROW_AT, is_nearly_full, next_sizes
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, ResourceExhausted, Unavailable
 from shoal.model.formats.units import format_size
@@ -17,14 +17,16 @@ REMOUNT_RETRY_SECONDS = 600.0
 """The pause after a failed growth that has restarted the volume's containers."""
 
 
-async def grow(copy: Copy, more: int = 0) -> None:
-    """Grow the mounted file system if it is nearly full, or would be with `more` bytes.
+async def grow(copy: Copy, more: int = 0, files: int = 0) -> None:
+    """Grow the mounted file system if it is nearly full, or would be with the new files.
 
     A host that cannot grow a mounted file system restarts the volume's containers for it.
     """
     usage = (await copy.local.observe()).usage
     if usage is None:
         raise Unavailable(f"volume {copy.name} is not mounted")
+    if files:
+        more = max(more, (usage.inodes_used + files) * BYTES_PER_INODE - usage.used)
     if usage.used + more > MAX_SIZE:
         raise ResourceExhausted(f"a replicated volume holds at most {format_size(MAX_SIZE)}")
     if not is_nearly_full(usage) and usage.used + more < GROW_AT * usage.size:

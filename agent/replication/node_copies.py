@@ -113,8 +113,8 @@ class NodeCopies:
         except DataPathError as error:
             raise Unavailable(f"snapshot of volume {name}: {error}") from error
 
-    async def make_room(self, name: str, size: int) -> None:
-        await self._named(name).make_room(size)
+    async def make_room(self, name: str, size: int, files: int) -> None:
+        await self._named(name).make_room(size, files)
 
     def _named(self, name: str) -> Replicator:
         if name not in self._node.names:

@@ -108,13 +108,13 @@ class Replicator:
             if condition(self._facts()):
                 return
 
-    async def make_room(self, size: int) -> None:
-        """Grow the volume until `size` more bytes fit, and wait until it is open again."""
+    async def make_room(self, size: int, files: int) -> None:
+        """Grow the volume until more bytes and files fit, and wait until it is open again."""
         await self.wait_until(lambda facts: not facts.is_busy(WORK_JOBS))
         async with self.copy.lock:
             if self._facts().is_busy(WORK_JOBS) or not self.copy.is_open:
                 raise Unavailable(f"volume {self.copy.name} is not ready: try again")
-            job = self._jobs.start(Job.GROW, lambda copy: grow(copy, size))
+            job = self._jobs.start(Job.GROW, lambda copy: grow(copy, size, files))
         await asyncio.wait([job])
         error = Unavailable("it was stopped") if job.cancelled() else job.result()
         if error is not None:

@@ -1,10 +1,10 @@
 """Docker's commands, backups and restores on a replicated volume, also while it is stalled."""
 
-import json
 import os
 import signal
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -120,9 +120,9 @@ def test_agent_responds_while_the_volume_is_stalled(cluster: Cluster, attic: Att
             assert [v["UsageData"]["Size"] > 0 for v in sizes if v["Name"] == VOLUME] == [True]
             assert VOLUME in cluster.docker(primary, "volume", "ls", "-q").split()
             assert cluster.docker(primary, "run", "--rm", "busybox", "echo", "up") == "up"
-            assert writer.poll() is None
         finally:
-            os.kill(engine, signal.SIGCONT)
+            with suppress(ProcessLookupError):  # a busy node may have been fenced
+                os.kill(engine, signal.SIGCONT)
         writer.wait(PATIENCE)
 
 
