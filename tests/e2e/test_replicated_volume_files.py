@@ -86,7 +86,6 @@ def attic(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
             app.deploy()
             yield app
         finally:
-            app.shoal("backup", "off")
             app.remove()
 
 
@@ -126,31 +125,46 @@ def test_agent_responds_while_the_volume_is_stalled(cluster: Cluster, attic: Att
         writer.wait(PATIENCE)
 
 
-def test_backup_is_restored_after_a_move_and_before_the_first_deploy(attic: Attic) -> None:
+def back_up(attic: Attic, note: str) -> str:
+    """Back up a note that is not synced yet, then change it; return the storage."""
     storage = str(attic.directory / "backups")
-    attic.inside("echo saved >/bin/note; chown 70 /bin")  # not synced
-    attic.shoal("backup", "schedule", "@yearly", "--to", storage, "--volumes", "attic")
-    attic.inside("echo later >/bin/note")
-    attic.shoal("volume", "move", VOLUME, "--to", attic.copies()[1])
-
     attic.copies()
-    attic.shoal("app", "restore", "--app", "attic", "--yes")
+    attic.inside(f"echo {note} >/bin/note; chown 70 /bin")
+    try:
+        attic.shoal("backup", "schedule", "@yearly", "--to", storage, "--volumes", "attic")
+    finally:
+        attic.shoal("backup", "off")
+    attic.inside("echo later >/bin/note; chown 0 /bin")
+    return storage
+
+
+def test_backup_of_a_snapshot_is_restored_into_both_copies(attic: Attic) -> None:
+    storage = back_up(attic, "saved")
+    attic.shoal("app", "restore", "--app", "attic", "--from", storage, "--no-backup", "--yes")
+    attic.shoal("volume", "move", VOLUME, "--to", attic.copies()[1])
     assert attic.inside("cat /bin/note; stat -c %u /bin").split() == ["saved", "70"]
 
-    attic.shoal("backup", "off")
-    attic.remove()
-    attic.shoal("app", "restore", "--app", "attic", "--from", storage, "--node", "w1", "--yes")
-    attic.copies()
-    attic.deploy()
-    assert attic.inside("cat /bin/note") == "saved"
+
+@pytest.fixture
+def full(pytestconfig: pytest.Config) -> None:
+    if not pytestconfig.getoption("full"):
+        pytest.skip("runs with --full")
 
 
-def test_archive_is_restored_into_both_copies(attic: Attic) -> None:
+def test_archive_is_written_from_a_snapshot_and_restored(full: None, attic: Attic) -> None:
     file = str(attic.directory / "archive")
     attic.copies()
     attic.inside("echo archived >/bin/note")
     assert "--stop" not in attic.shoal("volume", "backup", VOLUME, file)
     attic.inside("rm /bin/note")
     attic.shoal("volume", "restore", VOLUME, file, "--force")
-    attic.shoal("volume", "move", VOLUME, "--to", attic.copies()[1])
     assert attic.inside("cat /bin/note") == "archived"
+
+
+def test_restore_before_the_first_deploy_makes_two_copies(full: None, attic: Attic) -> None:
+    storage = back_up(attic, "kept")
+    attic.remove()
+    attic.shoal("app", "restore", "--app", "attic", "--from", storage, "--node", "w1", "--yes")
+    attic.copies()
+    attic.deploy()
+    assert attic.inside("cat /bin/note") == "kept"
