@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.replication.environment import measure_files
+from agent.disk.tree_sizes import measure_files
 from agent.replication.saved_state import SavedState
 from agent.replication.state_store import DiskStateStore
 from tests.unit.agent.replication.pair import NEW

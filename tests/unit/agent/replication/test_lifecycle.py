@@ -154,13 +154,13 @@ async def test_make_room_grows_until_the_bytes_fit_or_says_why_not(pair: Pair) -
     await pair.create()
     pair.a.data_path.grows_mounted = False
 
-    await pair.a.agent.make_room(NAME, 5 * SIZE)
+    await pair.a.agent.make_room(NAME, 5 * SIZE, 1)
 
     usage = pair.a.copy.state.usage
     assert not is_nearly_full(replace(usage, used=usage.used + 5 * SIZE))
     assert pair.a.volumes.is_open
     with pytest.raises(ResourceExhausted, match="at most"):
-        await pair.a.agent.make_room(NAME, MAX_SIZE)
+        await pair.a.agent.make_room(NAME, MAX_SIZE, 1)
 
 
 def test_file_system_grows_when_it_runs_out_of_inodes() -> None:
