@@ -16,6 +16,7 @@ from shoal.common.linux.synced_files import write_synced
 
 _log = structlog.get_logger(__name__)
 
+_MAX_BYTES = 16 << 20
 _NOTE = "This is a replicated volume. Its files are in an image; `shoal volume ls` shows where."
 
 
@@ -35,7 +36,7 @@ def write(file: Path, created_at: datetime, labels: Mapping[str, str]) -> None:
 
 def read(entry: Path) -> Placeholder | None:
     """Return the placeholder at an entry of the volumes' directory, if it is one."""
-    if not entry.is_file():
+    if not entry.is_file() or entry.stat().st_size > _MAX_BYTES:  # such as a user's archive
         return None
     try:
         return msgspec.json.decode(entry.read_bytes(), type=Placeholder)

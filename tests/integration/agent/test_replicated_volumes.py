@@ -120,6 +120,17 @@ async def test_held_volume_has_no_directory_until_it_is_opened_again(root: Path)
     assert mounts.locate(record)[0].source == str(root / "volumes/data/_data")
 
 
+@pytest.mark.parametrize("content", [b"", b"\xff\xfe{", b"[]", b'{"note": "\xff"}'])
+async def test_damaged_placeholder_still_keeps_the_name(root: Path, content: bytes) -> None:
+    await new_engine(root).replicated.hold("data", LABELS)
+    (root / "volumes/data").write_bytes(content)
+    engine = new_engine(root)
+    with pytest.raises(NotADirectoryError):
+        engine.volumes.ensure("data")
+    await engine.replicated.hold("data", LABELS)
+    assert engine.replicated.held() == ["data"]
+
+
 async def test_copy_takes_the_name_of_an_empty_volume_but_of_no_other(root: Path) -> None:
     engine = new_engine(root)
     plain(engine, a="1")
