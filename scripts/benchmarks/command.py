@@ -28,6 +28,7 @@ from scripts.benchmarks import (
     services,
     stalls,
     store,
+    volume,
 )
 
 
@@ -80,6 +81,7 @@ def main() -> int:
         ("dashboard", _add_dashboard_flags),
         ("ingress", _add_ingress_flags),
         ("mesh", _add_mesh_flags),
+        ("volume", _add_volume_flags),
     ):
         add_flags(benchmarks.add_parser(name))
     arguments = parser.parse_args()
@@ -102,6 +104,12 @@ def _add_mesh_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--loss-seconds", type=partial(_number_in, range(1, 86_401)), default=600
     )
+
+
+def _add_volume_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = volume.__doc__, argparse.RawTextHelpFormatter
+    parser.add_argument("--parts", nargs="+", choices=volume.PARTS, default=list(volume.PARTS))
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
 
 
 def _add_backups_flags(parser: argparse.ArgumentParser) -> None:
@@ -179,6 +187,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "mesh": lambda arguments: mesh.mesh(
         arguments.parts, arguments.rounds, arguments.loss_seconds
     ),
+    "volume": lambda arguments: volume.volume(arguments.parts, arguments.rounds),
     "stalls": lambda arguments: stalls.stalls(arguments.parts),
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),
     "build": lambda arguments: build.build(arguments.files, arguments.rounds),
