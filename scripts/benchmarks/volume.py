@@ -100,7 +100,13 @@ class _Bench:
     def await_commit(self, kind: str, began: float) -> float:
         """Return the time of the first commit after `began`."""
         self._feed()
-        wait_until(lambda: bool(self.commits_since(kind, began)), f"{kind} commits")
+        try:
+            wait_until(lambda: bool(self.commits_since(kind, began)), f"{kind} commits")
+        except SystemExit:
+            for words in (("ps", "--no-trunc"), ("logs", "--tail=20")):
+                output = self.cluster.docker("m1", "service", *words, f"{kind}_db", check=False)
+                print(output, file=sys.stderr)
+            raise
         return self.commits_since(kind, began)[0]
 
     @contextmanager
@@ -235,7 +241,6 @@ def volume(parts: Sequence[str], rounds: int) -> Figures:
                 bench.deploy(kind)
             for part in parts:
                 figures |= PARTS[part](bench, rounds)
-                print(json.dumps(figures), file=sys.stderr)
             return figures
         finally:
             cluster.sandbox("down")

@@ -26,6 +26,10 @@ _BYTES_PER_INODE = 16384
 _BLOCK_COUNT_AT, _BLOCK = 1024 + 4, 4096
 
 
+class Damaged(DataPathError):
+    """The file system cannot be repaired without a risk to files."""
+
+
 async def run(action: str, *command: str, accepted: Sequence[int] = (0,)) -> None:
     """Run a program. `action` completes "cannot " in the error."""
     async with _child(command, stdin=DEVNULL) as child:
@@ -91,11 +95,18 @@ async def wait_until_released(file: Path) -> None:
 
 async def repair(device: str, *, thoroughly: bool = False) -> None:
     """Replay the journal, and check the file system if it has had errors."""
-    await run(
-        "repair the file system without risking files",
-        *("e2fsck", "-fp" if thoroughly else "-p", device),
-        accepted=_REPAIRED,
-    )
+    command = "e2fsck", "-fp" if thoroughly else "-p", device
+    try:
+        await run("check the file system", *command, accepted=_REPAIRED)
+    except DataPathError as error:
+        if "RUN fsck MANUALLY" in str(error) or "alternate superblock" in str(error):
+            raise Damaged("the file system is damaged") from error
+        raise
+
+
+async def repair_at_any_cost(device: str) -> None:
+    """Make the file system consistent, which may delete or truncate damaged files."""
+    await run("repair the file system", "e2fsck", "-fy", device, accepted=_REPAIRED)
 
 
 async def resize(device: str, size: int) -> None:

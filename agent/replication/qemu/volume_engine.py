@@ -89,7 +89,7 @@ class VolumeEngine:
             self._limit_dirty_pages()  # the agent that mounted it may have died before this
             return
         async with file_system.loop_device(self._disk) as device:
-            await file_system.repair(device)
+            await self._repair(device)
             self._note_size(await asyncio.to_thread(file_system.size_of, self._image.file))
             await file_system.mount(device, self._mount_point)
             self._limit_dirty_pages()
@@ -139,6 +139,22 @@ class VolumeEngine:
             await file_system.repair(device, thoroughly=True)
             if size > await asyncio.to_thread(file_system.size_of, self._image.file):
                 await file_system.resize(device, size)
+
+    async def _repair(self, device: str) -> None:
+        """Repair what is safe to repair, or everything if a person has allowed it."""
+        consent = self._image.directory / "repair"
+        try:
+            if await asyncio.to_thread(consent.exists):
+                await file_system.repair_at_any_cost(device)
+                await asyncio.to_thread(consent.unlink)
+            else:
+                await file_system.repair(device)
+        except file_system.Damaged as error:
+            self.require_no_fault()  # then the disk is the cause
+            raise DataPathError(
+                f"{error}: restore a backup, or save {self._image.file} and then allow a repair,"
+                f" which may delete damaged files, by creating the file {consent}"
+            ) from error
 
     def _note_size(self, size: int) -> None:
         """Remember the size, which the image of a mounted file system shows only later."""

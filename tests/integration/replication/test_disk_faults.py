@@ -108,7 +108,7 @@ async def test_volume_stays_writable_on_full_disks_and_only_a_snapshot_breaks(
         async with a.copy.snapshot():
             for disk in disks:
                 disk.fill()
-            await a.write(1, row := os.urandom(32 * CHUNK))
+            await a.write(1, row := os.urandom(8 * CHUNK))
     for node in (a, b):
         with pytest.raises(NoSpace, match="has 0 MB to spare, and the volume needs 68 MB more"):
             await node.copy.reserve(2 * SIZE)

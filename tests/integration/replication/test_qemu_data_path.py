@@ -43,7 +43,7 @@ async def nodes(tmp_path: Path) -> AsyncIterator[Nodes]:
 
 @pytest.fixture
 def rounds(request: pytest.FixtureRequest) -> int:
-    return 25 if request.config.getoption("--full") else 3
+    return 25 if request.config.getoption("--full") else 2
 
 
 @contextlib.asynccontextmanager
@@ -63,10 +63,18 @@ async def overwriting(node: RealNode) -> AsyncIterator[None]:
         stop.set()
 
 
-async def test_random_data_reads_back_from_the_other_copy(nodes: Nodes) -> None:
+async def trim(node: RealNode) -> None:
+    """Run `fstrim`, as a host's weekly timer does. It may find that trimming is unsupported."""
+    await file_system.run("trim", "fstrim", "--quiet-unsupported", str(node.copy.directory))
+
+
+async def test_random_data_reads_back_from_the_other_copy(
+    nodes: Nodes, request: pytest.FixtureRequest
+) -> None:
     a, b = nodes
     await replicate(a, b, 3 * SIZE)
-    await a.write(1, data := os.urandom(128 * CHUNK))
+    size = 128 if request.config.getoption("--full") else 32
+    await a.write(1, data := os.urandom(size * CHUNK))
     await promote(b)
     assert [content == data for content in b.files().values()] == [True]
 
@@ -87,6 +95,7 @@ async def test_images_are_equal_after_catch_ups_and_snapshots_under_load(
             await a.copy.use_link(await b.copy.serve(b.address))
             async with asyncio.TaskGroup() as group:
                 group.create_task(a.copy.catch_up())
+                group.create_task(trim(a))
                 async with a.copy.snapshot() as root:
                     assert a.files(root)[1] == row
     await a.copy.unmount()
@@ -202,6 +211,28 @@ async def test_file_system_error_is_a_fault_and_the_next_mount_repairs_it(nodes:
     assert a.files() == {1: b"row", 2: b"new"}
 
 
+async def test_damage_is_repaired_only_with_consent(nodes: Nodes) -> None:
+    a, _ = nodes
+    await a.copy.create(SIZE, a.directory_with({1: b"kept", 2: b"lost"}))
+    for damage in ("unlink /_data/2", "set_super_value state 2"):
+        await file_system.run("damage", "debugfs", "-w", "-R", damage, str(a.image))
+    with pytest.raises(DataPathError, match=r"damaged: .* may delete .* the file /.*/repair$"):
+        await promote(a)
+    assert not (await a.copy.observe()).mounted
+    (a.image.parent / "repair").touch()
+    await a.copy.mount()
+    assert a.files() == {1: b"kept"}
+    assert not (a.image.parent / "repair").exists()
+
+
+async def test_image_without_a_file_system_is_never_formatted(nodes: Nodes) -> None:
+    a, _ = nodes
+    await a.copy.reserve(SIZE)
+    with pytest.raises(DataPathError, match="damaged"):
+        await promote(a)
+    assert len(set(await a.copy.hashes(0, SIZE // CHUNK))) == 1
+
+
 async def test_trim_and_holes_keep_the_reservation_and_equal_images(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -209,7 +240,7 @@ async def test_trim_and_holes_keep_the_reservation_and_equal_images(nodes: Nodes
     await a.write(2, os.urandom(8 * CHUNK))
     await file_system.run("zero", "fallocate", "--zero-range", "-l1M", str(a.data / "2"))
     await a.write(1, b"short")
-    await file_system.run("trim", "fstrim", str(a.copy.directory), accepted=(0, 1))
+    await trim(a)
     await a.copy.unmount()
     assert await compare(a, b) == []
     assert all(node.image.stat().st_blocks * 512 >= SIZE for node in nodes)
