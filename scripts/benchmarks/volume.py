@@ -10,7 +10,6 @@
 Each figure with a target says whether it is `met`. Those of `speed` hold below a load of 5.
 """
 
-import json
 import os
 import re
 import signal
@@ -26,6 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from agent.replication.qemu.daemons import Role
+from scripts.benchmarks import volume_client
 from scripts.benchmarks.failover import summary
 from scripts.benchmarks.host import wait_until
 from shoal.cli.sandbox.registry import DEFAULT_BASE
@@ -54,24 +54,25 @@ class _Bench:
         subprocess.run(command, cwd=self.work, env=environment, stdout=sys.stderr, check=True)
 
     def deploy(self, kind: str) -> None:
-        role, labels = ("manager", {}) if kind == "plain" else ("worker", {COPIES: "2"})
+        """Create the service directly: `shoal deploy` would pin it to the node of /commits."""
+        role, copies = ("manager", 1) if kind == "plain" else ("worker", 2)
+        app, client = f"com.docker.stack.namespace={kind}", Path(volume_client.__file__)
+        labels = f"volume-label={app},volume-label={COPIES}={copies}"
         (self.work / kind).touch()
-        service = {
-            "image": debian_image.NAME,
-            "pull_policy": "never",
-            "command": ["sh", "-c", f"start-postgres & exec {' '.join(_CLIENT)} commit"],
-            "volumes": [
-                "data:/var/lib/postgresql/data",
-                f"{Path(__file__).with_name('volume_client.py')}:{_CLIENT[1]}:ro",
-                f"{self.work / kind}:/commits",
-            ],
-            "deploy": {"placement": {"constraints": [f"node.role=={role}"]}},
-        }
-        volumes = {"data": {"labels": labels}}
-        project = {"name": kind, "services": {"db": service}, "volumes": volumes}
-        (self.work / "project").mkdir(exist_ok=True)
-        (self.work / "project" / "compose.yaml").write_text(json.dumps(project))
-        self.shoal("deploy", "-f", "project/compose.yaml")
+        words = (
+            *("service", "create", "-d", f"--name={kind}_db", "--no-resolve-image"),
+            *(f"--label={app}", f"--constraint=node.role=={role}"),
+            f"--mount=type=volume,source={kind}_data,target=/var/lib/postgresql/data,{labels}",
+            f"--mount=type=bind,source={client},target={_CLIENT[1]},readonly",
+            f"--mount=type=bind,source={self.work / kind},target=/commits",
+            *(
+                debian_image.NAME,
+                "sh",
+                "-c",
+                f"start-postgres & exec {' '.join(_CLIENT)} commit",
+            ),
+        )
+        self.cluster.docker("m1", *words)
         self.await_commit(kind, time.monotonic())
         self.run(kind, *_PGBENCH, "--initialize", "--scale=5", "--quiet")
 

@@ -152,8 +152,8 @@ class VolumeEngine:
         except file_system.Damaged as error:
             self.require_no_fault()  # then the disk is the cause
             raise DataPathError(
-                f"{error}: restore a backup, or save {self._image.file} and then allow a repair,"
-                f" which may delete damaged files, by creating the file {consent}"
+                f"{error}: restore a backup, or save {self._image.file} and then allow a"
+                f" repair, which may delete damaged files, by creating the file {consent}"
             ) from error
 
     def _note_size(self, size: int) -> None:
