@@ -235,7 +235,7 @@ def _step(view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]) 
             f"its services are stopped while {primary} copies and verifies its files{percent}"
         )
     if record.is_redundant:
-        return "it waits for the leader"
+        return "both copies are current"
     if record.phase is Phase.CREATING and (report is None or not report.is_complete):
         return f"{primary} creates its file system"
     return _why_one_copy(view, volume, copies)

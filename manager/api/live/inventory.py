@@ -12,6 +12,7 @@ from manager.apps.external_volumes import named_volumes
 from manager.control.lookup import visible_networks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.scheduler.replicated_volumes import is_being_deleted
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.replication.status import volume_statuses
 from manager.view import View
@@ -157,7 +158,11 @@ def _reported_volumes(view: View, nodes: Iterable[Node]) -> Iterator[InventoryIt
 
 def _with_replicated_volumes(view: View, items: list[InventoryItem]) -> list[InventoryItem]:
     """Replace what nodes list of a replicated volume by one item, also if they are down."""
-    by_id = {item.id: item for item in items}
+    by_id = {
+        item.id: item
+        for item in items
+        if not is_being_deleted(view, NodeID(item.nodes[0]), item.name)
+    }
     for status in volume_statuses(view):
         primary = status.copies[0]
         nodes = tuple(copy.node for copy in status.copies)

@@ -8,7 +8,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from shoal.cli.apps.targets import volume_name
-from shoal.cli.backup.host_volume import ON_A_MANAGER, find_volume, is_manager
+from shoal.cli.backup.host_volume import (
+    ON_A_MANAGER,
+    HostVolume,
+    find_volume,
+    is_manager,
+    places_of,
+)
 from shoal.cli.backup.volume_status import POLL_SECONDS, patiently
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import add_connection_arguments
@@ -168,7 +174,11 @@ async def remove(client: Client, name: str, *, only_check: bool = False) -> None
 
 async def _wait_for_services(client: Client, change: VolumeChange) -> None:
     for name in change.volumes:
-        await (await find_volume(client, name, "")).wait_for_services()
+        for place in await places_of(client, name):
+            if place.hostname == change.node:
+                await HostVolume(
+                    client, name, place.node_id, place.hostname
+                ).wait_for_services()
 
 
 async def _wait_for(client: Client, names: Sequence[str]) -> None:

@@ -8,12 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from manager.replication.conversion import PlainVolume, plan_replication
+from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.model.api.replicated_volumes import ReplicateRequest
+from shoal.model.audit import Caller, CallerKind
 from shoal.model.changes import Delete, Update
 from shoal.model.errors import ClusterError
 from shoal.model.replication.records import Phase, ReplicatedVolume
 from shoal.model.replication.reports import CopyState, NodeReplication
 from shoal.model.replication.requests import Action, VolumeRequest
+from shoal.model.stack_labels import APP_LABEL
 from shoal.model.volumes.locations import VolumeClaim
 from tests.unit.manager.api.control_loop import assigned, control_loop, until
 from tests.unit.manager.api.manager_api import MANAGER2, ME, WORKER, manager_api
@@ -246,11 +249,27 @@ async def test_volume_is_removed_only_without_services(cluster: ReplicatedCluste
     await cluster.create(service(mount(), Mode={"Replicated": {"Replicas": 0}}))
     assert "in use by service db" in await cluster.refused(f"{ROUTE}/data", method="DELETE")
     await cluster.accepted("/services/db", method="DELETE")
+    await cluster.plain(MANAGER2, "data")
     await cluster.stop(MANAGER2)
     async with control_loop(cluster.manager):
         removed = await cluster.accepted(f"{ROUTE}/data", method="DELETE")
     assert removed["Effects"] == ["m2 is down, and deletes its copy when it returns."]
     assert cluster.view.keyed(ReplicatedVolume, "data") is None
+    assert (await cluster.client.get("/shoal/v1/inventory/volumes?all=1"))["Items"] == []
+
+
+async def test_user_limited_to_apps_sees_only_their_volumes(cluster: ReplicatedCluster) -> None:
+    for app in ("shop", "blog"):
+        await cluster.volume(f"{app}_data", labels={APP_LABEL: app})
+    await cluster.create(service(mount("shop_data"), name="outsider"))
+    ann = Caller(kind=CallerKind.PERSON, name="ann", role="viewer of shop")
+    headers = {CALLER: encode_caller(ann)}
+    _, listed = await cluster.client.ask("GET", ROUTE, headers=headers)
+    assert [(status["Name"], status["Services"]) for status in listed] == [("shop_data", [])]
+    _, inventory = await cluster.client.ask(
+        "GET", "/shoal/v1/inventory/volumes", headers=headers
+    )
+    assert [item["Replication"] for item in inventory["Items"]] == listed
 
 
 async def test_forecasts_let_a_service_follow_its_volume(cluster: ReplicatedCluster) -> None:
