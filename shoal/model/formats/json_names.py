@@ -8,7 +8,7 @@ decoded. Maps whose keys are user data (labels, sysctls) keep their keys.
 import types
 from collections.abc import Callable, Mapping
 from functools import lru_cache
-from typing import Any, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, TypeVar, Union, get_args, get_origin
 
 import msgspec
 
@@ -108,12 +108,14 @@ def _folder(model: Any) -> Folder:
     if isinstance(model, type) and issubclass(model, msgspec.Struct):
         return _struct_folder(model)
     origin = get_origin(model)
+    if origin is Annotated:
+        return _folder(get_args(model)[0])
     if origin in (types.UnionType, Union):
         return _first_structured([arg for arg in get_args(model) if arg is not type(None)])
     if origin in (tuple, list, frozenset):
         inner = _folder(get_args(model)[0])
         return lambda value: [inner(v) for v in value] if isinstance(value, list) else value
-    if origin is not None and issubclass(origin, Mapping):
+    if isinstance(origin, type) and issubclass(origin, Mapping):
         kind = get_args(model)[1]
         inner, zero = _folder(kind), _zero_of(kind)
         return lambda value: _fold_values(value, inner, zero)
