@@ -81,7 +81,7 @@ def _missing(
         severity=Severity.WARNING,
         title=f"V{_subject(names)[1:]} {'have' if len(names) > 1 else 'has'} {state}",
         reason=sentences(
-            "A volume is on one node's disk, so its data is lost with that node",
+            "Without one, a failed disk or a mistake can destroy the data for good",
             f"If it is only a cache, give its service the label {BACKUP_EXCLUDE}=true",
         ),
         actions=rest,
