@@ -73,6 +73,7 @@ function ReviewedChange({
           onSubmit={() => call(method, route, step.request)}
           onClose={close}
         >
+          {method === "DELETE" && <p>This deletes every copy. Its data will be lost.</p>}
           {step.change.Effects.map((effect) => (
             <p>{sentence(effect)}</p>
           ))}

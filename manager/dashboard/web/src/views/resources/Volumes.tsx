@@ -8,10 +8,8 @@ import { ReplicatedVolumes, useReplicatedVolumes } from "./ReplicatedVolumes";
 import { ReplicateButton } from "./VolumeChanges";
 
 const isAnonymous = (name: string) => /^[0-9a-f]{64}$/.test(name);
-const conversion = ({ Name, Detail, Services, nodeNames }: Row) =>
-  Detail === "local" &&
-  Services.length > 0 &&
-  !isAnonymous(Name) && <ReplicateButton name={Name} nodes={nodeNames} />;
+const conversion = ({ Name, Detail, nodeNames }: Row) =>
+  Detail === "local" && !isAnonymous(Name) && <ReplicateButton name={Name} nodes={nodeNames} />;
 
 export default function Volumes() {
   const backups = useVolumeBackups(hasRole("admin") ? "/shoal/v1/backup/volumes" : null).data?.Volumes;
@@ -23,7 +21,7 @@ export default function Volumes() {
     sort: (row) => backupOf(row)?.LastAt ?? "",
     cell: (row) => {
       const backup = backupOf(row);
-      if (!backup) return <span class="muted">none</span>;
+      if (!backup) return backups && <span class="muted">none</span>;
       return (
         <a class="row" href={backup.App ? link("stacks", backup.App, "backups") : link("backups")}>
           <Ago time={backup.LastAt} />
@@ -32,7 +30,8 @@ export default function Volumes() {
       );
     },
   };
-  const columns = backups ? [{ ...NODES, minor: true }, lastBackup, DRIVER] : [NODES, DRIVER];
+  // Columns that appeared only with the backups would close a dialog that is open by then.
+  const columns = hasRole("admin") ? [{ ...NODES, minor: true }, lastBackup, DRIVER] : [NODES, DRIVER];
   return (
     <InventoryPage title="Volumes" columns={columns} loss="Its data will be lost." rowActions={conversion}>
       {replicated.error && <Notice tone="bad">Cannot list replicated volumes: {replicated.error}</Notice>}
