@@ -35,8 +35,9 @@ class Machine(Shell):
 
     patience = 3600
 
-    def __init__(self, image: Image, directory: Path) -> None:
+    def __init__(self, image: Image, directory: Path, memory_mb: int) -> None:
         self._image = image
+        self._memory_mb = memory_mb
         self._console = directory / "console"
         self._port = free_port()
         # One connection for all commands: a key exchange takes the machine a second.
@@ -50,7 +51,7 @@ class Machine(Shell):
         network = f"user,id=n0,restrict=on,hostfwd=tcp:127.0.0.1:{self._port}-:22"
         # Vector instructions are slow to emulate.
         command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "Nehalem,+rdrand"]
-        command += ["-icount", "shift=0", "-m", str(_MEMORY_MB), "-no-reboot"]
+        command += ["-icount", "shift=0", "-m", str(self._memory_mb), "-no-reboot"]
         command += ["-nodefaults", "-display", "none", "-serial", "stdio"]
         command += ["-kernel", str(image.kernel), "-append", " ".join(_KERNEL_FLAGS)]
         command += ["-drive", f"id=d0,file={image.disk},format=raw,if=none,cache=unsafe"]
@@ -142,9 +143,9 @@ _ENVIRONMENT = "DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8"
 
 
 @contextlib.contextmanager
-def running(image: Image, directory: Path) -> Iterator[Machine]:
+def running(image: Image, directory: Path, memory_mb: int = _MEMORY_MB) -> Iterator[Machine]:
     """Boot a machine on which the package is not installed yet."""
-    machine = Machine(image, directory)
+    machine = Machine(image, directory, memory_mb)
     try:
         machine.await_boot()
         yield machine

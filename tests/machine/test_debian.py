@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from shoal import __version__
-from shoal.common.host.own_files import PACKAGE_CACHE
 from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
 from tests.machine.image import TEST_LIBRARIES, TEST_PACKAGES, image
+from tests.machine.preparation import UNPACK_PACKAGE
 from tests.system_calls import system_call_program
 
 pytestmark = [
@@ -49,6 +49,7 @@ _CHOSEN = {
     "tests/integration/network/test_mesh_device.py": "relay_carries_containers_traffic",
     "tests/integration/network/test_ports.py": "sctp_port_is_reachable_on_host_loopback",
     "tests/contract/test_runtime.py": f"crun and ({_CRUN})",
+    "tests/unit/shoal/model/test_key_folding.py": "annotated_fields",
     "tests/contract/test_seccomp.py": "crun and seccomp",
     "tests/integration/replication/test_launcher.py": "protected_against_low_memory",
     "tests/integration/runtime/test_adoption.py": f"crun and ({_ADOPTED})",
@@ -57,18 +58,7 @@ _PYTEST = (
     f"PYTHONPATH={TEST_LIBRARIES} /usr/lib/shoal/versions/*/bin/python -m pytest -q"
     f" {' '.join(_CHOSEN)} -k '{' or '.join(_CHOSEN.values())}'"
 )
-# Done before boot because it is slow to emulate: uploading, unpacking, compiling.
-_AHEAD = f"""
-apt-get -qq satisfy --no-install-recommends "$(dpkg-deb -f shoal_*.deb Depends)" {TEST_PACKAGES}
-apt-get clean; rm -r /var/lib/apt/lists/*
-dpkg --unpack shoal_*.deb
-own=$(dpkg-deb -I shoal_*.deb postinst | sed -n 's|^own=$home|/usr/lib/shoal|p')
-mkdir -p "$own"; cp -alT /usr/lib/shoal/environment "$own"
-cache={PACKAGE_CACHE}/$(dpkg-deb -f shoal_*.deb Shoal-Source)
-mkdir -p "$cache"; mv shoal_*.deb "$cache"
-python3 -m compileall -q "$own/site-packages"
-{_PYTEST} --collect-only
-"""
+_AHEAD = f"{UNPACK_PACKAGE}{_PYTEST} --collect-only"
 # An app whose image has this system's own glibc and tar. GNU tar sets the modes of directories
 # with a glibc function that uses fchmodat2 from version 2.39 on.
 _APP = r"""
