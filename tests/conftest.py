@@ -30,7 +30,7 @@ def pytest_collection_finish() -> None:
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options that `./scripts/test` passes to every pytest run."""
     group = parser.getgroup("simulation")
-    group.addoption("--seeds", type=int, default=200, help="how many histories are simulated")
+    group.addoption("--seeds", type=int, help="how many histories each simulation runs")
     group.addoption("--seed", type=int, default=None, help="the one history to simulate")
     group = parser.getgroup("e2e")
     group.addoption("--full", action="store_true", help="run the long forms of tests")

@@ -184,6 +184,9 @@ class FakeController:
             return
         await asyncio.sleep(self._behaviour.start)
         self._fail(self._behaviour.start_error)
+        self._run(container)
+
+    def _run(self, container: FakeContainer) -> None:
         busy = self._host.busy_port(self._task)
         if busy is not None:
             raise RuntimeFailure(f"port {busy} is already allocated", retryable=True)

@@ -225,7 +225,7 @@ class SimulatedCopy:
             self._has_sink = True
 
     async def probe(self) -> None:
-        if not await self._ask(self._running_link(), {}, flush=True):
+        if not await self._ask(self._running_link(), {}, flush=False):
             raise DataPathError("the other copy reports an I/O error")
 
     async def start_engine(self) -> None:

@@ -8,17 +8,14 @@ import structlog
 
 from tests.simulation.quiet import quiet
 
-FAILED_ONCE = (394, 516, 689, 872, 1122, 1261, 1420, 1912)
-"""Seeds beyond the usual ones that once found a bug, in the product or in the checks."""
-
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "seed" not in metafunc.fixturenames:
         return
     one = metafunc.config.getoption("--seed")
     count = metafunc.config.getoption("--seeds")
-    kept = [seed for seed in FAILED_ONCE if seed >= count]
-    metafunc.parametrize("seed", [*range(count), *kept] if one is None else [one])
+    seeds = metafunc.module.SEEDS if count is None else range(count)
+    metafunc.parametrize("seed", seeds if one is None else [one])
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -170,6 +170,7 @@ class Host:
         rng: random.Random,
         group: asyncio.TaskGroup,
         worker: type[Worker] = Worker,
+        containers: FakeHost | None = None,
     ) -> None:
         self.node = node
         self._worker = worker
@@ -178,7 +179,7 @@ class Host:
         self._group = group
         self._clock = VirtualClock()
         self._disk = _MemoryJournal(lambda before, after: self._on_saved(before, after))
-        self.containers = FakeHost(
+        self.containers = containers or FakeHost(
             self._clock, plan, lambda task, event: witness.container_event(node, task, event)
         )
         self._witness = witness
@@ -264,6 +265,9 @@ class Host:
         )
         loop = asyncio.get_running_loop()
         agent.routes = lambda: routes_of(self.node, loop.time())
+        await self._run_agent(agent)
+
+    async def _run_agent(self, agent: ClusterAgent) -> None:
         await agent.restore()
         self.agent = agent
         try:

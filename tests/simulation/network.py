@@ -256,6 +256,12 @@ class Network:
         while not self.linked(one, other):
             await self._changed.wait()
 
+    def packet_delay(self, one: str, other: str) -> float | None:
+        """Return how long a single packet takes; None if it is lost."""
+        if not self.linked(one, other) or self._loses_packet():
+            return None
+        return self.rng.uniform(*self.faults.delay)
+
     async def retransmit(self, first: float = RETRANSMIT_SECONDS) -> None:
         """Wait until a packet gets through."""
         pause = first

@@ -10,6 +10,9 @@ import pytest
 from tests.simulation.world import simulate
 
 ROOT = Path(__file__).parents[2]
+FAILED_ONCE = (394, 516, 689, 872, 1122, 1261, 1420, 1912)
+"""Seeds beyond the usual ones that once found a bug, in the product or in the checks."""
+SEEDS = (*range(170), *FAILED_ONCE)
 
 
 def test_no_invariant_is_violated(seed: int) -> None:
@@ -17,17 +20,26 @@ def test_no_invariant_is_violated(seed: int) -> None:
     assert not history.violations, history.report()
 
 
-@pytest.mark.parametrize("seeds", [(3, 4), (13, 22), (31, 45)])
-def test_seed_produces_the_same_trace_in_every_process(seeds: tuple[int, ...]) -> None:
+@pytest.mark.parametrize(
+    ("package", "seeds"),
+    [
+        ("tests.simulation", (3, 4)),
+        ("tests.simulation", (13, 22, 31, 45)),
+        ("tests.simulation.replication", (2, 3, 4)),
+    ],
+)
+def test_seed_produces_the_same_trace_in_every_process(
+    package: str, seeds: tuple[int, ...]
+) -> None:
     """The order of a set, which depends on the hash seed, must not matter."""
-    traces = [_traces(seeds, hash_seed) for hash_seed in ("1", "77")]
+    traces = [_traces(package, seeds, hash_seed) for hash_seed in ("1", "77")]
     assert len(traces[0]) == len(seeds)
     assert traces[0] == traces[1]
 
 
-def _traces(seeds: tuple[int, ...], hash_seed: str) -> list[str]:
+def _traces(package: str, seeds: tuple[int, ...], hash_seed: str) -> list[str]:
     done = subprocess.run(
-        [sys.executable, "-m", "tests.simulation", *map(str, seeds)],
+        [sys.executable, "-m", package, *map(str, seeds)],
         cwd=ROOT,
         env={**os.environ, "PYTHONHASHSEED": hash_seed},
         capture_output=True,

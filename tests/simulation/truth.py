@@ -19,6 +19,8 @@ from manager.store.memory import Entry, Memory
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Service, Task
+from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.replication.reports import CopyReport, NodeReplication, ReplicationReport
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState, UpdateState
 
@@ -192,6 +194,10 @@ class Truth:
                 status = service.update_status
                 said = f" {status.state.value}: {status.message}" if status is not None else ""
                 self.say(f"{by}: service {service.spec.name} v{service.spec_version}{said}")
+            case (_, ReplicatedVolume() as volume):
+                self.say(f"{by}: {_roles(volume)}")
+            case (_, NodeReplication(report=ReplicationReport() as report) as stored):
+                self.say(f"{by}: {stored.id}: {'; '.join(map(_said_of_copy, report.copies))}")
             case _:
                 said = "is" if event.after is not None else "is gone"
                 self.say(f"{by}: {type(event.object).__name__} {event.object.id} {said}")
@@ -235,3 +241,23 @@ def _differences(before: Task, after: Task) -> str:
 def _said_of(node: Node) -> str:
     session = f"session at {node.session.manager}" if node.session is not None else "no session"
     return f"{node.state.value}, {node.spec.availability}, {session}"
+
+
+def _roles(volume: ReplicatedVolume) -> str:
+    record = volume.record
+    return (
+        f"volume {record.name} e{record.epoch} {record.phase}: primary {record.primary},"
+        f" copies {'+'.join(record.copies)}, current {'+'.join(record.current)}"
+        + (f", successor {record.successor}" if record.successor else "")
+    )
+
+
+def _said_of_copy(copy: CopyReport) -> str:
+    request = copy.request
+    said = (
+        f"{copy.record.name} e{copy.record.epoch} {copy.state}",
+        "" if copy.is_complete else "incomplete",
+        f"asks {request.ask} at e{request.epoch}" if request is not None else "",
+        copy.error,
+    )
+    return ", ".join(filter(None, said))

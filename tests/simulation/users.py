@@ -119,7 +119,7 @@ class User:
             acts += [self._create] * (6 - len(services))
         await self._rng.choice(acts)(manager)
 
-    async def _asked(self, what: str, call: Awaitable[object]) -> bool:
+    async def ask(self, what: str, call: Awaitable[object]) -> bool:
         """Send a request. Return whether it was acknowledged."""
         self._truth.say(f"user: {what}")
         try:
@@ -159,7 +159,7 @@ class User:
         since = self._truth.view.revision
         request = ServiceUpdate(spec=spec, version=service.version)
         what = f"update {spec.name} at {manager.node} to {_short(spec)}"
-        if await self._asked(what, manager.operations.services.update(service.id, request)):
+        if await self.ask(what, manager.operations.services.update(service.id, request)):
             self._expected.has_spec(service.id, since, spec)
 
     async def _scale(self, manager: Manager) -> None:
@@ -174,7 +174,7 @@ class User:
         self._expected.wants_rollback(service.id)
         request = ServiceUpdate(spec=service.spec, version=service.version, rollback="previous")
         what = f"roll back {service.spec.name} at {manager.node}"
-        await self._asked(what, manager.operations.services.update(service.id, request))
+        await self.ask(what, manager.operations.services.update(service.id, request))
 
     async def _remove(self, manager: Manager) -> None:
         service = self._pick(manager)
@@ -183,7 +183,7 @@ class User:
     async def remove(self, manager: Manager, service: Service) -> None:
         self._expected.wants_removal(service.id)
         what = f"remove {service.spec.name} at {manager.node}"
-        if await self._asked(what, manager.operations.services.remove(service.id)):
+        if await self.ask(what, manager.operations.services.remove(service.id)):
             self._expected.is_removed(service.id)
 
     # -- networks, secrets, configs
@@ -210,7 +210,7 @@ class User:
                 call = operations.payloads.remove_config(name)
             case _:
                 call = operations.payloads.create_config(data)
-        await self._asked(f"{'remove' if take else 'create'} {name} at {manager.node}", call)
+        await self.ask(f"{'remove' if take else 'create'} {name} at {manager.node}", call)
 
     async def _replaced(self, manager: Manager, name: str, spec: PayloadSpec) -> bool:
         """Replace a secret or config. Return whether there was one with that name."""
@@ -219,12 +219,12 @@ class User:
         for secret in visible_payloads(memory.secrets()):
             if secret.name == name:
                 call = payloads.update_secret(name, other, secret.version)
-                await self._asked(f"replace {name} at {manager.node}", call)
+                await self.ask(f"replace {name} at {manager.node}", call)
                 return True
         for config in visible_payloads(memory.configs()):
             if config.name == name:
                 call = payloads.update_config(name, other, config.version)
-                await self._asked(f"replace {name} at {manager.node}", call)
+                await self.ask(f"replace {name} at {manager.node}", call)
                 return True
         return False
 
@@ -240,7 +240,7 @@ class User:
         if (leaves or (removable and self._rng.random() < 0.3)) and len(nodes) > 2:
             self._expected.wants_node_removal(node.id)
             call = manager.operations.nodes.remove(node.id, force=leaves)
-            await self._asked(f"remove node {node.id}", call)
+            await self.ask(f"remove node {node.id}", call)
             return
         if node.spec.role == NodeRole.MANAGER and self._rng.random() < 0.05:
             demoted = msgspec.structs.replace(node.spec, role=NodeRole.WORKER.value)
@@ -259,7 +259,7 @@ class User:
         call = manager.operations.nodes.update(node.id, spec, node.version)
         what = f"node {node.id} {spec.role} {spec.availability} {dict(spec.labels)}"
         what += f" at {manager.node}"
-        await self._asked(what, call)
+        await self.ask(what, call)
 
     async def settle(self, manager: Manager, *, patient: bool) -> None:
         """Fix or remove services that never converge because their tasks keep exiting."""

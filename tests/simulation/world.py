@@ -71,6 +71,7 @@ class History(Struct, frozen=True):
     seed: int
     trace: tuple[str, ...]
     violations: tuple[str, ...]
+    package: str = "tests.simulation"
 
     def report(self) -> str:
         """Return the first failed check, what led to it, and how to run it again."""
@@ -82,8 +83,8 @@ class History(Struct, frozen=True):
             (
                 f"seed {self.seed}: {self.violations[0]}",
                 *shown,
-                f"again: pytest tests/simulation --seed {self.seed}",
-                f"all of it: python -m tests.simulation {self.seed}",
+                f"again: pytest {self.package.replace('.', '/')} --seed {self.seed}",
+                f"all of it: python -m {self.package} {self.seed}",
             )
         )
 
@@ -118,6 +119,12 @@ class World:
         self.network.on_assignments = self._sent_assignments.sent
         names = [NodeID(f"n{i}") for i in range(1, self._rng.randint(3, 6) + 1)]
         self.manager_nodes = tuple(names[: self._rng.choice((1, 3, 3))])
+        self._prepare()
+        for name in names:
+            self._make_host(name)
+
+    def _prepare(self) -> None:
+        """Set up the checks, before there are hosts."""
         self.truth.checks = [
             check.check
             for check in (
@@ -135,11 +142,14 @@ class World:
                 FinishedUpdates(self.truth),
             )
         ]
-        for name in names:
-            self._make_host(name)
 
     def _make_host(self, name: NodeID) -> Host:
-        host = self.hosts[name] = Host(
+        host = self.hosts[name] = self._new_host(name)
+        host.on_role = lambda role: self._role_changed(name, role)
+        return host
+
+    def _new_host(self, name: NodeID) -> Host:
+        return Host(
             name,
             host_size(self._rng),
             self.network,
@@ -149,8 +159,6 @@ class World:
             self._group,
             self._components.worker,
         )
-        host.on_role = lambda role: self._role_changed(name, role)
-        return host
 
     def _open_session(self, node: NodeID) -> str:
         """Return the session of a node that is open at its manager; "" for none."""
@@ -272,13 +280,20 @@ class World:
                 return
             if look % SETTLE_EVERY == 1:
                 manager = self._rng.choice(list(self.managers.values()))
-                await user.settle(manager, patient=look == 1)
+                await self._settle(user, manager, look // SETTLE_EVERY)
             elif look > 1:
-                restless = reasons_not_at_rest(self)
+                restless = self._reasons_not_at_rest()
                 if not restless:
                     self.truth.say("at rest")
                     return
         self.truth.report("no rest: " + "; ".join(restless[:9]))
+
+    async def _settle(self, user: User, manager: Manager, attempt: int) -> None:
+        """Do what only a person can do for the cluster to come to rest."""
+        await user.settle(manager, patient=attempt == 0)
+
+    def _reasons_not_at_rest(self) -> list[str]:
+        return reasons_not_at_rest(self)
 
     # -- processes and hosts
 
