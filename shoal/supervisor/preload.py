@@ -79,6 +79,7 @@ SHARED_MODULES = (
     "shoal.model.validate.mounts",
     "shoal.model.validate.network",
     "shoal.model.validate.node",
+    "shoal.model.volumes.copies_label",
     "shoal.model.volumes.dump_settings",
     "shoal.model.volumes.locations",
     "shoal.model.api.volume_transfer",
