@@ -57,7 +57,7 @@ class ReplicatedVolumeHandlers:
 
     @handles(shoal_routes.REPLICATED_VOLUME_LIST)
     async def list_all(self, call: Call) -> web.StreamResponse:
-        await self._backend.read(call)
+        """List the volumes; this needs no quorum, like the inventory."""
         statuses = [*volume_statuses(self._memory), *requested_statuses(self._memory)]
         return call.json(visible_volumes(self._memory, statuses))
 

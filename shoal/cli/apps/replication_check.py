@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.compose.project import Project
 from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import FailedPrecondition, PermissionDenied
 from shoal.model.shoal_labels import COPIES
 from shoal.model.volumes.copies_label import wants_copies
 
@@ -15,7 +15,7 @@ async def check_manager_replicates(client: Client, project: Project) -> None:
         return
     try:
         await client.send("GET", REPLICATED_VOLUME_LIST.path())
-    except UnknownRoute as error:
+    except (UnknownRoute, PermissionDenied) as error:  # unknown routes are for admins
         raise FailedPrecondition(
             f"the label {COPIES} needs Shoal 0.3, and {client.url} would keep one copy only:"
             " upgrade the cluster, or remove the label"
