@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from agent.replication.data_path import CHUNK, MAX_SIZE, DataPathError, Usage
+from agent.replication.data_path import CHUNK, MAX_SIZE, DataPathError, Observation, Usage
 from agent.replication.sizes import is_nearly_full, next_sizes, size_for_files
 from shoal.model.errors import ResourceExhausted
 from shoal.model.replication.records import AssignedReplication, Discard, Phase
@@ -175,3 +175,17 @@ def test_next_sizes_offer_a_smaller_step_and_end_at_the_limit() -> None:
 
 def test_converted_directory_gets_inodes_for_many_small_files() -> None:
     assert size_for_files(data=CHUNK, files=1 << 20, least=SIZE) == 32 << 30
+
+
+@with_pair
+async def test_host_that_leaves_the_cluster_stops_its_copy_and_keeps_it(pair: Pair) -> None:
+    await pair.create()
+
+    for node in pair.nodes.values():
+        await node.agent.stop_cleanly()
+        await node.agent.stop()
+    await asyncio.sleep(60)
+
+    for node in pair.nodes.values():
+        assert node.copy.state == Observation(reserved=SIZE)
+        assert (node.files, node.volumes.is_held) == ({1: b"first"}, True)
