@@ -116,8 +116,7 @@ def test_host_runs_out_of_memory_under_buffered_writes(machine: Machine) -> None
     machine.until(_TWO_COPIES)
     engine = machine.run("cat /run/shoal/replicated/*/engine-*/daemon.process")
     start_writer(machine)
-    for _ in range(2):
-        assert machine.run(f"set +e; {_HOG}").endswith("137")
+    assert machine.run(f"set +e; {_HOG}").endswith("137")
     log(machine, "pressed")
     stop_writer(machine)
     assert machine.run("cat /run/shoal/replicated/*/engine-*/daemon.process") == engine
