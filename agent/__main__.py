@@ -168,11 +168,11 @@ async def _serve(
     nodes = ClusterAgentFactory(config, engine, images, network, files, clock)
     membership = HostCluster(config.host, supervisor, mesh, nodes.make, clock, nodes.rng)
     endpoints = HostNetworkEndpoints(membership, network.wait_for_network)
-    nodes.replication.follow(membership)
+    (replication := nodes.replication).follow(membership)
     _connect(engine, images, network, membership, discovery, endpoints)
     await membership.restore()
     await engine.managed_plugins.open(plugin_settings(config, settings), images, stack)
-    await _adopt_containers(engine, dns, images, nodes.replication)
+    await _adopt_containers(engine, dns, images, replication)
     background = await stack.enter_async_context(asyncio.TaskGroup())
     host = host_info(config, settings.host_features, runtimes, clock)
     detach, check = engine.network_endpoints.leave_cluster, network.peer_probe.require_path_to
@@ -184,11 +184,11 @@ async def _serve(
         RestoreHandlers(membership, commands, engine.volumes, config.manager_socket),
         MeshHandlers(mesh, commands),
     )
-    router.bind_lazily("replication", partial(_load_peer_handlers, nodes.replication))
+    router.bind_lazily("replication", partial(_load_peer_handlers, replication))
     server, activity = await _api_server(config, engine, images, network, router, stack)
     coroutines = {
         "membership": membership.run(),
-        "replicated volumes": nodes.replication.run(),
+        "replicated volumes": replication.run(),
         "state files": files.run(),
         "network": network.run(),
         "peer probe": network.peer_probe.run(),
@@ -203,9 +203,7 @@ async def _serve(
     if supervisor is not None:
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
-    return partial(
-        _stop_containers, engine, nodes.replication, supervisor, running["membership"]
-    )
+    return partial(_stop_containers, engine, replication, supervisor, running["membership"])
 
 
 async def _load_peer_handlers(replication: HostReplication) -> tuple[object, ...]:
