@@ -5,7 +5,8 @@
     memory      the resident memory of the volume's processes on both nodes
     pauses      the longest time without a commit while the agents restart, a backup takes its
                 snapshot, and the copy's node is away; then the time until that copy is current
-    failover    the time from a power cut of the primary to the first commit on the other node
+    failover    the time from a power cut of the primary to the first commit on the other node;
+                a checkpoint comes first, so that PostgreSQL does not replay the other parts
 
 Each figure with a target says whether it is `met`. Those of `speed` hold below a load of 5.
 """
@@ -184,6 +185,7 @@ def _pauses(bench: _Bench, _rounds: int) -> Figures:
 
 
 def _failover(bench: _Bench, rounds: int) -> Figures:
+    bench.run("replicated", "psql", "--username=postgres", "--command=CHECKPOINT")
     seconds = []
     for _ in range(rounds):
         primary, _other = bench.nodes()
