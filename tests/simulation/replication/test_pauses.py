@@ -62,3 +62,29 @@ def test_restarts_of_both_agents_cause_no_pause() -> None:
             world.hosts[node].begin()
 
     assert pause_after(fault) < OWN_PAUSE
+
+
+def test_commits_resume_after_a_power_cut_of_every_host() -> None:
+    async def fault(world: ReplicationWorld, _: VolumeRecord) -> None:
+        for node in world.hosts:
+            world.lose_power(node)
+        await asyncio.sleep(2)
+        for node in world.hosts:
+            world.power_on(node)
+
+    assert OWN_PAUSE < pause_after(fault) < 10
+
+
+def test_commits_wait_for_a_primary_that_dies_while_its_copy_catches_up() -> None:
+    async def fault(world: ReplicationWorld, record: VolumeRecord) -> None:
+        assert record.secondary is not None
+        world.data_paths[record.secondary].copy(record.uid).crash_server()
+        primary = world.data_paths[record.primary].copy(record.uid)
+        while primary.state.progress is None:  # noqa: ASYNC110 - time is virtual
+            await asyncio.sleep(0.001)
+        world.lose_power(record.primary)
+        await asyncio.sleep(15)
+        (volume,) = world.truth.view.all_keyed(ReplicatedVolume)
+        assert volume.record.current == (record.primary,)
+
+    assert pause_after(fault) > 10
