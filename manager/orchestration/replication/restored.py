@@ -11,12 +11,15 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.replication.changes import change, creation, moved_claims
-from manager.orchestration.scheduler.replicated_volumes import exists, has_plain_volume
-from manager.view import View, incarnation_of, is_confirmed
+from manager.orchestration.scheduler.replicated_volumes import (
+    exists,
+    fresh_report,
+    has_plain_volume,
+)
+from manager.view import View, is_confirmed
 from shoal.model.changes import Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume, VolumeRecord
-from shoal.model.replication.reports import NodeReplication, ReplicationReport
 
 UNCONFIRMED = -1
 """The incarnation of a record that the store lacked."""
@@ -42,12 +45,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if view.keyed(ReplicatedVolume, name) is None
     ]
     return Decision(groups=tuple(group for group in groups if group is not None))
-
-
-def fresh_report(view: View, node: NodeID) -> ReplicationReport | None:
-    """Return a node's report, unless it came from the backup."""
-    known = view.keyed(NodeReplication, node)
-    return known.report if known and known.incarnation == incarnation_of(view) else None
 
 
 def is_newest(record: VolumeRecord, saved: Saved) -> bool:

@@ -7,7 +7,11 @@ from msgspec.structs import replace
 
 from manager.orchestration.replication.changes import moved_claims
 from manager.orchestration.replication.nodes import is_down
-from manager.orchestration.scheduler.replicated_volumes import hostname_of, replicated
+from manager.orchestration.scheduler.replicated_volumes import (
+    hostname_of,
+    is_missing_on,
+    replicated,
+)
 from manager.orchestration.scheduler.volume_holds import mounted_volumes
 from manager.orchestration.scheduler.volume_nodes import replication_of
 from manager.view import View, is_confirmed
@@ -61,7 +65,8 @@ def _assigned_tasks(view: View) -> Iterator[tuple[Task, NodeID]]:
 def _why_stop(view: View, volume: ReplicatedVolume, node: NodeID) -> str:
     record = volume.record
     if not is_confirmed(view, volume):
-        return ""
+        is_missing = is_missing_on(view, volume, node)
+        return f"the node no longer has volume {volume.name}" if is_missing else ""
     if (primary := record.successor or record.primary) != node:
         return f"volume {volume.name} moves to {hostname_of(view, volume, primary)}"
     if record.phase is Phase.CREATING:

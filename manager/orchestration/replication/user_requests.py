@@ -11,9 +11,9 @@ from manager.orchestration.replication import nodes, rules
 from manager.orchestration.replication.changes import change, failing, removal
 from manager.orchestration.replication.creation import NewVolume, create, primary_choices
 from manager.orchestration.replication.groups import group_of, services_using
-from manager.orchestration.replication.restored import fresh_report
 from manager.orchestration.scheduler.replicated_volumes import (
     exists,
+    fresh_report,
     has_plain_volume,
     hostname_of,
 )

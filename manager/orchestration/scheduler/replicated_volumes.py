@@ -10,10 +10,11 @@ from shlex import join
 from manager.orchestration.scheduler.volume_claims import is_abandoned, report_of
 from manager.orchestration.scheduler.volume_holds import mounted_volumes
 from manager.orchestration.scheduler.volume_nodes import replication_of
-from manager.view import View, is_confirmed
+from manager.view import View, incarnation_of, is_confirmed
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task
 from shoal.model.replication.records import DiscardedCopy, Phase, ReplicatedVolume
+from shoal.model.replication.reports import NodeReplication, ReplicationReport
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volumes.copies_label import labelled_volumes
 from shoal.model.volumes.local_volumes import volume_mounts
@@ -51,6 +52,19 @@ def has_plain_volume(view: View, node: NodeID, name: str) -> bool:
         return False
     is_copy = report is not None and any(copy.record.name == name for copy in report.copies)
     return not is_copy and not is_being_deleted(view, node, name)
+
+
+def fresh_report(view: View, node: NodeID) -> ReplicationReport | None:
+    """Return a node's report, unless it came from the backup."""
+    known = view.keyed(NodeReplication, node)
+    return known.report if known and known.incarnation == incarnation_of(view) else None
+
+
+def is_missing_on(view: View, volume: ReplicatedVolume, node: NodeID) -> bool:
+    """Whether a node reports that it lacks the volume: its tasks would get an empty one."""
+    report = fresh_report(view, node)
+    is_gone = report is not None and report.copy_of(volume.record.uid) is None
+    return is_gone and not has_plain_volume(view, node, volume.name)
 
 
 def exists(view: View, name: str) -> bool:
@@ -95,7 +109,9 @@ def why_unavailable(view: View, task: Task, node: NodeID) -> str | None:
     names = mounted_volumes(view, task, node) if volume_mounts(task.service_spec) else set()
     for volume in replicated(view, names):
         record, waits = volume.record, f"waits for replicated volume {volume.name}"
-        if not is_confirmed(view, volume) and record.is_redundant:
+        if not is_confirmed(view, volume) and (
+            record.is_redundant or is_missing_on(view, volume, node)
+        ):
             return f"{waits}: {_unconfirmed(volume)}"
         if record.phase is not Phase.REPLICATED:
             return f"{waits}: {_PHASES[record.phase]}"

@@ -149,3 +149,17 @@ def test_recreated_volume_is_adopted_though_an_old_copy_is_left(cluster):
     cluster.restore(backup)
     assert (cluster.record().uid, cluster.roles(), cluster.place()) == (uid, "n1 n3", "n1")
     assert cluster.agents["n2"].saved["data"].uid == old
+
+
+def test_no_task_runs_on_a_lone_primary_that_has_deleted_its_copy():
+    cluster = Cluster(4)
+    cluster.deploy()
+    cluster.cut("n2")
+    cluster.run()
+    backup = cluster.backup()
+    for node in ("n3", "n4"):
+        cluster.request(Action.MOVE, node=node)
+    cluster.cut("n3", "n4")
+    assert "data" not in cluster.agents["n1"].saved
+    cluster.restore(backup)
+    assert "the cluster was restored" in cluster.place()
