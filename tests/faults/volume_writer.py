@@ -23,6 +23,7 @@ _POSTGRES = {"user": 999, "group": 999, "cwd": "/"}
 _SETTINGS = (
     "listen_addresses= unix_socket_directories=/tmp jit=off shared_buffers=8MB"
     " min_wal_size=2MB max_wal_size=4MB checkpoint_warning=0"
+    " recovery_init_sync_method=syncfs"  # one flush instead of a thousand at each start
 )
 _TABLES = (
     "CREATE TABLE IF NOT EXISTS commits (run text, n int, body text, PRIMARY KEY (run, n))",
