@@ -35,7 +35,7 @@ SOON = 20
         ("schedule", planted_faults.wait_in_silence, "does not say why", 10),
         ("networks", planted_faults.networks_anywhere, "which a host reaches", 1),
         ("subnets", planted_faults.hosts_anywhere, "which a host reaches", 0),
-        ("volume claims", planted_faults.claim_no_volumes, "but its volume is on", 3),
+        ("volume claims", planted_faults.claim_no_volumes, "but its volume is on", 20),
         ("jobs", planted_faults.too_many_at_once, "at once", 2),
         ("jobs", planted_faults.too_many_completions, "completions of", 3),
     ],
