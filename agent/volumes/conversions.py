@@ -21,6 +21,7 @@ from agent.volumes.local_driver import (
     write_record,
 )
 from agent.volumes.seeding.record_file import RecordFile
+from shoal.common.linux.mountinfo import mounts
 from shoal.common.linux.synced_files import sync_directory
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
@@ -64,6 +65,7 @@ def set_aside(volumes: Volumes, name: str) -> Path:
     """Replace an unused volume's directory with a placeholder; return where it is now."""
     volume, original = volumes.get(name), _original(volumes, name)
     if not isinstance(volume, ReplicatedVolume):
+        _check_own_files(volumes.directory.resolve() / name)
         _vacant_original(volumes, name)
         RecordFile(Path(volume.mountpoint)).keep_origin()
         placeholders.write(original, volume.created_at, volume.labels)
@@ -73,6 +75,21 @@ def set_aside(volumes: Volumes, name: str) -> Path:
     if not original.is_dir():
         raise NotFound(f"the original directory of volume {name} is no longer on the node")
     return original
+
+
+def _check_own_files(directory: Path) -> None:
+    """Refuse a volume whose files are kept elsewhere: its directory's copy would lack them."""
+    files = directory / FILES_DIRECTORY
+    found = [f"{path} is a symbolic link" for path in (directory, files) if path.is_symlink()]
+    found += (
+        f"{mount.mount_point} is a mount point"
+        for mount in mounts()
+        if mount.mount_point.is_relative_to(directory)
+    )
+    if found:
+        raise FailedPrecondition(
+            f"{found[0]}. Move the files into Shoal's own directory to replicate them"
+        )
 
 
 def restore_original(volumes: Volumes, name: str) -> None:

@@ -191,7 +191,7 @@ def _make_files_directory(root: Path) -> None:
 
 
 async def _copy(source: Path, target: Path) -> None:
-    command = "cp", "--archive", "--one-file-system", "--no-target-directory"
+    command = "cp", "--archive", "--no-target-directory"
     await file_system.run("copy the files", *command, str(source), str(target))
 
 

@@ -12,14 +12,14 @@ _HOST_ATTRIBUTES = ("security.selinux", "btrfs.", "trusted.SGI_")
 
 
 def entries(root: Path) -> Iterator[Path]:
-    """Yield everything below a directory, relative to it, without entering other mounts."""
-    device, pending = root.stat().st_dev, [Path()]
+    """Yield everything below a directory, relative to it, including subvolumes of btrfs."""
+    pending = [Path()]
     while pending:
         directory = pending.pop()
         with os.scandir(root / directory) as listing:
             for entry in listing:
                 yield directory / entry.name
-                if entry.is_dir(follow_symlinks=False) and entry.stat().st_dev == device:
+                if entry.is_dir(follow_symlinks=False):
                     pending.append(directory / entry.name)
 
 

@@ -5,7 +5,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -26,7 +26,9 @@ from agent.task_delays import reporting_delays
 from agent.volumes import child_calls
 from agent.volumes.local_driver import Volumes
 from agent.volumes.replication_interface import VolumeHost
+from shoal.cli.sandbox.mounts import detach_below
 from shoal.common.clock import SystemClock
+from shoal.common.linux import libc
 from shoal.model.assignment import AssignedVolumes
 from shoal.model.container import HostConfig, Mount, RestartPolicy
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
@@ -185,6 +187,24 @@ async def test_interrupted_conversion_continues_or_returns_to_the_original(root:
     assert (files_of(engine), engine.volumes.why_closed("data")) == ({"a": "1"}, "")
     assert new_engine(root).volumes.get("data") == before
     assert not original.exists()
+
+
+@pytest.mark.parametrize("kind", ["mount", "link"])
+async def test_volume_whose_files_are_on_another_disk_is_not_converted(
+    root: Path, kind: str
+) -> None:
+    plain(engine := new_engine(root))
+    files = Path(engine.volumes.get("data").mountpoint)
+    with ExitStack() as stack:
+        if kind == "mount":
+            libc.mount("tmpfs", str(files), 0, "tmpfs")
+            stack.callback(detach_below, root)
+        else:
+            os.symlink(shutil.move(files, root / "elsewhere"), files)
+        write_files(files, {"a": "1"})
+        with pytest.raises(FailedPrecondition, match=f"{files} is a (mount point|symbolic)"):
+            await engine.replicated.hold_directory("data")
+        assert (files_of(engine), engine.volumes.why_closed("data")) == ({"a": "1"}, "")
 
 
 async def test_converting_back_keeps_the_latest_files_or_else_the_copy(root: Path) -> None:
