@@ -14,7 +14,8 @@ from manager.api.backend import Backend
 from manager.api.live.node_inventory import ask_node, read_inventory
 from manager.control.wait_until import wait_until
 from manager.orchestration.orchestrator.slots import name_of
-from manager.orchestration.scheduler.replicated_volumes import exists
+from manager.orchestration.scheduler.replicated_volumes import exists, replicated
+from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.replication import conversion, roles
 from manager.replication.requests import (
     Plan,
@@ -39,7 +40,6 @@ from shoal.model.api.volume_transfer import VolumeUse
 from shoal.model.changes import Group
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
-from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.replication.requests import VolumeRequest
 
@@ -122,10 +122,11 @@ class ReplicatedVolumeHandlers:
         return await self._get(node, build_target("/volumes", name), conversion.PlainVolume)
 
     async def _check_containers(self, names: tuple[str, ...]) -> None:
-        for status in volume_statuses(self._memory):
-            node = self._memory.node(NodeID(status.copies[0].node))
-            if status.name in names and node is not None and not status.copies[0].is_down:
-                await self._unused_by_containers(status.name, node)
+        """Ask only about volumes that may be mounted: a node refuses queries about others."""
+        for volume in replicated(self._memory, names):
+            node = self._memory.node(volume.record.primary)
+            if volume.record.is_usable and node is not None and not is_lost(node):
+                await self._unused_by_containers(volume.name, node)
 
     async def _unused_by_containers(self, name: str, node: Node) -> VolumeUse:
         """Refuse a volume of a running standalone container: the leader stops only tasks."""

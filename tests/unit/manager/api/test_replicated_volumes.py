@@ -233,6 +233,17 @@ async def test_conversion_is_refused_with_the_reason(cluster: ReplicatedCluster)
     assert "db.2 has its own volume of that name on m1" in refusal(PlainVolume(), node="w1")
 
 
+@pytest.mark.parametrize("phase", [Phase.CONVERTING, Phase.REVERTING])
+async def test_off_does_not_ask_the_node_about_a_volume_that_is_not_mounted(
+    cluster: ReplicatedCluster, phase: Phase
+) -> None:
+    await cluster.volume(phase=phase)
+    action = Action.REPLICATE if phase is Phase.CONVERTING else Action.REVERT
+    await cluster.put(VolumeRequest(id=VolumeRequest.id_for("data"), action=action))
+    await cluster.accepted(f"{ROUTE}/replicate", {"Volumes": ["data"], "Off": True})
+    assert cluster.view.keyed(VolumeRequest, "data").action is Action.REVERT
+
+
 async def test_failed_conversion_is_listed_until_it_is_dismissed(
     cluster: ReplicatedCluster,
 ) -> None:
