@@ -11,6 +11,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.replication.changes import change, creation, moved_claims
+from manager.orchestration.replication.nodes import is_up
+from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.replicated_volumes import (
     exists,
     fresh_report,
@@ -19,7 +21,13 @@ from manager.orchestration.scheduler.replicated_volumes import (
 from manager.view import View, is_confirmed
 from shoal.model.changes import Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
-from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume, VolumeRecord
+from shoal.model.replication.records import (
+    COPIES,
+    DiscardedCopy,
+    ReplicatedVolume,
+    VolumeRecord,
+)
+from shoal.model.volumes.locations import VolumeClaim
 
 UNCONFIRMED = -1
 """The incarnation of a record that the store lacked."""
@@ -74,7 +82,8 @@ def _settle(view: View, volume: ReplicatedVolume, saved: Saved, now: datetime) -
         adopted = Update(replace(volume, record=newest, former=former, updated_at=now))
         changes = (adopted, *moved_claims(view, volume, newest.primary))
         return Group(changes, f"a node has a newer record of volume {volume.name}")
-    if is_newest(record, saved):
+    is_one_nodes_word = volume.incarnation == UNCONFIRMED and len(set(record.copies)) < COPIES
+    if is_newest(record, saved) and not is_one_nodes_word:
         reason = f"the nodes of volume {volume.name} have confirmed its record"
         return Group(tuple(change(view, volume, record, now)), reason)
     if later := {
@@ -95,6 +104,8 @@ def _adopt(view: View, saved: Saved, now: datetime) -> Group | None:
     is_foreign = saved.keys().isdisjoint(record.copies)  # the host was in a cluster before
     if _node_with_directory(view, record) or (is_foreign and exists(view, record.name)):
         return None
+    if _is_claimed_as_plain(view, record.name):
+        return None
     reason = f"a node has a copy of volume {record.name}, which the store lacked"
     return Group((creation(view, record, now, UNCONFIRMED),), reason)
 
@@ -102,3 +113,13 @@ def _adopt(view: View, saved: Saved, now: datetime) -> Group | None:
 def _node_with_directory(view: View, record: VolumeRecord) -> NodeID | None:
     reporting = (node for node in record.copies if fresh_report(view, node))
     return next((n for n in reporting if has_plain_volume(view, n, record.name)), None)
+
+
+def _is_claimed_as_plain(view: View, name: str) -> bool:
+    """Whether a service uses a plain volume of this name, as its node has confirmed."""
+    nodes = {claim.node_id for claim in view.all_keyed(VolumeClaim) if claim.volume == name}
+    return any(
+        has_plain_volume(view, node, name) and (node, name) not in outdated_copies(view)
+        for node in nodes
+        if is_up(view, node) or fresh_report(view, node)
+    )

@@ -1,5 +1,7 @@
 """Rule 8: records after `shoal restore` or `--force-new-cluster`."""
 
+from msgspec.structs import replace
+
 from shoal.model.replication.records import Discard, DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.requests import Action
 from tests.unit.manager.orchestration.replication.cluster import Agent, Cluster
@@ -127,6 +129,38 @@ def test_wiped_nodes_do_not_get_an_empty_volume(cluster):
     cluster.deploy()
     assert "the cluster was restored" in cluster.place()
     assert not cluster.holders()
+
+
+def test_only_current_copy_is_used_before_the_other_node_reports():
+    cluster = Cluster(2)
+    cluster.deploy()
+    cluster.cut("n2")
+    cluster.remove()
+    cluster.run()
+    cluster.restore(cluster.backup())
+    cluster.deploy()
+    assert cluster.place() == "n1"
+
+
+def test_report_of_a_copy_does_not_take_a_service_from_its_plain_volume(cluster):
+    other = Cluster(3)
+    other.deploy(volumes="", plain="data")
+    alone = {"primary": "n3", "copies": ("n3",), "current": ("n3",)}
+    other.agents["n3"].saved["data"] = replace(cluster.record(), **alone)
+    other.obey()
+    other.run()
+    assert (other.place(), other.claims()) == ("n1", {"n1"})
+    assert not other.tables.all_keyed(ReplicatedVolume)
+
+
+def test_record_of_one_node_alone_reaches_no_other_node_until_a_person_agrees(cluster):
+    other = Cluster(2)
+    alone = {"copies": ("n1",), "current": ("n1",)}
+    other.agents["n1"].saved["data"] = replace(cluster.record(), **alone)
+    other.obey()
+    other.run()
+    assert other.holders() == ["n1"]
+    assert (other.request(Action.PROMOTE, node="n1"), other.roles()) == ("done", "n1 n2")
 
 
 def test_copy_from_another_cluster_does_not_take_over_a_plain_volume(cluster):
