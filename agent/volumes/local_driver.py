@@ -32,7 +32,6 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
-from shoal.model.replication.records import Phase
 from shoal.model.volumes.local_volumes import is_on_local_disk
 from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
@@ -248,11 +247,7 @@ class Volumes:
         return self.closed.get(name) or unmounted
 
     def _is_expected(self, name: str) -> bool:
-        """Whether the managers have assigned a copy, which the replicator may not hold yet."""
-        return any(
-            record.name == name and not (record.phase is Phase.CONVERTING and name in self)
-            for record in self.assigned.replication.records
-        )
+        return self.assigned.replication.expects(name, exists=name in self)
 
     def check_open(self, name: str) -> None:
         if reason := self.why_closed(name):

@@ -22,17 +22,20 @@ from shoal.model.states import NodeState
 def assigned_replication(view: View) -> dict[NodeID, AssignedReplication]:
     """Return the part of each node that has or had a copy."""
     records = defaultdict[NodeID, list[VolumeRecord]](list)
+    withheld = defaultdict[NodeID, list[str]](list)
     peers = defaultdict[NodeID, set[NodeID]](set)
     for volume in view.all_keyed(ReplicatedVolume):
         for node in (*volume.record.copies, *volume.former):
             peers[node].update(volume.record.copies)
             if is_confirmed(view, volume):
                 records[node].append(volume.record)
+            else:
+                withheld[node].append(volume.name)
     discards = defaultdict[NodeID, list[Discard]](list)
     for copy in view.all_keyed(DiscardedCopy):
         discards[copy.node_id].append(copy.discard)
     return {
-        node: _part(view, records[node], discards[node], sorted(peers[node]))
+        node: _part(view, records[node], withheld[node], discards[node], sorted(peers[node]))
         for node in {*peers, *discards}
     }
 
@@ -40,12 +43,14 @@ def assigned_replication(view: View) -> dict[NodeID, AssignedReplication]:
 def _part(
     view: View,
     records: Sequence[VolumeRecord],
+    withheld: Sequence[str],
     discards: Sequence[Discard],
     peers: Sequence[NodeID],
 ) -> AssignedReplication:
     nodes = {peer: node for peer in peers if (node := view.node(peer)) is not None}
     return AssignedReplication(
         records=tuple(records),
+        unconfirmed=tuple(withheld),
         discards=tuple(discards),
         addresses={peer: node.addr for peer, node in nodes.items() if node.addr},
         down=tuple(p for p in peers if p not in nodes or nodes[p].state is NodeState.DOWN),

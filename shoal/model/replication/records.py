@@ -113,12 +113,27 @@ class AssignedReplication(msgspec.Struct, frozen=True, kw_only=True, gc=False):
             until that is deleted.
         addresses: the cluster IP addresses of the nodes in `records`, by node ID.
         down: those of these nodes that are down; a reason to ask for a drop at once.
+        unconfirmed: the names of the records that are withheld (rule 8). The node must not
+            create a plain volume in the place of one.
     """
 
     records: tuple[VolumeRecord, ...] = ()
     discards: tuple[Discard, ...] = ()
     addresses: Mapping[str, str] = field(default_factory=dict)
     down: tuple[NodeID, ...] = ()
+    unconfirmed: tuple[str, ...] = ()
+
+    def expects(self, name: str, *, exists: bool) -> bool:
+        """Whether a name is that of a copy, which the node may not hold yet.
+
+        `exists`: the node has a volume of that name.
+        """
+        if name in self.unconfirmed:
+            return not exists
+        return any(
+            record.name == name and not (record.phase is Phase.CONVERTING and exists)
+            for record in self.records
+        )
 
 
 class ReplicatedVolume(KeyedObject, frozen=True, kw_only=True, gc=False):

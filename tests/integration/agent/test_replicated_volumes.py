@@ -166,6 +166,15 @@ async def test_task_waits_from_the_assignment_of_a_copy_until_its_mount(root: Pa
             await opened(engine.replicated, root)
 
 
+async def test_no_empty_volume_is_made_while_its_record_is_withheld(root: Path) -> None:
+    plain(engine := new_engine(root), a="1")
+    withheld = AssignedReplication(unconfirmed=("data", "gone"))
+    await task_volumes.assign(engine, AssignedVolumes(replication=withheld))
+    with pytest.raises(Unavailable, match="gone cannot be used"):
+        engine.volumes.ensure("gone")
+    assert not engine.volumes.why_closed("data")  # it was converted back since the backup
+
+
 async def test_plain_volume_is_usable_until_its_conversion_begins(root: Path) -> None:
     engine = new_engine(root)
     plain(engine, a="1")

@@ -12,7 +12,6 @@ from agent.runtime.task_controller import RuntimeFailure
 from shoal.model.assignment import AssignedTask, AssignedVolumes
 from shoal.model.errors import Conflict, NotFound
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.replication.records import Phase
 from shoal.model.states import ENDED_FOR_VOLUME
 from tests.doubles.fake_controller import (
     KILLED,
@@ -134,11 +133,7 @@ class VolumeEngine(FakeHost):
             await self._opened.wait()
 
     def _is_closed(self, name: str) -> bool:
-        is_expected = any(
-            record.name == name
-            and not (record.phase is Phase.CONVERTING and name in self.plain)
-            for record in self._assigned.replication.records
-        )
+        is_expected = self._assigned.replication.expects(name, exists=name in self.plain)
         return (name in self._held or is_expected) and name not in self._open
 
     def start_writer(self, container: FakeContainer) -> None:

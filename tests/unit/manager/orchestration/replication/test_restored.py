@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from manager.dispatcher.replication import assigned_replication
 from shoal.model.replication.records import Discard, DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.requests import Action
 from tests.unit.manager.orchestration.replication.cluster import Agent, Cluster
@@ -129,6 +130,13 @@ def test_wiped_nodes_do_not_get_an_empty_volume(cluster):
     cluster.deploy()
     assert "the cluster was restored" in cluster.place()
     assert not cluster.holders()
+
+
+def test_nodes_get_the_name_of_a_record_that_is_withheld(cluster):
+    cluster.cut("n2")
+    cluster.restore(cluster.backup())
+    part = assigned_replication(cluster.tables)["n1"]
+    assert (part.records, part.unconfirmed) == ((), ("data",))
 
 
 def test_only_current_copy_is_used_before_the_other_node_reports():
