@@ -254,3 +254,9 @@ def incarnation_of(view: View) -> int:
 def is_confirmed(view: View, volume: ReplicatedVolume) -> bool:
     """Whether a volume's record is known to be the newest, which a restored one is not."""
     return volume.incarnation == incarnation_of(view)
+
+
+def primary_of(view: View, volume: str) -> NodeID | None:
+    """Return the primary's node; None for a volume that is not replicated."""
+    replicated = view.keyed(ReplicatedVolume, volume)
+    return replicated.record.primary if replicated is not None else None

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.apps.versions import current_specs, stored_versions
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import View
+from manager.view import View, primary_of
 from shoal.model.apps.bind_records import AppBinds, BindVolume
 from shoal.model.apps.project_binds import bind_path, file_images
 from shoal.model.apps.versions import AppVersion, app_of
@@ -61,7 +61,10 @@ def taken_names(view: View, app: str) -> set[str]:
 
 
 def nodes_with(view: View, volume: str) -> list[Node]:
-    """Return the nodes that have, or will create, an up-to-date copy of a volume."""
+    """Return the nodes that have, or will create, an up-to-date copy of a volume.
+
+    Of a replicated volume that is only the primary: no other node can read its files.
+    """
     ids = {claim.node_id for claim in view.all_keyed(VolumeClaim) if claim.volume == volume}
     for service in view.services():
         if any(mount.source == volume for mount in volume_mounts(service.spec)):
@@ -72,7 +75,7 @@ def nodes_with(view: View, volume: str) -> list[Node]:
         node
         for node in view.nodes()
         if node.id in ids or volume in report_of(view, node.id).local
-        if (node.id, volume) not in outdated
+        if (node.id, volume) not in outdated and primary_of(view, volume) in (None, node.id)
     ]
 
 

@@ -10,12 +10,6 @@ from shoal.model.ids import NodeID
 from shoal.model.replication.records import ReplicatedVolume
 
 
-def primary_of(view: View, volume: str) -> NodeID | None:
-    """Return the primary's node; None for a volume that is not replicated."""
-    replicated = view.keyed(ReplicatedVolume, volume)
-    return replicated.record.primary if replicated is not None else None
-
-
 def primary_name(view: View, volume: ReplicatedVolume) -> str:
     primary = volume.record.primary
     node = view.node(primary)

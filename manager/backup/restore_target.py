@@ -1,11 +1,11 @@
 """Chooses the node on which to restore a volume whose own node is down or removed. Pure."""
 
-from manager.backup.replicated_targets import primary_of, why_not_restored
+from manager.backup.replicated_targets import why_not_restored
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
-from manager.view import View
+from manager.view import View, primary_of
 from shoal.model.api.volume_transfer import RestoreTarget
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID

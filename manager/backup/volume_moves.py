@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.backup.replicated_targets import check_only_primary, primary_of
+from manager.backup.replicated_targets import check_only_primary
 from manager.control.lookup import find_node
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler import outdated_copies
@@ -20,7 +20,7 @@ from manager.orchestration.scheduler.volume_holds import (
 )
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
 from manager.sidecars import linked_services
-from manager.view import View, adopted_volumes
+from manager.view import View, adopted_volumes, primary_of
 from shoal.model.api.volume_transfer import (
     HOLD_TIME,
     HoldRequest,

@@ -6,7 +6,7 @@ was uploaded for has been seeded, to avoid two extra copies on disk.
 
 from collections.abc import Iterable
 
-from manager.view import View
+from manager.view import View, primary_of
 from shoal.model.apps.project_binds import SeedState, content_digest, seed_images
 from shoal.model.defaults import is_global, mounts_in
 from shoal.model.objects import Node
@@ -56,4 +56,5 @@ def _nodes_with(view: View, volume: str) -> list[Node]:
         if (known := view.keyed(NodeVolumes, node.id)) is not None
         and volume in known.report.local
         and view.keyed(OutdatedCopy, copy_name(node.id, volume)) is None
+        and primary_of(view, volume) in (None, node.id)
     ]

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from manager.backup.replicated_targets import primary_of, why_not_restored
+from manager.backup.replicated_targets import why_not_restored
 from manager.backup.volumes.catalog import Saved, newest_of_each
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
 from manager.backup.volumes.restore_targets import (
@@ -17,7 +17,7 @@ from manager.backup.volumes.restore_targets import (
 )
 from manager.backup.volumes.selection import choose_names
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import View
+from manager.view import View, primary_of
 from shoal.model.api.volume_backups import (
     PlannedVolume,
     RestorePlan,
