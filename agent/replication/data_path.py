@@ -236,9 +236,6 @@ class DataPath(Protocol):
     def copy(self, uid: str) -> LocalCopy:
         """Return the volume's copy, always the same object. This creates nothing."""
 
-    async def stored(self) -> list[str]:
-        """Return the volumes that have an image here."""
-
     async def free_space(self) -> int:
         """Return the bytes that `create` and `reserve` can still take."""
 

@@ -33,7 +33,6 @@ _BUSY = {
     Phase.REVERTING: VolumeState.CONVERTING_BACK,
 }
 _REQUESTED = {
-    Action.CREATE: VolumeState.CREATING,
     Action.REPLICATE: VolumeState.CONVERTING,
     Action.REVERT: VolumeState.CONVERTING_BACK,
     Action.MOVE: VolumeState.MOVING,

@@ -16,7 +16,6 @@ from agent.replication.data_path import (
 )
 from tests.contract.data_path_nodes import (
     SIZE,
-    UID,
     Node,
     SimulatedNode,
     compare,
@@ -44,17 +43,14 @@ async def nodes(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
 async def test_reservation_only_grows_and_goes_with_the_image(nodes: Nodes) -> None:
     a, _ = nodes
     assert await a.copy.observe() == Observation()
-    assert await a.path.stored() == []
     await a.copy.reserve(2 * SIZE)
     await a.copy.reserve(SIZE)
     if await a.path.free_space() < MAX_SIZE // 2:
         with pytest.raises(NoSpace):
             await a.copy.reserve(MAX_SIZE)
     assert await a.copy.observe() == Observation(reserved=2 * SIZE)
-    assert await a.path.stored() == [UID]
     await a.copy.remove()
     assert await a.copy.observe() == Observation()
-    assert await a.path.stored() == []
     with pytest.raises(DataPathError, match="no image"):
         await a.copy.serve(a.address)
 

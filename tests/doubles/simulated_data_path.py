@@ -450,9 +450,6 @@ class SimulatedDataPath:
             self.copies[uid] = SimulatedCopy(self, uid)
         return self.copies[uid]
 
-    async def stored(self) -> list[str]:
-        return sorted(self.disk.images)
-
     async def free_space(self) -> int:
         return self.disk.free
 

@@ -52,9 +52,6 @@ class QemuDataPath:
             self._copies[uid] = QemuCopy(image, daemons, self._ports, self._watches)
         return self._copies[uid]
 
-    async def stored(self) -> list[str]:
-        return await asyncio.to_thread(self._stored)
-
     async def free_space(self) -> int:
         return await asyncio.to_thread(free_space, self._images)
 
@@ -62,6 +59,3 @@ class QemuDataPath:
         for copy in self._copies.values():
             copy.close()
         self._launcher.close()
-
-    def _stored(self) -> list[str]:
-        return sorted(path.name for path in self._images.glob("*/") if Image(path).reserved())

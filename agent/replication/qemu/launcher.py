@@ -7,7 +7,6 @@ wait for that when memory is short, nor be killed for it (`docs/design/replicati
 
 import contextlib
 import os
-import signal
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -83,19 +82,6 @@ def find(directory: Path, name: str) -> Process | None:
         return None
     identity = msgspec.json.decode(record, type=ProcessID)
     return open_process(identity) if is_alive(identity) else None
-
-
-def names(directory: Path) -> list[str]:
-    """List the names that were started in `directory` and not forgotten, running or not."""
-    return sorted(file.stem for file in directory.glob("*.process"))
-
-
-async def kill(directory: Path, name: str) -> None:
-    """Kill the process if it runs, and wait until all its threads have ended."""
-    if (process := find(directory, name)) is not None:
-        with contextlib.closing(process):
-            process.send(signal.SIGKILL)
-            await process.wait()
 
 
 def error_output(directory: Path, name: str) -> str:

@@ -9,10 +9,9 @@ from msgspec.structs import replace
 
 from manager.orchestration.replication import nodes, rules
 from manager.orchestration.replication.changes import change, failing, removal
-from manager.orchestration.replication.creation import NewVolume, create, primary_choices
+from manager.orchestration.replication.creation import NewVolume, create
 from manager.orchestration.replication.groups import group_of, services_using
 from manager.orchestration.scheduler.replicated_volumes import (
-    exists,
     fresh_report,
     has_plain_volume,
     hostname_of,
@@ -55,7 +54,7 @@ def _step(view: View, request: VolumeRequest, now: datetime, ids: IdSource) -> O
     if request.error:
         return [Delete(request)] if now >= request.updated_at + KEEP_FAILED else []
     volume = view.keyed(ReplicatedVolume, request.name)
-    if request.action in (Action.CREATE, Action.REPLICATE):
+    if request.action is Action.REPLICATE:
         if volume is None:
             return _begin(view, request, now, ids)
         return _finish_replication(view, request, volume, now)
@@ -75,14 +74,6 @@ def _step(view: View, request: VolumeRequest, now: datetime, ids: IdSource) -> O
 def _begin(view: View, request: VolumeRequest, now: datetime, ids: IdSource) -> Outcome:
     name = request.name
     new = [NewVolume(name, request.size or DEFAULT_SIZE, dict(request.labels))]
-    if request.action is Action.CREATE:
-        if exists(view, name):
-            return f"volume {name} exists already; to convert it: shoal volume replicate {name}"
-        choices = [node for rank in primary_choices(view, new) for node in rank]
-        primary = request.node if request.node in choices else next(iter(choices), None)
-        if primary is None:
-            return "no node can hold a copy; `shoal doctor` says why"
-        return create(view, new, primary, Phase.CREATING, now, ids)
     node = view.node(request.node) if request.node is not None else None
     if node is None or not has_plain_volume(view, node.id, name):
         return f"the node no longer has a plain volume named {name}"

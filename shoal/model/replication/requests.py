@@ -12,8 +12,6 @@ from shoal.model.objects import KeyedObject
 class Action(enum.StrEnum):
     """What a user can ask for, and when the request is done."""
 
-    CREATE = "create"
-    """Create an empty volume that exists on no node. Done when both copies are current."""
     REPLICATE = "replicate"
     """Convert the plain volume on `node`. Done when both copies are current."""
     REVERT = "revert"
@@ -35,9 +33,9 @@ class VolumeRequest(KeyedObject, frozen=True, kw_only=True, gc=False):
     The leader deletes it when it is done, or sets `error` and keeps it for a day.
 
     Attributes:
-        uid: the volume that the user meant; empty for CREATE and REPLICATE.
-        size: for CREATE and REPLICATE, the least size in bytes; 0 for the default.
-        labels: for CREATE and REPLICATE, the volume's labels.
+        uid: the volume that the user meant; empty for REPLICATE.
+        size: for REPLICATE, the least size in bytes; 0 for the default.
+        labels: for REPLICATE, the volume's labels.
     """
 
     table = "volume-request"

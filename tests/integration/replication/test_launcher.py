@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import os
 import secrets
+import signal
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -65,11 +66,11 @@ async def test_next_agent_finds_and_kills_the_process(cgroup: str, tmp_path: Pat
     await run_agent(cgroup, tmp_path, "after")
     process = launcher.find(tmp_path, "server")
     assert process is not None
-    process.close()
-    assert launcher.names(tmp_path) == ["server"]
     assert os.getsid(process.pid) == process.pid
     assert cgroups.processes(cgroups.detect(), cgroup) == (process.pid,)
-    await launcher.kill(tmp_path, "server")
+    with contextlib.closing(process):
+        process.send(signal.SIGKILL)
+        await process.wait()
     assert not is_alive(process.identity)
     assert launcher.find(tmp_path, "server") is None
 
@@ -88,7 +89,7 @@ async def test_name_of_a_running_process_is_refused(starter: Launcher, tmp_path:
     with contextlib.closing(await starter.start(("sleep", "1000"), tmp_path, "link")) as first:
         with pytest.raises(FileExistsError, match="link"):
             await starter.start(("sleep", "1000"), tmp_path, "link")
-        await launcher.kill(tmp_path, "link")
+        first.send(signal.SIGKILL)
         await first.wait()
 
 

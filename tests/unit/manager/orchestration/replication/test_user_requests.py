@@ -1,4 +1,4 @@
-"""Create, convert, move, promote and remove."""
+"""Convert, move, promote and remove."""
 
 import pytest
 
@@ -150,14 +150,6 @@ def test_request_for_an_earlier_volume_of_that_name_does_nothing(cluster):
         "volume data was removed meanwhile",
         "n1 n2",
     )
-
-
-def test_volume_can_be_created_without_a_service():
-    cluster = Cluster()
-    cluster.agents["n1"].plain.add("taken")
-    cluster.obey()
-    assert (cluster.request(Action.CREATE), cluster.roles()) == ("done", "n1 n2")
-    assert "exists already" in cluster.request(Action.CREATE, "taken")
 
 
 def test_move_waits_for_a_node_that_is_deleting_its_replaced_copy(cluster):
