@@ -12,7 +12,7 @@ from tests.simulation.world import simulate
 ROOT = Path(__file__).parents[2]
 FAILED_ONCE = (394, 516, 689, 872, 1122, 1261, 1420, 1912)
 """Seeds beyond the usual ones that once found a bug, in the product or in the checks."""
-SEEDS = (*range(170), *FAILED_ONCE)
+SEEDS = (*range(200), *FAILED_ONCE)
 
 
 def test_no_invariant_is_violated(seed: int) -> None:
