@@ -101,7 +101,9 @@ async def release(copy: Copy) -> None:
     """End the volume's containers, unmount it and flush both images."""
     if copy.is_held:
         await wait_for_tasks(copy)
-        reason = "it moves to another node" if copy.record.successor else "it is being converted"
+        reason = (
+            "it moves to another node" if copy.record.successor else "it is being converted"
+        )
         if copy.node.is_stopping:
             reason = "the node is shutting down"
         await copy.env.host.vacate(copy.name, reason, kill=False)
@@ -110,7 +112,7 @@ async def release(copy: Copy) -> None:
 
 
 async def seal(copy: Copy, *, is_mirrored: bool) -> None:
-    """Stop the volume engine after `release`, and note on both nodes if the images are equal."""
+    """Stop the volume engine after `release`; note on both nodes if the images are equal."""
     await copy.local.kill()
     if not is_mirrored:
         return
