@@ -38,9 +38,12 @@ def answers(monkeypatch: pytest.MonkeyPatch, route: str, node: str, **peer: Any)
 
 
 @pytest.mark.parametrize("route", sorted(map(str, ROUTES)))
-def test_workers_may_only_read_images(monkeypatch: pytest.MonkeyPatch, route: str) -> None:
-    reads_image = route.startswith(("GET /v2/", "HEAD /v2/"))
-    assert answers(monkeypatch, route, "w") is reads_image
+def test_workers_may_only_read_images_and_call_copies(
+    monkeypatch: pytest.MonkeyPatch, route: str
+) -> None:
+    """A copy of a volume itself rejects every node except its primary."""
+    is_open = route.startswith(("GET /v2/", "HEAD /v2/", "POST /shoal/copies/"))
+    assert answers(monkeypatch, route, "w") is is_open
     assert not answers(monkeypatch, route, "w", cluster_id=ClusterID("other"))
     assert answers(monkeypatch, route, "m", role=Role.MANAGER)
-    assert answers(monkeypatch, route, "former", role=Role.MANAGER) is reads_image
+    assert answers(monkeypatch, route, "former", role=Role.MANAGER) is is_open
