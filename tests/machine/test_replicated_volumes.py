@@ -130,10 +130,8 @@ def test_silent_copy_is_dropped_although_the_volume_is_full_of_dirty_pages(
     machine.run("echo $((16 << 20)) >/proc/sys/vm/dirty_bytes")
     start_writer(machine)
     seconds = machine.run(f"""
-        sleep 3; kill -STOP {_SERVER}; SECONDS=0
-        until ls -d /run/shoal/replicated/*/sink-* >/dev/null 2>&1; do
-            [ $SECONDS -lt 300 ]; sleep 1
-        done; echo $SECONDS
+        sleep 3; link=$(ls -d /run/shoal/replicated/*/link-*); kill -STOP {_SERVER}; SECONDS=0
+        while [ -d $link ]; do [ $SECONDS -lt 300 ]; sleep 1; done; echo $SECONDS
     """)
     record_property("seconds until the drop", seconds)
     log(machine, "dropped")
