@@ -12,11 +12,11 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from agent.replication.qemu.file_system import device_of
 from shoal.cli.sandbox import network, processes
 from shoal.cli.sandbox.plan import HostPlan
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.linux import libc
+from shoal.common.linux.loop_devices import device_of
 from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
 from tests.e2e.cluster import ROOT, eventually
 from tests.e2e.debian_image import import_debian_image

@@ -5,7 +5,6 @@ the descriptor, and that waits for a stalled volume.
 """
 
 import asyncio
-import contextlib
 import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -16,6 +15,7 @@ from agent.replication.data_path import DataPathError, NeedsUnmount, NoSpace
 from agent.replication.qemu.polling import poll_pauses
 from shoal.common.aio.child_processes import child_process, isolated_python
 from shoal.common.error_text import printable
+from shoal.common.linux.loop_devices import device_of
 
 _BLOCK_PROGRAM = isolated_python(Path(__file__).with_name("block_program.py"))
 _ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
@@ -68,16 +68,6 @@ async def loop_device(file: Path) -> AsyncIterator[str]:
             if child.stdin:
                 child.stdin.close()
         await child.wait()
-
-
-def device_of(file: Path) -> str:
-    """Return the name of the loop device that a file is attached to, or ""."""
-    path = os.fsencode(file.parent.resolve() / file.name) + b"\n"
-    for attribute in Path("/sys/block").glob("loop*/loop/backing_file"):
-        with contextlib.suppress(OSError):  # detached meanwhile
-            if attribute.read_bytes() == path:
-                return attribute.parts[3]
-    return ""
 
 
 async def wait_until_released(file: Path) -> None:

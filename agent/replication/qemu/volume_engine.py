@@ -16,6 +16,7 @@ from agent.replication.qemu.image import Image
 from agent.replication.qemu.qmp import Monitor
 from agent.replication.qemu.snapshot import Snapshot
 from shoal.common.linux import dirty_pages
+from shoal.common.linux.loop_devices import device_of
 from shoal.common.linux.synced_files import replace_file
 
 _log = structlog.get_logger(__name__)
@@ -117,7 +118,7 @@ class VolumeEngine:
         self._configure_device(dirty_pages.limit_dirty_pages)
 
     def _configure_device(self, change: Callable[[str], None]) -> None:
-        if device := file_system.device_of(self._disk):
+        if device := device_of(self._disk):
             try:
                 change(device)
             except OSError as error:  # in a container, /sys can be read-only
@@ -132,7 +133,7 @@ class VolumeEngine:
             raise DataPathError(f"cannot grow to {size} bytes: they are not reserved")
         if (usage := self.usage()) is not None:
             if size > usage.size:
-                await file_system.resize(f"/dev/{file_system.device_of(self._disk)}", size)
+                await file_system.resize(f"/dev/{device_of(self._disk)}", size)
                 self._note_size(size)
             return
         async with file_system.loop_device(self._disk) as device:

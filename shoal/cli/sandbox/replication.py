@@ -2,7 +2,6 @@
 
 import errno
 import fcntl
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -10,6 +9,7 @@ from pathlib import Path
 from shoal.common.clock import SystemClock
 from shoal.common.host.qemu_programs import STORAGE_DAEMON, fetched_directory, find_qemu
 from shoal.common.linux.dirty_pages import lift_dirty_page_limit
+from shoal.common.linux.loop_devices import file_of, loop_devices
 from shoal.model.errors import FailedPrecondition, Internal
 
 _RETRY_SECONDS = 24 * 3600
@@ -46,24 +46,20 @@ def provide_program(say: Callable[[str], None]) -> None:
 def release_loop_devices(directory: Path) -> None:
     """Detach the loop devices of a killed host, at the latest when they are unmounted."""
     directory = directory.resolve()
-    for entry in Path("/sys/block").glob("loop*"):
-        if not _has_file_below(entry, directory):
+    for name in loop_devices():
+        if not _has_file_below(name, directory):
             continue
         try:
-            with Path("/dev", entry.name).open("rb", buffering=0) as device:
-                if _has_file_below(entry, directory):  # while it is open, nobody can reuse it
+            with Path("/dev", name).open("rb", buffering=0) as device:
+                if _has_file_below(name, directory):  # while it is open, nobody can reuse it
                     with suppress(OSError):  # then the agent could not set it either
-                        lift_dirty_page_limit(entry.name)
+                        lift_dirty_page_limit(name)
                     fcntl.ioctl(device, _LOOP_CLR_FD, 0)
         except OSError as error:
             if error.errno != errno.ENXIO:  # it has just been detached
-                raise Internal(f"cannot detach {entry.name}: {error.strerror}") from error
+                raise Internal(f"cannot detach {name}: {error.strerror}") from error
 
 
-def _has_file_below(entry: Path, directory: Path) -> bool:
-    """Whether a loop device's file is below the directory; the file is not accessed."""
-    try:
-        file = os.fsdecode((entry / "loop/backing_file").read_bytes())
-    except OSError:  # it is not attached
-        return False
-    return Path(file).is_relative_to(directory)
+def _has_file_below(name: str, directory: Path) -> bool:
+    file = file_of(name)
+    return file is not None and file.is_relative_to(directory)

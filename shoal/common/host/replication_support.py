@@ -18,6 +18,7 @@ from pathlib import Path
 from shoal.common.clock import monotonic
 from shoal.common.host.qemu_programs import INSTALL_ADVICE, QemuPrograms, find_qemu
 from shoal.common.linux import libc
+from shoal.common.linux.loop_devices import device_of
 from shoal.common.linux.mountinfo import mount_points_below
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
@@ -33,6 +34,7 @@ TOOLS = {
 DEVICES = {Path("/dev/fuse"): "fuse", Path("/dev/loop-control"): "loop"}
 """The devices that they need, with their kernel modules."""
 
+_UDEV_SECONDS = 5.0
 _DATA_BYTES = 16 << 20  # a faulty build damages megabytes of this in every run
 _IMAGE_BYTES = 32 << 20
 _SECONDS = 120
@@ -123,6 +125,10 @@ def _write_and_read(storage_daemon: str, scratch: Path, seconds: float) -> None:
         run("dd", f"if={scratch}/data", f"of={mount}/data", "bs=1M", "conv=fsync")
         run("dd", f"if={mount}/data", f"of={scratch}/read", "bs=1M", "iflag=direct")
         run("umount", str(mount))
+        # udev may still read the device. Without the daemon, the kernel would log I/O errors.
+        deadline = monotonic() + _UDEV_SECONDS
+        while device_of(disk) and monotonic() < deadline:
+            time.sleep(0.02)
     if not filecmp.cmp(scratch / "data", scratch / "read", shallow=False):
         raise FailedPrecondition("it returned other data than was written")
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.replication.qemu import file_system
+from shoal.common.linux.loop_devices import device_of
 from tests.contract.data_path_nodes import SIZE, UID, promote, real_nodes
 
 pytestmark = pytest.mark.root
@@ -16,7 +16,7 @@ async def test_limit_lasts_as_long_as_the_mount(tmp_path: Path) -> None:
         for end in (node.copy.unmount, node.copy.kill):
             await (node.copy.mount() if end == node.copy.kill else promote(node))
             (engine,) = (node.run / UID).glob("engine-*")
-            settings = Path("/sys/block", file_system.device_of(engine / "disk"), "bdi")
+            settings = Path("/sys/block", device_of(engine / "disk"), "bdi")
             if not (settings / "strict_limit").exists():
                 pytest.skip("needs Linux 6.2")
             files = settings / "max_ratio", settings / "strict_limit"

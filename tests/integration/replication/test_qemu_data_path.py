@@ -17,6 +17,7 @@ from agent.replication.qemu import file_system
 from agent.replication.qemu.daemons import Daemon
 from shoal.common.aio.child_processes import child_process
 from shoal.common.host.qemu_programs import find_qemu
+from shoal.common.linux.loop_devices import device_of
 from tests.contract.data_path_nodes import (
     SIZE,
     UID,
@@ -199,7 +200,7 @@ async def test_file_system_error_is_a_fault_and_the_next_mount_repairs_it(nodes:
     a, b = nodes
     await replicate(a, b)
     await a.write(1, b"row")
-    device = file_system.device_of(next((a.run / UID).glob("engine-*")) / "disk")
+    device = device_of(next((a.run / UID).glob("engine-*")) / "disk")
     await asyncio.to_thread(Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text, "test")
     async with asyncio.timeout(60):
         while (await a.copy.observe()).fault is not Fault.FILE_SYSTEM:  # noqa: ASYNC110
