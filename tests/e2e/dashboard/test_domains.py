@@ -79,6 +79,8 @@ def test_wrong_port_and_removed_ingress_are_reported(
     dashboard.press("Remove")
     expect(dashboard.dialog).to_contain_text("store.test")
     dashboard.submit()
+    # The dialog goes with the service, which can be before the response that leads to the list.
+    expect(page).to_have_url(re.compile("#/services$"))
     dashboard.go("/")
     screen.press(screen.await_problem("store.test cannot be reached"), "Turn the ingress on")
     status = eventually(
