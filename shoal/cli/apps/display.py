@@ -123,7 +123,10 @@ class TerminalDisplay:
         self._output.append(f"     {name} | {line}")
 
     def note(self, text: str) -> None:
-        self._console.print(Text(_plain(text), style="yellow"), soft_wrap=True)
+        # rich counts the lines to erase, and writes only after releasing this lock. If its
+        # thread drew more rows in between, the old title would stay on the screen.
+        with self.live._lock:
+            self._console.print(Text(_plain(text), style="yellow"), soft_wrap=True)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
