@@ -59,7 +59,9 @@ def _mount_of(
     inherited = {(mount.device, mount.root, mount.mount_point) for mount in own}
     added = [m for m in theirs if (m.device, m.root, m.mount_point) not in inherited]
     points = {mount.mount_point for mount in added}
-    is_container = Path("/") in points and bool(points & _FILES_OF_ENGINES)
+    # Right after pivot_root, a starting container still has the host's root above its own.
+    is_starting = any(m.mount_point == Path("/") and m not in added for m in theirs)
+    is_container = Path("/") in points and bool(points & _FILES_OF_ENGINES) and not is_starting
     for mount in theirs if is_container else added:
         if _is_within(mount, ignored):
             continue
