@@ -327,7 +327,7 @@ class Volumes:
         volume = Volume(
             name=name,
             created_at=self._clock.now(),
-            mountpoint=str(self.directory / name / "_data"),
+            mountpoint=str(self.directory / name / FILES_DIRECTORY),
             labels=dict(labels),
             options=dict(options),
         )

@@ -72,7 +72,7 @@ def failover_obstacles(view: View, spec: ServiceSpec, *, also: Set[str]) -> Iter
             f" it to another node: {advice}"
         )
     specs = [spec, *(s.spec for s in services_with(view, names) if s.spec.name != spec.name)]
-    allowed = [n for n in view.nodes() if all(meets_constraints(each, n) for each in specs)]
+    allowed = [n for n in view.nodes() if all(meets_constraints(spec, n) for spec in specs)]
     if len(allowed) < COPIES and not all(meets_constraints(spec, n) for n in view.nodes()):
         yield (
             f"the constraints of service {spec.name} leave fewer than two nodes for volume"

@@ -111,7 +111,7 @@ def _status(
 
 def _copy(view: View, volume: ReplicatedVolume, node: NodeID) -> CopyStatus:
     record, is_down = volume.record, is_lost(view.node(node))
-    own, primary = (copy_on(view, each, volume.record) for each in (node, record.primary))
+    own, primary = (copy_on(view, n, volume.record) for n in (node, record.primary))
     state, percent = CopyState.STALE, None
     if node in record.current:
         state = CopyState.PRIMARY if node == record.primary else CopyState.CURRENT
