@@ -24,7 +24,7 @@ from agent.plugins.kinds import LOG_DRIVER, VOLUME_DRIVER
 from agent.plugins.registry import PluginRegistry
 from agent.runtime.oci import cdi
 from agent.runtime.oci.apparmor import AppArmor
-from agent.volumes.local_driver import ReplicatedVolume, Volume
+from agent.volumes.records import ReplicatedVolume, Volume
 from shoal import __version__
 from shoal.common.clock import Clock
 from shoal.common.engine_http import versions

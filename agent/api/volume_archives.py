@@ -23,7 +23,7 @@ from agent.engine.volume_replacement import (
 from agent.volumes import archives
 from agent.volumes.child_calls import answering
 from agent.volumes.image_content import is_empty
-from agent.volumes.local_driver import check_volume
+from agent.volumes.records import check_volume
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router, handlers_of, handles

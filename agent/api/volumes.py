@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 
 from agent.engine.engine import Engine
-from agent.volumes.local_driver import Volume
+from agent.volumes.records import Volume
 from shoal.common.aio.pacing import paced
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call

@@ -11,7 +11,7 @@ from agent.disk.tree_sizes import measure_files
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.volumes import archives, replicated_files
-from agent.volumes.local_driver import Volume
+from agent.volumes.records import Volume
 from agent.volumes.seeding.record import Seed
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.libc import sync_file_system

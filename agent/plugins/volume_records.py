@@ -12,7 +12,8 @@ from typing_extensions import override
 
 from agent.disk import state_files
 from agent.disk.state_files import StateFiles
-from agent.volumes.local_driver import Volume, Volumes
+from agent.volumes.local_driver import Volumes
+from agent.volumes.records import Volume
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.volumes.local_volumes import is_on_local_disk
 

@@ -23,7 +23,8 @@ from agent.plugins.survey import MAX_WAIT_SECONDS, VolumeSurvey
 from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
 from agent.plugins.volume_records import PluginVolume, Reference, VolumeRecords
 from agent.task_delays import delayed_by
-from agent.volumes.local_driver import ANONYMOUS, UsersOf, Volumes
+from agent.volumes.local_driver import UsersOf, Volumes
+from agent.volumes.records import ANONYMOUS
 from shoal.common.clock import Clock
 from shoal.common.linux.mountinfo import is_mounted
 from shoal.common.random_values import new_hex_id

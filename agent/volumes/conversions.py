@@ -12,14 +12,8 @@ from agent.disk import renames
 from agent.disk.tree_removal import remove_tree, remove_tree_if_possible
 from agent.volumes import placeholders
 from agent.volumes.image_content import is_empty
-from agent.volumes.local_driver import (
-    STAGING,
-    ReplicatedVolume,
-    Volume,
-    Volumes,
-    check_volume,
-    write_record,
-)
+from agent.volumes.local_driver import STAGING, Volumes
+from agent.volumes.records import ReplicatedVolume, Volume, check_volume, write_record
 from agent.volumes.seeding.record_file import RecordFile
 from shoal.common.linux.mountinfo import mounts
 from shoal.common.linux.synced_files import sync_directory

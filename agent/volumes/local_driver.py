@@ -9,29 +9,38 @@ once; blocking.
 
 import asyncio
 import contextlib
-import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from datetime import datetime
 from pathlib import Path
 from shlex import quote
 from typing import TypeVar
 
-import msgspec
 import structlog
 from msgspec.structs import replace
 
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.volumes import placeholders, sources
 from agent.volumes.child_calls import ChildCalls
+from agent.volumes.records import (
+    ANONYMOUS,
+    ReplicatedVolume,
+    Volume,
+    check_volume,
+    delete_mark,
+    delete_record,
+    read_marks,
+    read_record,
+    read_records,
+    write_mark,
+    write_record,
+)
 from shoal.common.clock import Clock
 from shoal.common.linux.mountinfo import is_mounted
 from shoal.common.linux.programs import run_program
-from shoal.common.linux.synced_files import replace_file, sync_directory
+from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
-from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
-from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable, Unimplemented
+from shoal.model.errors import Conflict, NotFound, Unavailable
 from shoal.model.volumes.local_volumes import is_on_local_disk
 from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
@@ -40,57 +49,10 @@ _log = structlog.get_logger(__name__)
 
 T = TypeVar("T")
 
-_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
-_RECORD = "volume.json"
-_OUTDATED = "outdated.json"
-_OPTIONS = ("type", "o", "device")
 _REMOVED = ".removed-"
 STAGING = ".staging"
 UsersOf = Callable[[str], Sequence[str]]
 """Returns the containers that use a volume."""
-ANONYMOUS = "com.docker.volume.anonymous"
-
-
-class Volume(msgspec.Struct, frozen=True, kw_only=True):
-    """A volume; `mountpoint` is its directory on the host."""
-
-    name: str
-    created_at: datetime
-    mountpoint: str
-    labels: Mapping[str, str] = {}
-    options: Mapping[str, str] = {}
-
-    @property
-    def anonymous(self) -> bool:
-        """Whether it was created for one container, without a name from the user."""
-        return ANONYMOUS in self.labels
-
-    @property
-    def is_host_mount(self) -> bool:
-        """Whether it is an alias for a host directory or device."""
-        return is_host_volume("local", self.options)
-
-    def to_wire(self) -> dict[str, object]:
-        """Return the volume as Docker's JSON."""
-        return {
-            "CreatedAt": self.created_at.strftime("%Y-%m-%dT%H:%M:%SZ"),
-            "Driver": "local",
-            "Labels": dict(self.labels) or None,
-            "Mountpoint": self.mountpoint,
-            "Name": self.name,
-            "Options": dict(self.options) or None,
-            "Scope": "local",
-        }
-
-
-class ReplicatedVolume(Volume, frozen=True, kw_only=True):
-    """A volume with a copy on this node. Its files may stall: only child processes touch them.
-
-    `mount` is the root of its file system. Without one, `mountpoint` lies below the
-    placeholder, where nothing can be read or created.
-    """
-
-    mount: Path | None = None
 
 
 class Volumes:
@@ -111,7 +73,7 @@ class Volumes:
         self._lock = threading.Lock()  # held only while a volume is created or removed
         self._claims: dict[str, set[str]] = {}
         remove_tree_if_possible(directory / STAGING)
-        self._volumes = {volume.name: volume for volume in _load(directory)}
+        self._volumes = {volume.name: volume for volume in read_records(directory)}
         for entry in directory.glob("[!.]*"):
             if (placeholder := placeholders.read(entry)) is not None:
                 self._volumes[entry.name] = self._unmounted(entry.name, placeholder)
@@ -122,7 +84,7 @@ class Volumes:
         self._changes = 0
         self._reported = (-1, VolumeReport(), tuple[str, ...]())
         self.assigned = AssignedVolumes()
-        self.outdated = {mark.name: mark for mark in _load_marks(directory, self._volumes)}
+        self.outdated = {mark.name: mark for mark in read_marks(directory, self._volumes)}
         self._half_removed = list(directory.glob(f"{_REMOVED}*"))  # left by a crash
 
     @property
@@ -166,7 +128,7 @@ class Volumes:
             if volume.anonymous and not any(Path(volume.mountpoint).iterdir()):
                 return  # there is no data to keep
             self.outdated[mark.name] = mark
-            replace_file(self.directory / mark.name / _OUTDATED, msgspec.json.encode(mark))
+            write_mark(self.directory / mark.name, mark)
         except OSError as error:  # the managers' record still keeps tasks away
             _log.warning("outdated volume not marked", volume=mark.name, reason=str(error))
 
@@ -174,7 +136,7 @@ class Volumes:
         """Let tasks use an outdated copy again. Idempotent."""
         with self._lock:
             if name in self.outdated:
-                (self.directory / name / _OUTDATED).unlink(missing_ok=True)
+                delete_mark(self.directory / name)
                 sync_directory(self.directory / name)
                 del self.outdated[name]
                 self._changes += 1
@@ -263,9 +225,9 @@ class Volumes:
                 if not isinstance(before, ReplicatedVolume):
                     self._volumes[name] = self._unmounted(name, placeholder)
                     self.outdated.pop(name, None)
-            elif (volume := _read(self.directory / name)) is not None:
+            elif (volume := read_record(self.directory / name)) is not None:
                 self._volumes[name] = volume
-                self.outdated |= {m.name: m for m in _load_marks(self.directory, [name])}
+                self.outdated |= {m.name: m for m in read_marks(self.directory, [name])}
             else:
                 self._volumes.pop(name, None)
             self._changes += 1
@@ -369,8 +331,7 @@ class Volumes:
                 raise NotFound(f"get {name}: no such volume")
             self._changes += 1
             self.outdated.pop(name, None)
-            (directory / _RECORD).unlink(missing_ok=True)
-            (directory / _OUTDATED).unlink(missing_ok=True)
+            delete_record(directory)
             with contextlib.suppress(OSError):  # it is gone, or something is mounted there
                 directory = directory.rename(self.directory / f"{_REMOVED}{new_hex_id()}")
             earlier, self._half_removed = self._half_removed, []
@@ -415,56 +376,3 @@ def _report(named: Iterable[tuple[Volume, bool]]) -> VolumeReport:
         local=tuple(name for name, local in is_local.items() if local),
         other=tuple(name for name, local in is_local.items() if not local),
     )
-
-
-def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:
-    if len(name) > 255 or not _NAME.fullmatch(name):
-        name = name[:256]
-        raise InvalidArgument(
-            f'create {name}: "{name}" includes invalid characters for a local volume name, only'
-            ' "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host'
-            " directory, use absolute path",
-            field="Name",
-        )
-    if driver not in ("", "local"):
-        raise NotFound(f'error looking up volume plugin {driver}: plugin "{driver}" not found')
-    for option in options:
-        if option == "size":
-            raise Unimplemented(f"volume {name}: DriverOpts.size: quotas are not supported")
-        if option not in _OPTIONS:
-            raise InvalidArgument(
-                f'volume {name}: invalid option: "{option}": the local driver has'
-                f" {', '.join(_OPTIONS)}",
-                field=f"DriverOpts.{option}",
-            )
-    for option in ("type", "device"):
-        is_empty_type = option == "type" and option in options  # a bind needs none
-        if options and not (options.get(option) or is_empty_type):
-            raise InvalidArgument(
-                f'volume {name}: missing required option: "{option}"',
-                field=f"DriverOpts.{option}",
-            )
-
-
-def _load(directory: Path) -> Iterator[Volume]:
-    return filter(None, map(_read, directory.iterdir() if directory.is_dir() else ()))
-
-
-def _read(directory: Path) -> Volume | None:
-    record = directory / _RECORD
-    # A power cut could leave an older version's record empty; the next use rewrites it.
-    if record.is_file() and (content := record.read_bytes()):
-        return msgspec.json.decode(content, type=Volume)
-    return None
-
-
-def write_record(directory: Path, volume: Volume) -> None:
-    """Write the record of a new plain volume, which is not an outdated copy."""
-    (directory / _OUTDATED).unlink(missing_ok=True)
-    replace_file(directory / _RECORD, msgspec.json.encode(volume))
-
-
-def _load_marks(directory: Path, names: Iterable[str]) -> Iterator[OutdatedVolume]:
-    for name in names:
-        if (file := directory / name / _OUTDATED).is_file():
-            yield msgspec.json.decode(file.read_bytes(), type=OutdatedVolume)

@@ -21,7 +21,7 @@ from agent.engine.volume_replacement import (
 from agent.images.store import ImageStore
 from agent.volumes.backups import snapshots
 from agent.volumes.backups.tunnels import RepositoryTunnels
-from agent.volumes.local_driver import check_volume
+from agent.volumes.records import check_volume
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
 from shoal.common.linux.libc import sync_file_system

@@ -35,7 +35,7 @@ from agent.volumes import archives
 from agent.volumes.backups.databases.database import Database, Launch
 from agent.volumes.backups.databases.detection import DATABASES, data_directories
 from agent.volumes.image_content import is_empty
-from agent.volumes.local_driver import Volume
+from agent.volumes.records import Volume
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import Assignments

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from agent.engine.records import MountPoint, Record
 from agent.task_delays import mount_deadline
-from agent.volumes.local_driver import Volume, Volumes
+from agent.volumes.local_driver import Volumes
+from agent.volumes.records import Volume
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.model.errors import NotFound
 

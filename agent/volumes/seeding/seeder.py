@@ -9,8 +9,9 @@ from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from agent.images.progress import PullProgress
-from agent.volumes.local_driver import ReplicatedVolume, Volume, Volumes, new_staging_directory
+from agent.volumes.local_driver import Volumes, new_staging_directory
 from agent.volumes.progress import Progress
+from agent.volumes.records import ReplicatedVolume, Volume
 from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seeded_volume import SeededVolume

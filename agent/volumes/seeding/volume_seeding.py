@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from agent.images.progress import PullProgress
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from agent.volumes.image_content import is_empty
-from agent.volumes.local_driver import Volume
+from agent.volumes.records import Volume
 from agent.volumes.seeding.entries import Entries
 from agent.volumes.seeding.plan import OtherUsers
 from agent.volumes.seeding.record import Seed, ServiceSeed, Summary, is_due, with_service

@@ -10,7 +10,8 @@ import pytest
 
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.records import MountPoint, Record
-from agent.volumes.local_driver import Volume, Volumes
+from agent.volumes.local_driver import Volumes
+from agent.volumes.records import Volume
 from shoal.common.clock import SystemClock
 from shoal.common.linux.mountinfo import is_mounted
 from shoal.model.errors import InvalidArgument, Unimplemented
