@@ -249,9 +249,8 @@ class Lifecycle:
         processes.wait_until_ended(left, 10)
 
     def _cut_power(self, plan: SandboxPlan, host: HostPlan) -> None:
-        for pid in processes.processes_of(host):  # first, or paused containers would resume
-            processes.send_signal(pid, signal.SIGKILL)
-        cgroups.thaw(host.container_cgroup)
+        processes.kill_at_once(processes.processes_of(host))
+        cgroups.thaw(host.container_cgroup)  # only now, or paused containers would resume
         processes.kill_until_none(lambda: processes.processes_of(host), host.name)
         replication.release_loop_devices(host.directory)
         for socket in network.tunnel_sockets(host):  # a reboot would empty their directory

@@ -7,7 +7,7 @@ descends from such a process. Process names are ignored. Called by `lifecycle`.
 import os
 import signal
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 
 import msgspec
@@ -86,6 +86,13 @@ def container_namespaces(host: HostPlan) -> list[Path]:
         f"{lead}{host.instance}{rest}" for lead in ("", "shoal-") for rest in ("-", ".", "_")
     )
     return [entry for entry in directory.iterdir() if entry.name.startswith(prefixes)]
+
+
+def kill_at_once(pids: Collection[int]) -> None:
+    """Kill processes so that none can react to the death of another, as in a power cut."""
+    for number in (signal.SIGSTOP, signal.SIGKILL):
+        for pid in pids:
+            send_signal(pid, number)
 
 
 def kill_until_none(find: Callable[[], Iterable[int]], what: str, seconds: float = 15) -> None:
