@@ -18,9 +18,10 @@ from manager.orchestration.orchestrator.slots import (
     is_finished,
     why_it_must_leave,
 )
+from manager.replicas import effective_replicas
 from manager.view import View, is_stopped
 from shoal.model.constraints import first_unmet
-from shoal.model.defaults import Mode, is_job, job_size, mode_of, replicas_of
+from shoal.model.defaults import Mode, is_job, job_size, mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState, UpdateState
 
@@ -83,7 +84,7 @@ def readiness_of(view: View, service: Service) -> Readiness:
     )
     match mode_of(service.spec):
         case Mode.REPLICATED:
-            found = Readiness(desired=replicas_of(service.spec))
+            found = Readiness(desired=effective_replicas(view, service))
         case Mode.REPLICATED_JOB:
             found = Readiness(desired=job_size(service.spec).completions)
         case _:

@@ -9,10 +9,11 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from manager.control.lookup import find_node, find_service, visible_payloads
+from manager.replicas import effective_replicas
 from manager.serving import is_on_down_node, shown_desired_state
 from manager.view import View, is_stopped
 from shoal.common.engine_http.query import Filters
-from shoal.model.defaults import Mode, endpoint_of, job_size, mode_of, replicas_of
+from shoal.model.defaults import Mode, endpoint_of, job_size, mode_of
 from shoal.model.objects import Config, Node, Secret, Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
@@ -71,7 +72,7 @@ def count_tasks(view: View, service: Service) -> TaskCounts:
     if is_stopped(view, service):
         desired = 0
     elif mode is Mode.REPLICATED:
-        desired = replicas_of(service.spec)
+        desired = effective_replicas(view, service)
     elif mode is Mode.REPLICATED_JOB:
         desired = job_size(service.spec).concurrent
     return TaskCounts(running=running, desired=desired, completed=completed)

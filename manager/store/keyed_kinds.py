@@ -26,6 +26,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion
+from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.ingress.certificates import (
     AcmeAccount,
@@ -72,6 +73,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     VersionNote,  # app-version-note/<app>/<number>
     ExternalVolumes,  # external-volumes/<app>
     ServiceStop,  # service-stop/<service>
+    ServiceScale,  # scale/<service>
     OneOff,  # one-off/<service>
     ComposeFiles,  # compose-files/app/<app>, compose-files/service/<id>
     AccessSettings,  # access/settings

@@ -33,6 +33,7 @@ from manager.orchestration.control_loop.failing_keys import (
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from manager.orchestration.control_loop.timers import Timers
 from manager.orchestration.control_loop.wake_rules import FindKeys, WakeRule, rules_for
+from manager.replicas import effective_replicas
 from manager.store.commit import Outcome
 from manager.store.draft import Draft
 from manager.store.memory import Memory
@@ -42,7 +43,6 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Decision, Event, Group
-from shoal.model.defaults import replicas_of
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource, ServiceID
 
@@ -310,5 +310,5 @@ def _tasks_behind(memory: Memory, key: str) -> int:
     if not key:
         return len(tuple(memory.pending_tasks()))
     service = memory.service(ServiceID(key))
-    wanted = replicas_of(service.spec) if service is not None else 0
+    wanted = effective_replicas(memory, service) if service is not None else 0
     return max(wanted, len(memory.tasks_of_service(ServiceID(key))))

@@ -13,11 +13,12 @@ from manager.orchestration.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.restart import heal
 from manager.orchestration.orchestrator.slots import SlotKey, by_slot, is_finished
+from manager.replicas import effective_replicas
 from manager.serving import gets_requests
 from manager.sidecars import shares_namespaces
 from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
-from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.defaults import Mode, mode_of
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
@@ -41,7 +42,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         for slot_key, tasks in tasks_by_slot.items()
         if any(task.wanted for task in tasks) or is_finished(tasks)
     }
-    replicas = replicas_of(service.spec)
+    replicas = effective_replicas(view, service)
     if shares_namespaces(view, service.spec):  # sidecars are paired by the order of slots
         removed = dict.fromkeys(list(occupied)[replicas:])
     else:

@@ -1,0 +1,50 @@
+"""How many replicas a service should have: its spec's number, or that of autoscaling. Pure."""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.view import View, is_stopped
+from shoal.model.autoscaling.records import KEPT_CHANGES, ScaleChange, ServiceScale
+from shoal.model.autoscaling.settings import active_scale_settings
+from shoal.model.changes import Change, Create, Update
+from shoal.model.defaults import replicas_of
+from shoal.model.objects import Service
+
+
+def effective_replicas(view: View, service: Service) -> int:
+    """Return the replicas of a replicated service. `shoal app stop` does not change them."""
+    settings = active_scale_settings(service.spec)
+    if settings is None:
+        return replicas_of(service.spec)
+    record = view.keyed(ServiceScale, service.id)
+    if record is None:
+        return settings.awake(replicas_of(service.spec))
+    return min(max(record.replicas, settings.min), settings.max)
+
+
+def is_asleep(view: View, service: Service) -> bool:
+    """Whether the service was scaled to zero for lack of requests, so that one wakes it."""
+    return (
+        active_scale_settings(service.spec) is not None
+        and effective_replicas(view, service) == 0
+        and not is_stopped(view, service)
+    )
+
+
+def rescaling(
+    view: View, service: Service, replicas: int, reason: str, now: datetime
+) -> tuple[Change, ...]:
+    """Return the changes that give an autoscaled service a new number of replicas.
+
+    They write the service with its spec unchanged. That wakes whatever reads the number, and
+    conflicts with a concurrent change of the service.
+    """
+    present = view.keyed(ServiceScale, service.id)
+    change = ScaleChange(
+        time=now, before=effective_replicas(view, service), after=replicas, reason=reason
+    )
+    record = present or ServiceScale(id=ServiceScale.id_for(service.id), replicas=replicas)
+    changes = (*record.changes, change)[-KEPT_CHANGES:]
+    record = replace(record, replicas=replicas, changes=changes, updated_at=now)
+    return Update(service), Update(record) if present else Create(record)

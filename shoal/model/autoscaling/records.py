@@ -1,0 +1,33 @@
+"""The number of replicas that autoscaling has chosen. Pure."""
+
+from datetime import datetime
+
+import msgspec
+
+from shoal.model.objects import KeyedObject
+
+KEPT_CHANGES = 10
+
+
+class ScaleChange(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """One change of the number; `reason` is a phrase with the measured load."""
+
+    time: datetime
+    before: int
+    after: int
+    reason: str
+
+
+class ServiceScale(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The replicas of an autoscaled service, keyed by service ID; 0 means asleep.
+
+    It is written only when the number changes. Read it through `manager.replicas`.
+
+    Attributes:
+        changes: the last `KEPT_CHANGES` changes, the oldest first.
+    """
+
+    table = "scale"
+
+    replicas: int
+    changes: tuple[ScaleChange, ...] = ()
