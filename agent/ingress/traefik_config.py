@@ -45,11 +45,18 @@ LONG_UPLOAD_FLAGS = tuple(
 )
 """With these flags, `stalled_clients` replaces Traefik's 60 s read timeout."""
 _METRICS = "--metrics.prometheus"
+DURATION_BUCKETS = tuple(0.01 * 2**n for n in range(11))
+"""The upper bounds of Traefik's duration histograms, in seconds."""
+_SIDE_FLAGS = (
+    # Only service metrics tell the sides of a canary apart.
+    f"{_METRICS}.addserviceslabels=true",
+    f"{_METRICS}.buckets={','.join(map(str, DURATION_BUCKETS))}",
+)
 _METRICS_FLAGS = (
     f"{_METRICS}.entrypoint={LOCAL_ENTRY_POINT}",
     # Router metrics count each request once, even if it is retried or a middleware rejects it.
     f"{_METRICS}.addrouterslabels=true",
-    f"{_METRICS}.addserviceslabels=false",
+    *_SIDE_FLAGS,
     f"{_METRICS}.addentrypointslabels=false",
 )
 _TOKEN = re.compile(r"[A-Za-z0-9_.=-]+")
@@ -72,6 +79,14 @@ def flags_with(arguments: Sequence[str]) -> tuple[str, ...]:
     if not any(_TIMEOUTS in name for name in given):
         flags += LONG_UPLOAD_FLAGS
     return (*(flag for flag in flags if flag.partition("=")[0] not in given), *arguments)
+
+
+def counts_sides(command: Sequence[str]) -> bool:
+    """Whether a Traefik with this command line has the counters that a canary needs.
+
+    Not if Shoal 0.2 started it, or if the user's flags configure its metrics.
+    """
+    return all(flag in command for flag in _METRICS_FLAGS)
 
 
 def configuration_of(
