@@ -45,7 +45,7 @@ LONG_UPLOAD_FLAGS = tuple(
 )
 """With these flags, `stalled_clients` replaces Traefik's 60 s read timeout."""
 _METRICS = "--metrics.prometheus"
-DURATION_BUCKETS = tuple(0.01 * 2**n for n in range(11))
+DURATION_BUCKETS = tuple(0.025 * 2**n for n in range(10))
 """The upper bounds of Traefik's duration histograms, in seconds."""
 _SIDE_FLAGS = (
     # Only service metrics tell the sides of a canary apart.
