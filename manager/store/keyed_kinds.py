@@ -28,6 +28,7 @@ from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
+from shoal.model.canary.records import Canary
 from shoal.model.ingress.certificates import (
     AcmeAccount,
     Certificate,
@@ -75,6 +76,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     ServiceStop,  # service-stop/<service>
     ServiceScale,  # scale/<service>
     OneOff,  # one-off/<service>
+    Canary,  # canary/<service>
     ComposeFiles,  # compose-files/app/<app>, compose-files/service/<id>
     AccessSettings,  # access/settings
     User,  # user/<name>

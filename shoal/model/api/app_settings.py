@@ -15,6 +15,7 @@ from datetime import datetime
 
 from msgspec import field
 
+from shoal.model.api.canaries import CanaryOptions
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 
 
@@ -57,6 +58,7 @@ class SettingsChange(SwarmJSON, frozen=True, kw_only=True):
     no_deploy: bool = False
     timeout: int = 0
     confirmed: tuple[str, ...] | None = None
+    canary: CanaryOptions = CanaryOptions()
 
 
 class VariablesChange(SettingsChange, frozen=True, kw_only=True):

@@ -22,6 +22,7 @@ from typing import Any
 
 from msgspec import field
 
+from shoal.model.api.canaries import CanaryOptions, CanaryStatus
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.project_binds import LocalBind
 from shoal.model.apps.records import Commit, ProjectOrigin
@@ -84,6 +85,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     confirmed: tuple[str, ...] | None = None
     binds: Mapping[str, LocalBind] = field(default_factory=dict)
     commit: Commit | None = None
+    canary: CanaryOptions = CanaryOptions()
 
 
 class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
@@ -139,6 +141,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
         urls: where the ingress serves it; none while the ingress is off.
         ports: its published ports, as `ADDRESS:PORT/PROTOCOL`; ` on HOST` follows for a port
             that is published on one address.
+        canary: its canary, until that has ended.
     """
 
     name: str
@@ -151,6 +154,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
     urls: tuple[str, ...] = ()
     ports: tuple[str, ...] = ()
     down: bool = False
+    canary: CanaryStatus | None = None
 
 
 class AppStatus(SwarmJSON, frozen=True, kw_only=True):
@@ -210,6 +214,7 @@ class ServiceFailure(SwarmJSON, frozen=True, kw_only=True):
         task_id: a task that shows the failure, if any; its logs may say more.
         node: the host name of that task's node; empty if it has none.
         outcome: a sentence that describes the current state.
+        log_lines: the last output of a failed canary, whose tasks are removed.
     """
 
     service: str
@@ -219,6 +224,7 @@ class ServiceFailure(SwarmJSON, frozen=True, kw_only=True):
     node: str = ""
     rolled_back: bool = False
     outcome: str = ""
+    log_lines: tuple[str, ...] = ()
 
 
 class Verdict(SwarmJSON, frozen=True, kw_only=True):
@@ -226,6 +232,8 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         known_domains: the app's domains that had a certificate before.
+        canaries: those of this deploy, with their results or preview URLs.
+        is_held: the deploy has succeeded so far, and waits for a promotion or an abort.
     """
 
     succeeded: bool
@@ -234,6 +242,8 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
     status: AppStatus
     failures: tuple[ServiceFailure, ...] = ()
     known_domains: tuple[str, ...] = ()
+    canaries: tuple[CanaryStatus, ...] = ()
+    is_held: bool = False
 
 
 class DeployEvent(SwarmJSON, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ An admin's first domain turns the ingress on.
 
 from enum import StrEnum
 
+from shoal.model.api.canaries import CanaryOptions
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.ingress.certificates import CertificateStatus
 
@@ -91,6 +92,7 @@ class DomainChange(FullJSON, frozen=True, kw_only=True):
     email: str = ""
     timeout: int = 0
     confirmed: tuple[str, ...] | None = None
+    canary: CanaryOptions = CanaryOptions()
 
 
 class DashboardDomainRequest(FullJSON, frozen=True, kw_only=True):

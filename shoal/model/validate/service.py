@@ -9,6 +9,7 @@ from collections import Counter
 
 from shoal.model import shoal_labels
 from shoal.model.apps.names import SERVICE_NAME_LENGTH
+from shoal.model.canary import settings as canary
 from shoal.model.defaults import Mode, is_job, mode_of
 from shoal.model.spec.service import (
     EndpointSpec,
@@ -64,6 +65,9 @@ def check_service(spec: ServiceSpec) -> None:
 def _check_labels(spec: ServiceSpec) -> None:
     """Refuse `shoal.` labels that this service does not support."""
     check_shoal_labels(spec.labels, shoal_labels.OF_SERVICES)
+    for name, value in spec.labels.items():
+        if name.startswith(canary.PREFIX) and (fix := canary.label_correction(name, value)):
+            raise invalid(f"Labels.{name}", f"{value!r}: {fix}")
     if shoal_labels.REBALANCE in spec.labels and mode_of(spec) is not Mode.REPLICATED:
         raise invalid(f"Labels.{shoal_labels.REBALANCE}", "only replicated services move tasks")
     dump = DumpSettings.of(spec.labels)

@@ -4,9 +4,16 @@ export interface SecretsChange {
   NoDeploy?: boolean;
   Timeout?: number;
   Confirmed?: string[] | null;
+  Canary?: CanaryOptions;
   Set?: Record<string, string>;
   Remove?: string[];
   Services?: string[];
+}
+
+export interface CanaryOptions {
+  Skip?: boolean;
+  Share?: number | null;
+  Preview?: boolean;
 }
 
 export interface SettingsList {
@@ -29,6 +36,7 @@ export interface VariablesChange {
   NoDeploy?: boolean;
   Timeout?: number;
   Confirmed?: string[] | null;
+  Canary?: CanaryOptions;
   Set?: Record<string, string>;
   Unset?: string[];
   Dotenv?: string;

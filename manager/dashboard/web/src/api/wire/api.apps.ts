@@ -35,6 +35,8 @@ export interface Verdict {
   Status: AppStatus;
   Failures?: ServiceFailure[];
   KnownDomains?: string[];
+  Canaries?: CanaryStatus[];
+  IsHeld?: boolean;
 }
 
 export interface AppStatus {
@@ -54,6 +56,34 @@ export interface ServiceStatus {
   Urls?: string[];
   Ports?: string[];
   Down?: boolean;
+  Canary?: CanaryStatus | null;
+}
+
+export interface CanaryStatus {
+  Service: string;
+  ServiceID: string;
+  Candidate: string;
+  CandidateID: string;
+  Version: number;
+  Mode: string;
+  Phase: string;
+  IsHeld: boolean;
+  Share: number;
+  Image: string;
+  Running: number;
+  Desired: number;
+  StartedAt: string | null;
+  Message: string;
+  IsJudged: boolean;
+  Old: RequestCounts;
+  New: RequestCounts;
+  PreviewUrls: string[];
+}
+
+export interface RequestCounts {
+  Requests: number;
+  Failed: number;
+  Slow: number;
 }
 
 export interface ServiceFailure {
@@ -64,6 +94,7 @@ export interface ServiceFailure {
   Node?: string;
   RolledBack?: boolean;
   Outcome?: string;
+  LogLines?: string[];
 }
 
 export interface RiskyChange {

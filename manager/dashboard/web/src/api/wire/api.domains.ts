@@ -7,6 +7,13 @@ export interface DomainChange {
   Email: string;
   Timeout: number;
   Confirmed: string[] | null;
+  Canary: CanaryOptions;
+}
+
+export interface CanaryOptions {
+  Skip?: boolean;
+  Share?: number | null;
+  Preview?: boolean;
 }
 
 export interface DomainList {

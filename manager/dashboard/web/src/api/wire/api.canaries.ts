@@ -1,0 +1,32 @@
+// Generated from shoal.model.api.canaries by `make dashboard`.
+
+export interface CanaryDecision {
+  Version: number;
+}
+
+export interface CanaryStatus {
+  Service: string;
+  ServiceID: string;
+  Candidate: string;
+  CandidateID: string;
+  Version: number;
+  Mode: string;
+  Phase: string;
+  IsHeld: boolean;
+  Share: number;
+  Image: string;
+  Running: number;
+  Desired: number;
+  StartedAt: string | null;
+  Message: string;
+  IsJudged: boolean;
+  Old: RequestCounts;
+  New: RequestCounts;
+  PreviewUrls: string[];
+}
+
+export interface RequestCounts {
+  Requests: number;
+  Failed: number;
+  Slow: number;
+}

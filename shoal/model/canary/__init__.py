@@ -1,0 +1,1 @@
+"""Canary releases: the stored record and the settings of a service."""

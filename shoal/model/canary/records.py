@@ -1,0 +1,122 @@
+"""The stored state of a canary. Pure.
+
+starting -> serving -> promoting -> promoted
+    |          |           '------> rolled back
+    '----------'------------------> rolled back, aborted
+"""
+
+from collections.abc import Mapping
+from datetime import datetime
+from enum import StrEnum
+
+from shoal.model.canary.settings import CanarySettings
+from shoal.model.formats.json_names import FullJSON
+from shoal.model.ids import ServiceID
+from shoal.model.objects import KeyedObject
+
+CANDIDATE_OF_LABEL = "io.shoal.canary-of"
+"""On the temporary service that runs a new version: the name of the service that it copies."""
+PREVIEW_PARAMETER = "shoal-preview"
+"""The query parameter that has the preview key."""
+
+
+class CanaryMode(StrEnum):
+    """Who ends a canary: the judge (`automatic`), or `shoal promote` and `shoal abort`."""
+
+    AUTOMATIC = "automatic"
+    HOLD = "hold"
+    PREVIEW = "preview"
+
+
+class CanaryPhase(StrEnum):
+    """The phase of a canary. The candidate gets requests while `serving` and `promoting`.
+
+    While `promoting`, the service itself is updated, so some of its tasks are new too.
+    """
+
+    STARTING = "starting"
+    SERVING = "serving"
+    PROMOTING = "promoting"
+    PROMOTED = "promoted"
+    ROLLED_BACK = "rolled back"
+    ABORTED = "aborted"
+
+
+class RequestCounts(FullJSON, frozen=True, kw_only=True):
+    """The requests that the old or the new version has answered during a canary."""
+
+    requests: int = 0
+    failed: int = 0
+    slow: int = 0
+
+
+class CanaryResult(FullJSON, frozen=True, kw_only=True):
+    """Why a canary has stopped serving its share.
+
+    Attributes:
+        message: a sentence with the numbers, such as "no harm seen in 140 requests".
+        is_judged: there were enough requests to compare the versions.
+    """
+
+    message: str
+    is_judged: bool = False
+    old: RequestCounts = RequestCounts()
+    new: RequestCounts = RequestCounts()
+
+
+class Canary(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The latest canary of a service, keyed by service ID. It outlives its candidate.
+
+    Attributes:
+        rollout: the `uid` of the app's rollout. The canary ends when that does.
+        app_version: the number of the app's version that the candidate runs.
+        spec_version: of the service when the canary began; a later change supersedes it.
+        candidate: the temporary service. Each canary has a new one.
+        settings: those of the new spec, with the share of `--canary`.
+        share: the percentage of visitors that the new version gets now. The judge changes it,
+            and may set it to 0 for a few seconds.
+        generation: part of the sticky cookie's name; a new one assigns all visitors again.
+        preview_key: requests with this key reach the candidate; empty for an automatic canary.
+        started_at: when it began to serve.
+        deadline: when it is rolled back if it still has no result; None during a hold.
+    """
+
+    table = "canary"
+
+    app: str
+    rollout: str
+    app_version: int
+    spec_version: int
+    candidate: ServiceID
+    mode: CanaryMode = CanaryMode.AUTOMATIC
+    settings: CanarySettings = CanarySettings()
+    phase: CanaryPhase = CanaryPhase.STARTING
+    share: int = 0
+    generation: int = 0
+    preview_key: str = ""
+    started_at: datetime | None = None
+    deadline: datetime | None = None
+    result: CanaryResult | None = None
+
+    @property
+    def service_id(self) -> ServiceID:
+        return ServiceID(self.id.partition("/")[2])
+
+    @property
+    def is_routed(self) -> bool:
+        """Whether the ingress sends requests to the candidate."""
+        return self.phase in (CanaryPhase.SERVING, CanaryPhase.PROMOTING)
+
+    @property
+    def has_ended(self) -> bool:
+        return not self.is_routed and self.phase is not CanaryPhase.STARTING
+
+    @property
+    def is_held(self) -> bool:
+        """Whether it waits for `shoal promote` or `shoal abort`."""
+        return self.phase is CanaryPhase.SERVING and self.mode is not CanaryMode.AUTOMATIC
+
+
+def is_candidate(labels: Mapping[str, str]) -> bool:
+    """Whether a service with these labels is the candidate of a canary."""
+    return CANDIDATE_OF_LABEL in labels

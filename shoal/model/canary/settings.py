@@ -1,0 +1,90 @@
+"""The labels behind `x-shoal-release`. Pure.
+
+They are under `io.shoal.`, because older managers refuse new labels under `shoal.`.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from enum import StrEnum
+
+import msgspec
+
+from shoal.model.formats.numbers import parse_integer_in_range
+from shoal.model.formats.units import parse_duration
+
+PREFIX = "io.shoal.release."
+SHARE_LABEL = f"{PREFIX}share"
+DURATION_LABEL = f"{PREFIX}duration"
+JUDGE_LABEL = f"{PREFIX}judge"
+MAX_SHARE = 99
+MIN_SECONDS = 5
+MAX_SECONDS = 3600
+
+
+class Judged(StrEnum):
+    """What rolls a canary back. With `off` there is no automatic canary either."""
+
+    ALL = "all"
+    ERRORS = "errors"
+    OFF = "off"
+
+
+class CanarySettings(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """The settings of a service's canaries. Without a `share`, the judge chooses it."""
+
+    share: int | None = None
+    seconds: float = 30.0
+    judge: Judged = Judged.ALL
+
+
+def parse_share(text: str) -> int:
+    """Parse `10` or `10%`, or raise ValueError with a message for the user."""
+    share = parse_integer_in_range(text.strip().removesuffix("%").rstrip(), 1, MAX_SHARE)
+    if share is None:
+        raise ValueError(f"expected a whole percentage from 1 to {MAX_SHARE}, such as 10%")
+    return share
+
+
+def _parse_seconds(text: str) -> float:
+    with suppress(ValueError):
+        if (
+            MIN_SECONDS
+            <= (seconds := parse_duration(text.strip().lower()) / 1e9)
+            <= MAX_SECONDS
+        ):
+            return seconds
+    raise ValueError(f"expected a duration from {MIN_SECONDS}s to 1h, such as 30s or 2m")
+
+
+def _parse_judge(text: str) -> Judged:
+    with suppress(ValueError):
+        return Judged(text.strip().lower())
+    raise ValueError("expected all (errors and slowness), errors or off")
+
+
+_FIELDS = {
+    SHARE_LABEL: ("share", parse_share),
+    DURATION_LABEL: ("seconds", _parse_seconds),
+    JUDGE_LABEL: ("judge", _parse_judge),
+}
+
+
+def label_correction(name: str, text: str) -> str:
+    """Return the error message for a label under `PREFIX`, or "" if it is valid."""
+    if name not in _FIELDS:
+        return f"unknown label: {', '.join(_FIELDS)}"
+    try:
+        _FIELDS[name][1](text)
+    except ValueError as error:
+        return str(error)
+    return ""
+
+
+def canary_settings(labels: Mapping[str, str]) -> CanarySettings:
+    """Return the settings. Invalid labels, which older managers accept, are skipped."""
+    values = {
+        field: parse(labels[name])
+        for name, (field, parse) in _FIELDS.items()
+        if name in labels and not label_correction(name, labels[name])
+    }
+    return msgspec.convert(values, CanarySettings)
