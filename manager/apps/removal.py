@@ -23,6 +23,7 @@ from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
+from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
@@ -135,6 +136,7 @@ class AppRemover:
             *view.all_keyed(VersionNote, app),
             view.keyed(ComposeFiles, app_owner(app)),
             view.keyed(AppOrigin, app),
+            view.keyed(AppRollout, app),
             view.keyed(AppSettings, app),
             *view.all_keyed(VersionSources, app),
             view.keyed(AppEdits, app),

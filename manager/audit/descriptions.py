@@ -30,6 +30,7 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
+from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.backup import LastBackup
@@ -86,6 +87,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | AddressPlan()
                 | AppEdits()
                 | AppOrigin()
+                | AppRollout()
                 | ExternalVolumes()
                 | AppSettings()  # its handlers log the names that change
                 | VersionSources()

@@ -24,6 +24,7 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
+from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
@@ -73,6 +74,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppVersion,  # app-version/<app>/<number>
     VersionNote,  # app-version-note/<app>/<number>
     ExternalVolumes,  # external-volumes/<app>
+    AppRollout,  # rollout/<app>
     ServiceStop,  # service-stop/<service>
     ServiceScale,  # scale/<service>
     OneOff,  # one-off/<service>

@@ -1,0 +1,1 @@
+"""Stored rollouts: the leader carries them out, and requests follow them."""
