@@ -28,6 +28,7 @@ from manager.monitoring.alerts.delivery import deliver
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
+from manager.traffic.agent_stream import follow_agent
 from manager.wiring import Blueprint, Environment, Host, ManagerParts
 from proto.ca_pb2_grpc import add_CAServicer_to_server
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
@@ -55,11 +56,12 @@ class ActiveManager:
         data_key = host.files.data_key()
         sealer = Sealer(data_key)
         self.backups = Backups(config, host.kv, data_key, identity.cluster_id, host.clock)
+        agents = AgentConnections(memory, host.identity, config)
         environment = Environment(
             kv=host.kv,
             clock=host.clock,
             random=random,
-            agents=AgentConnections(memory, host.identity, config),
+            agents=agents,
             agent_port=config.agent_port,
             is_listening=is_listening,
             is_host_up=lambda address: is_host_up(f"{address}:{config.agent_port}"),
@@ -70,6 +72,7 @@ class ActiveManager:
             challenge_check=ChallengeCheck(memory),
             ask_ingress=ask_ingress,
             free_disk=lambda: shutil.disk_usage(config.state).free,
+            follow_traffic=partial(follow_agent, agents),
             host=host,
         )
         me = Candidate(identity.node_id, config.manager_address)

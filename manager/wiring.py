@@ -54,6 +54,8 @@ from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from manager.store.sole_writer import SoleWriter
+from manager.traffic.agent_stream import FollowTraffic
+from manager.traffic.watch import TrafficWatch
 from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
@@ -109,6 +111,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     challenge_check: ChallengeCheck
     ask_ingress: AskIngress
     free_disk: Callable[[], int]
+    follow_traffic: FollowTraffic
     host: Host | None = None
 
 
@@ -148,6 +151,7 @@ class ManagerParts:
         self.managers = ManagerList(self.members, memory, self.commit, barrier, clock)
         self.image_hosts = ImageHosts(memory, env.agents, env.agent_port)
         self.problems = ProblemWatch(self.operations, env.agents, clock)
+        self.traffic = TrafficWatch(memory, env.follow_traffic)
         self.lease = lease = ManagerLease(kv, rng)
         self.sessions = blueprint.sessions(kv, memory, barrier, lease, node, clock, ids)
         self._statuses = StatusWriter(kv, memory)
@@ -190,6 +194,7 @@ class ManagerParts:
             ("sessions", self.sessions.run),
             ("statuses", self._statuses.run),
             ("draining", self.draining.run),
+            ("traffic", self.traffic.run),
             ("leadership", self._leadership.run),
         ):
             group.create_task(self.keep_running(name, run), name=name)

@@ -84,6 +84,7 @@ def build(
     )
     router.bind_lazily("builder", builds.load)
     router.bind_lazily("volume jobs", partial(_load_jobs, engine, images, gateway, tunnels))
+    router.bind_lazily("traffic", partial(_load_traffic, engine, clock))
     VolumeArchiveHandlers(engine, gateway).add_routes(router)
     cluster.add_routes(router, gateway)
     return router
@@ -97,3 +98,12 @@ async def _load_jobs(
     from agent.engine.backups.jobs import VolumeJobs
 
     return (VolumeJobHandlers(VolumeJobs(engine, images, gateway.node_images, tunnels)),)
+
+
+async def _load_traffic(engine: Engine, clock: Clock) -> tuple[object, ...]:
+    await import_in_thread("agent.api.traffic")
+    from agent.api.traffic import TrafficHandlers
+    from agent.metrics.traffic_meter import TrafficMeter
+
+    meter = TrafficMeter(lambda: engine.registry, engine.runtime.stats, clock)
+    return (TrafficHandlers(meter),)

@@ -82,6 +82,7 @@ async def read_metrics(netns: str) -> str:
     descriptor = os.open(netns, os.O_RDONLY | os.O_CLOEXEC)
     try:
         async with _session(descriptor) as session, session.get("/metrics") as response:
+            response.raise_for_status()  # 404 if the user's flags have moved the metrics
             return await response.text(errors="replace")
     finally:
         os.close(descriptor)

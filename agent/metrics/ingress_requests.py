@@ -52,23 +52,28 @@ async def read_series(
     running: Iterable[Container], last: Mapping[int, Series]
 ) -> dict[int, Series]:
     """Return each Traefik's counters by pid; the `last` ones if it is unreachable."""
-    pids = [
-        container.state.pid
-        for container in running
-        if container.service_name == PROXY_SERVICE
-        and SOURCE_LABEL in container.record.config.labels
-    ]
     found: dict[int, Series] = {}
-    for pid in pids:
-        try:
-            async with asyncio.timeout(_SECONDS):
-                text = await read_metrics(f"/proc/{pid}/ns/net")
-        except (OSError, aiohttp.ClientError) as error:
-            _log.debug("failed to read Traefik's metrics", reason=str(error))
+    for pid in [container.state.pid for container in running if is_traefik(container)]:
+        if (text := await try_read_metrics(pid)) is None:
             found[pid] = last.get(pid, {})
         else:
             found[pid] = await asyncio.to_thread(parse_requests, text)
     return found
+
+
+def is_traefik(container: Container) -> bool:
+    labels = container.record.config.labels
+    return container.service_name == PROXY_SERVICE and SOURCE_LABEL in labels
+
+
+async def try_read_metrics(pid: int) -> str | None:
+    """Return a Traefik's metrics; None if it does not serve them."""
+    try:
+        async with asyncio.timeout(_SECONDS):
+            return await read_metrics(f"/proc/{pid}/ns/net")
+    except (OSError, aiohttp.ClientError) as error:
+        _log.debug("failed to read Traefik's metrics", reason=str(error))
+        return None
 
 
 def requests_by_route(

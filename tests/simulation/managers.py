@@ -17,6 +17,7 @@ from manager.orchestration.control_loop.loop import Row
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
+from manager.traffic.agent_stream import follow_agent
 from manager.wiring import Environment, ManagerParts
 from shoal.common.random_values import SeededIds
 from shoal.model.ids import NodeID
@@ -60,6 +61,7 @@ class Manager(ManagerParts):
             challenge_check=ClosedPort80(memory),
             ask_ingress=outside.ask_ingress,
             free_disk=lambda: 1 << 40,
+            follow_traffic=partial(follow_agent, UnreachableAgents()),
         )
         blueprint = replace(components, deciders=table)
         super().__init__(

@@ -12,7 +12,9 @@ from typing_extensions import override
 from shoal.model.access.api import Role
 
 VIEWER, DEPLOYER, ADMIN = Role.VIEWER, Role.DEPLOYER, Role.ADMIN
-Feature = Literal["backups", "builder", "editor", "lifecycle", "replication", "volume jobs"]
+Feature = Literal[
+    "backups", "builder", "editor", "lifecycle", "replication", "traffic", "volume jobs"
+]
 
 _VARIABLE = re.compile(r"\{(\w+)(\*?)\}")
 

@@ -193,6 +193,9 @@ CHARTS = Route(
 TIMELINE = Route("GET", "/shoal/v1/timeline", VIEWER, stream=True, scope=Scope.HANDLER)
 AUDIT_LOG = Route("GET", "/shoal/v1/audit", ADMIN, stream=True)
 HOST_USAGE = Route("GET", "/shoal/usage", VIEWER, stream=True)
+HOST_TRAFFIC = Route(
+    "POST", "/shoal/traffic", ADMIN, stream=True, audit=None, feature="traffic"
+)
 HOST_LOG_SEARCH = Route("GET", "/shoal/v1/host/logs", ADMIN, stream=True)
 HOST_CHARTS = Route("GET", "/shoal/v1/host/charts", ADMIN)
 HOST_AUDIT_LOG = Route("GET", "/shoal/v1/host/audit", ADMIN, stream=True)

@@ -1,0 +1,1 @@
+"""The load on services, for canaries, autoscaling and the dashboard."""
