@@ -4,7 +4,7 @@ from bisect import bisect_left
 from itertools import zip_longest
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID, TaskID
@@ -147,10 +147,10 @@ class NodeTraffic(SwarmJSON, frozen=True, kw_only=True):
     at: float = 0.0
     is_unreadable: bool = False
     lacks_sides: bool = False
-    requests: dict[str, int] = {}
-    sides: dict[str, dict[str, Sides]] = {}
-    connections: dict[str, int] = {}
-    tasks: dict[str, dict[TaskID, TaskCounters]] = {}
+    requests: dict[str, int] = field(default_factory=dict)
+    sides: dict[str, dict[str, Sides]] = field(default_factory=dict)
+    connections: dict[str, int] = field(default_factory=dict)
+    tasks: dict[str, dict[TaskID, TaskCounters]] = field(default_factory=dict)
 
 
 class TaskLoad(Struct, frozen=True, kw_only=True):
@@ -178,6 +178,6 @@ class Traffic(Struct, frozen=True, kw_only=True):
     requests_per_second: float = 0.0
     sides: Sides = Sides()
     connections: int = 0
-    tasks: dict[TaskID, TaskLoad] = {}
+    tasks: dict[TaskID, TaskLoad] = field(default_factory=dict)
     silent: tuple[NodeID, ...] = ()
     without_sides: tuple[NodeID, ...] = ()
