@@ -11,7 +11,7 @@ from shoal.model.ids import NodeID, TaskID
 
 REPORT_SECONDS = 1.0
 """Seconds between two reports of an agent."""
-BUCKETS = tuple(0.01 * 2**step for step in range(11))
+BUCKETS: tuple[float, ...] = tuple(0.01 * 2**step for step in range(11))
 """The upper bounds of Traefik's duration buckets, in seconds. A last bucket has no bound."""
 
 SideName = Literal["old", "new", "again"]

@@ -1,0 +1,35 @@
+"""What the judge is told about a canary: counters and probes."""
+
+from dataclasses import dataclass
+
+from shoal.model.traffic import Sides
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProbeRound:
+    """The result of `sent` GETs to each side. If no probe could be sent, `sent` is 0."""
+
+    sent: int = 0
+    old_failed: int = 0
+    new_failed: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reading:
+    """The state of a canary at one moment.
+
+    Attributes:
+        at: seconds on a monotonic clock.
+        probes: all finished rounds that the judge has asked for, in order.
+        silent_nodes: names of the nodes that are silent, or whose Traefik counts no sides.
+    """
+
+    at: float
+    sides: Sides
+    probes: tuple[ProbeRound, ...] = ()
+    silent_nodes: tuple[str, ...] = ()
+
+    @property
+    def has_counters(self) -> bool:
+        """Whether `sides` is a measurement, even one of no requests."""
+        return not self.silent_nodes or self.sides != Sides()
