@@ -32,6 +32,12 @@ def is_asleep(view: View, service: Service) -> bool:
     )
 
 
+def may_sleep(view: View, service: Service) -> bool:
+    """Whether the service scales to zero, and no user has scaled or stopped it."""
+    settings = active_scale_settings(service.spec)
+    return settings is not None and not settings.min and not is_stopped(view, service)
+
+
 def rescaling(
     view: View, service: Service, replicas: int, reason: str, now: datetime
 ) -> tuple[Change, ...]:

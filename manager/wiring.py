@@ -19,6 +19,7 @@ from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations, RandomSources
 from manager.control.secrets_and_configs import secret_bytes
 from manager.control.store_writer import StoreWriter
+from manager.control.waking import Waker
 from manager.controller_runner import Controller, ControllerRunner
 from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.assignments import DecryptedSecrets
@@ -162,8 +163,9 @@ class ManagerParts:
             memory, self.sessions, self.decrypted_secrets, self.draining, networks, ingress
         )
         attachments = Attachments(StoreWriter(kv, memory, barrier, ids), memory, clock)
+        waker = Waker(self.operations.writer, memory, clock)
         self.dispatcher = Dispatcher(
-            memory, self.sessions, self._statuses, sender, self.draining, attachments
+            memory, self.sessions, self._statuses, sender, self.draining, attachments, waker
         )
         self.loop_statistics = LoopStatistics()
         self._controllers = ControllerRunner(self, kv, memory, ids, rng)

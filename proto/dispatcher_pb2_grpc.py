@@ -54,6 +54,11 @@ class DispatcherStub:
                 request_serializer=proto_dot_dispatcher__pb2.LeaveRequest.SerializeToString,
                 response_deserializer=proto_dot_dispatcher__pb2.LeaveReply.FromString,
                 _registered_method=True)
+        self.Wake = channel.unary_unary(
+                '/shoal.Dispatcher/Wake',
+                request_serializer=proto_dot_dispatcher__pb2.WakeRequest.SerializeToString,
+                response_deserializer=proto_dot_dispatcher__pb2.WakeReply.FromString,
+                _registered_method=True)
 
 
 class DispatcherServicer:
@@ -90,6 +95,14 @@ class DispatcherServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Wake(self, request, context):
+        """Traefik on the calling node holds a request for a service that scales to zero. Answered once
+        the service is not asleep; its task starts later. Idempotent. Since version 0.3.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_DispatcherServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -112,6 +125,11 @@ def add_DispatcherServicer_to_server(servicer, server):
                     servicer.Leave,
                     request_deserializer=proto_dot_dispatcher__pb2.LeaveRequest.FromString,
                     response_serializer=proto_dot_dispatcher__pb2.LeaveReply.SerializeToString,
+            ),
+            'Wake': grpc.unary_unary_rpc_method_handler(
+                    servicer.Wake,
+                    request_deserializer=proto_dot_dispatcher__pb2.WakeRequest.FromString,
+                    response_serializer=proto_dot_dispatcher__pb2.WakeReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -222,6 +240,33 @@ class Dispatcher:
             '/shoal.Dispatcher/Leave',
             proto_dot_dispatcher__pb2.LeaveRequest.SerializeToString,
             proto_dot_dispatcher__pb2.LeaveReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Wake(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/shoal.Dispatcher/Wake',
+            proto_dot_dispatcher__pb2.WakeRequest.SerializeToString,
+            proto_dot_dispatcher__pb2.WakeReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -45,6 +45,10 @@ class DispatcherStub:
     """The calling node leaves the cluster for good and has ended its session. Answered once it
     counts as down, or after a while. Idempotent.
     """
+    Wake: _grpc.UnaryUnaryMultiCallable[_dispatcher_pb2.WakeRequest, _dispatcher_pb2.WakeReply]
+    """Traefik on the calling node holds a request for a service that scales to zero. Answered once
+    the service is not asleep; its task starts later. Idempotent. Since version 0.3.
+    """
 
 @_typing.type_check_only
 class DispatcherAsyncStub(DispatcherStub):
@@ -62,6 +66,10 @@ class DispatcherAsyncStub(DispatcherStub):
     Leave: _aio.UnaryUnaryMultiCallable[_dispatcher_pb2.LeaveRequest, _dispatcher_pb2.LeaveReply]  # type: ignore[assignment]
     """The calling node leaves the cluster for good and has ended its session. Answered once it
     counts as down, or after a while. Idempotent.
+    """
+    Wake: _aio.UnaryUnaryMultiCallable[_dispatcher_pb2.WakeRequest, _dispatcher_pb2.WakeReply]  # type: ignore[assignment]
+    """Traefik on the calling node holds a request for a service that scales to zero. Answered once
+    the service is not asleep; its task starts later. Idempotent. Since version 0.3.
     """
 
 class DispatcherServicer(metaclass=_abc_1.ABCMeta):
@@ -101,6 +109,16 @@ class DispatcherServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_dispatcher_pb2.LeaveReply, _abc.Awaitable[_dispatcher_pb2.LeaveReply]]:
         """The calling node leaves the cluster for good and has ended its session. Answered once it
         counts as down, or after a while. Idempotent.
+        """
+
+    @_abc_1.abstractmethod
+    def Wake(
+        self,
+        request: _dispatcher_pb2.WakeRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_dispatcher_pb2.WakeReply, _abc.Awaitable[_dispatcher_pb2.WakeReply]]:
+        """Traefik on the calling node holds a request for a service that scales to zero. Answered once
+        the service is not asleep; its task starts later. Idempotent. Since version 0.3.
         """
 
 def add_DispatcherServicer_to_server(servicer: DispatcherServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

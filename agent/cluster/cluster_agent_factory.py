@@ -14,6 +14,7 @@ from agent.cluster.network import HostClusterNetwork
 from agent.cluster.node_description import NodeDescriber
 from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
+from agent.cluster.wake_calls import wake_service
 from agent.cluster.worker import Worker
 from agent.config import AgentConfig
 from agent.disk.secrets_and_configs import SecretsAndConfigs
@@ -98,6 +99,7 @@ class ClusterAgentFactory:
             ImageMaker(self._images, self._clock),
             files,
             self._network,
+            lambda service: wake_service(agent, current, service),
         )
         worker: Worker = Worker(
             Journal(self._config.state, self._files),

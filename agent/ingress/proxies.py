@@ -13,6 +13,7 @@ from agent.engine.controller import EngineControllers
 from agent.images.new_image import ImageMaker
 from agent.ingress.controller import ProxyController
 from agent.ingress.proxy import Proxy, Wanted
+from agent.ingress.request_holding import Wake
 from agent.network.host_network import HostNetwork
 from agent.runtime.task_controller import Controller
 from shoal.model.assignment import AssignedTask, Assignments
@@ -32,7 +33,9 @@ class Proxies:
         images: ImageMaker,
         files: SecretsAndConfigs,
         network: HostNetwork,
+        wake: Wake,
     ) -> None:
+        self._wake = wake
         self._controllers = controllers
         self._images = images
         self._files = files
@@ -52,7 +55,9 @@ class Proxies:
 
     def _proxy(self, task: TaskID) -> Proxy:
         if task not in self._proxies:
-            self._proxies[task] = Proxy(self._files.directory_of(task), self._network)
+            self._proxies[task] = Proxy(
+                self._files.directory_of(task), self._network, self._wake
+            )
             self._changed.set()
         return self._proxies[task]
 

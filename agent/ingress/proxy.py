@@ -17,7 +17,7 @@ from agent.disk.secrets_and_configs import write_file
 from agent.engine.container import Container
 from agent.ingress.default_certificate import self_signed
 from agent.ingress.loopback import TraefikClient, open_loopback
-from agent.ingress.request_holding import HeldConnections
+from agent.ingress.request_holding import HeldConnections, Wake
 from agent.ingress.stalled_clients import drop_stalled_clients
 from agent.ingress.traefik_config import LONG_UPLOAD_FLAGS, configuration_of, with_servers_of
 from agent.network.desired_state import GWBRIDGE
@@ -64,7 +64,7 @@ class Proxy:
         version: Traefik's, known once it has loaded a configuration.
     """
 
-    def __init__(self, directory: Path, network: HostNetwork) -> None:
+    def __init__(self, directory: Path, network: HostNetwork, wake: Wake) -> None:
         self._directory = directory
         self._network = network
         self._container: Container | None = None
@@ -72,7 +72,7 @@ class Proxy:
         # The file differs from `_loaded`, even if that is the desired state again.
         self._is_loading = False
         self._accepted: Wanted | None = None
-        self._held = HeldConnections()
+        self._held = HeldConnections(wake)
         self._open: Backends = frozenset()
         self._closing: dict[tuple[str, int], float] = {}
         self._changed = asyncio.Event()  # replaced after each change

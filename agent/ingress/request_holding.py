@@ -2,7 +2,8 @@
 
 For backends listed in `Routing.held`, Traefik connects to the agent on a loopback address. The
 agent waits for a task, connects to it and relays bytes without parsing them. So holding works
-for any protocol, and Traefik handles each request once.
+for any protocol, and Traefik handles each request once. A connection to a backend in
+`Routing.wakes` also makes the agent ask a manager to wake its service.
 """
 
 import asyncio
@@ -10,7 +11,8 @@ import contextlib
 import random
 import select
 import socket
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Awaitable, Callable
 from ipaddress import ip_address
 from weakref import WeakValueDictionary
 
@@ -21,7 +23,9 @@ from agent.ingress.traefik_config import HOLD_PORT, hold_addresses
 from agent.network.published_ports.userland_proxy import relay
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
-from shoal.model.defaults import HOLD_SECONDS
+from shoal.model.defaults import HOLD_SECONDS, WAKE_SECONDS
+from shoal.model.errors import ClusterError
+from shoal.model.ids import ServiceID
 from shoal.model.ingress.delivery import Routing
 
 _log = structlog.get_logger(__name__)
@@ -38,18 +42,23 @@ _TLS_OR_HTTP_2 = (b"\x16", b"PRI * ")
 
 NewSocket = Callable[[socket.AddressFamily], socket.socket]
 """Opens a TCP socket in Traefik's network namespace."""
+Wake = Callable[[ServiceID], Awaitable[None]]
+"""Asks a manager to wake a service; raises `ClusterError`."""
 
 
 class HeldConnections:
     """The connections of one Traefik that are waiting for a backend task."""
 
-    def __init__(self, seconds: float = HOLD_SECONDS, limit: int = MAX_HELD) -> None:
+    def __init__(self, wake: Wake, seconds: float | None = None, limit: int = MAX_HELD) -> None:
+        self._wake = wake
         self._seconds = seconds
         self._limit = limit
         self._routing: Routing | None = None
         self._backends: dict[str, str] | None = None
         self._changed = asyncio.Event()  # replaced after each change
         self._turns = WeakValueDictionary[str, asyncio.Semaphore]()
+        self._waiting = Counter[str]()  # by hold address
+        self._waking: set[str] = set()
         self.count = 0
 
     def update(self, routing: Routing) -> None:
@@ -71,6 +80,28 @@ class HeldConnections:
                     await asyncio.sleep(_CHECK_SECONDS)
                 else:
                     group.create_task(self._handle(client, new_socket), name="held request")
+                    if (address := client.getsockname()[0]) not in self._waking:
+                        self._waking.add(address)
+                        group.create_task(self._keep_awake(address), name="wake")
+
+    async def _keep_awake(self, address: str) -> None:
+        """Wake a backend's service for as long as connections wait for it.
+
+        The call is repeated, because it may fail, or reach a manager just before the service
+        falls asleep.
+        """
+        try:
+            while self._waiting[address]:
+                if (service := self._service_to_wake(address)) is not None:
+                    try:
+                        await self._wake(service)
+                    except ClusterError as error:
+                        _log.warning("service not woken", service=service, reason=str(error))
+                await wait_for_event(self._changed, _CHECK_SECONDS)
+        finally:
+            self._waking.discard(address)
+            if not self._waiting[address]:
+                del self._waiting[address]
 
     async def _handle(self, client: socket.socket, new_socket: NewSocket) -> None:
         with client, contextlib.suppress(OSError), contextlib.ExitStack() as turn:
@@ -94,9 +125,11 @@ class HeldConnections:
         Closing `turn` releases the backend's next connection.
         """
         address = client.getsockname()[0]
-        deadline = monotonic() + self._seconds
+        usual = HOLD_SECONDS if self._service_to_wake(address) is None else WAKE_SECONDS
+        deadline = monotonic() + (self._seconds or usual)
         turns = self._turns.setdefault(address, asyncio.Semaphore(_TURNS))
         self.count += 1
+        self._waiting[address] += 1
         try:
             while await self._wait_for_task(client, address, deadline):
                 await turns.acquire()
@@ -110,6 +143,7 @@ class HeldConnections:
                 await asyncio.sleep(_RETRY_SECONDS)
         finally:
             self.count -= 1
+            self._waiting[address] -= 1
         return None
 
     async def _wait_for_task(
@@ -127,13 +161,19 @@ class HeldConnections:
         """Return a hold address's backend tasks, and whether the backend is held."""
         if self._routing is None:  # the agent restarted and has no routes yet
             return [], True
-        services = self._routing.http.get("services", {})
-        if self._backends is None:
-            self._backends = {at: name for name, at in hold_addresses(services).items()}
-        name = self._backends.get(address, "")
+        services, name = self._routing.http.get("services", {}), self._backend_at(address)
         servers = services.get(name, {}).get("loadBalancer", {}).get("servers", ())
         tasks = filter(None, (_task_at(server["url"]) for server in servers))
         return list(tasks), name in self._routing.held
+
+    def _service_to_wake(self, address: str) -> ServiceID | None:
+        return self._routing.wakes.get(self._backend_at(address)) if self._routing else None
+
+    def _backend_at(self, address: str) -> str:
+        if self._backends is None:
+            services = self._routing.http.get("services", {}) if self._routing else {}
+            self._backends = {at: name for name, at in hold_addresses(services).items()}
+        return self._backends.get(address, "")
 
 
 def _task_at(text: str) -> tuple[str, int] | None:

@@ -15,6 +15,7 @@ from typing_extensions import override
 
 from manager.control.attachments import AttachmentRequest, Attachments
 from manager.control.wait_until import wait_until
+from manager.control.waking import Waker
 from manager.dispatcher.assignment_sender import AssignmentSender, Write
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.messages import mesh_report_in, volumes_in, welcome
@@ -30,7 +31,7 @@ from shoal.common.pki.certificates import Role
 from shoal.common.pki.tls import CallContext, peer_of_call
 from shoal.model.assignment import Stamp
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
-from shoal.model.ids import NodeID, TaskID
+from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import NodeReport, TaskStatus
 from shoal.model.states import NodeState
 
@@ -41,6 +42,7 @@ ACCESS: Mapping[str, frozenset[Role]] = {
     "/shoal.Dispatcher/AttachNetwork": EVERY_ROLE,
     "/shoal.Dispatcher/DetachNetwork": EVERY_ROLE,
     "/shoal.Dispatcher/Leave": EVERY_ROLE,
+    "/shoal.Dispatcher/Wake": EVERY_ROLE,
 }
 REGISTER_SECONDS = 10.0
 LEAVE_SECONDS = 3.0
@@ -60,6 +62,7 @@ class Dispatcher(DispatcherServicer):
         sender: AssignmentSender,
         draining: DrainingUpdates,
         attachments: Attachments,
+        waker: Waker,
     ) -> None:
         self._memory = memory
         self._sessions = sessions
@@ -67,6 +70,7 @@ class Dispatcher(DispatcherServicer):
         self._sender = sender
         self._draining = draining
         self._attachments = attachments
+        self._waker = waker
 
     @override
     async def Session(  # type: ignore[override]
@@ -133,6 +137,16 @@ class Dispatcher(DispatcherServicer):
         """Record that the calling node leaves the cluster."""
         await self.node_left(_caller(context))
         return dispatcher_pb2.LeaveReply()
+
+    @override
+    async def Wake(
+        self,
+        request: dispatcher_pb2.WakeRequest,
+        context: grpc.aio.ServicerContext[dispatcher_pb2.WakeRequest, dispatcher_pb2.WakeReply],
+    ) -> dispatcher_pb2.WakeReply:
+        """Wake a service for which the calling node holds a request."""
+        await self._waker.wake(_caller(context), ServiceID(request.service_id))
+        return dispatcher_pb2.WakeReply()
 
     async def node_left(self, node: NodeID) -> None:
         """Record that a node has left; return once it is down, or after `LEAVE_SECONDS`."""

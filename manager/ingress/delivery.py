@@ -17,6 +17,7 @@ from manager.serving import holds_requests, is_down, is_wanted_and_running
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.access.records import AccessSettings, DashboardDomain
+from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.assignment import Assignments, Payload
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
@@ -62,7 +63,7 @@ class IngressDelivery:
                 return obj.spec, (is_used or has_sidecars) and holds_requests(obj)
             case Node():
                 return is_down(obj), obj.addr, obj.spec.role, obj.manager and obj.manager.addr
-            case AccessSettings() | DashboardDomain():
+            case AccessSettings() | DashboardDomain() | ServiceStop():
                 return obj
             case Certificate() | CertificateOrder() | ExposedPorts() | IngressSettings():
                 return obj

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 from manager.ingress.backends import servers_of
 from manager.ingress.domain_ownership import Routed
+from manager.replicas import may_sleep
 from manager.serving import holds_routed_requests
 from manager.view import View
 from shoal.model.access.records import PrivateRouteNames
@@ -40,6 +41,7 @@ class Definitions:
     Attributes:
         used: the services whose tasks are backends in the configuration.
         holding: the scheme of each backend whose requests wait while it has no server.
+        waking: for those of services that scale to zero, the service that a request wakes.
     """
 
     def __init__(self, view: View, routed: Sequence[Routed]) -> None:
@@ -62,6 +64,7 @@ class Definitions:
         self.reachable: set[tuple[str, int]] = set()
         self.used: set[ServiceID] = set()
         self.holding: dict[str, str] = {}
+        self.waking: dict[str, ServiceID] = {}
         self.problems: list[RouteProblem] = []
 
     def report(self, service: Service, message: str) -> None:
@@ -126,8 +129,10 @@ class Definitions:
             self.used.add(service.id)
             if found.problem:
                 self.report(service, found.problem)
-            elif holds_routed_requests(self._view, service):
+            elif holds_routed_requests(self._view, service) or may_sleep(self._view, service):
                 self.holding[key] = options.get("server", {}).get("scheme", HTTP)
+                if may_sleep(self._view, service):
+                    self.waking[key] = service.id
         return key
 
     def add_servers(self, backend: str, servers: Sequence[Options]) -> None:

@@ -73,8 +73,11 @@ class _TableWriter:
             "middlewares": http.middlewares,
         }
         held = {name: scheme for name, scheme in http.holding.items() if not http.servers(name)}
+        wakes = {name: service for name, service in http.waking.items() if name in held}
         return RoutingTable(
-            routing=Routing(http=sections, backends=frozenset(http.reachable), held=held),
+            routing=Routing(
+                http=sections, backends=frozenset(http.reachable), held=held, wakes=wakes
+            ),
             routes=tuple(
                 RouteStatus(url=url, service=service, tasks=tasks)
                 for (url, service), tasks in sorted(self._routes.items())

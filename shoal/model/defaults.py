@@ -32,6 +32,8 @@ DEFAULT_MONITOR = timedelta(seconds=5)
 DEFAULT_STOP_GRACE = timedelta(seconds=10)
 HOLD_SECONDS = 30.0
 """How long a request waits for a service whose only task is being replaced."""
+WAKE_SECONDS = 50.0
+"""How long a request waits for a sleeping service; load balancers often give up after 60 s."""
 DRAIN_FRACTION = 0.5
 """The fraction of its grace period in which a task may drain before its stop signal."""
 DEFAULT_HISTORY_LIMIT = 5

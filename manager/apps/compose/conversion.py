@@ -25,6 +25,7 @@ from manager.apps.compose.service import (
     pull_policy,
 )
 from manager.apps.compose.sidecars import check_owners
+from manager.apps.compose.sleep import check_sleepers
 from manager.apps.compose.spec_checks import check_converted_service
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.network import NetworkSpec
@@ -129,6 +130,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         if converted.network is not None:
             networks[converted.network.name] = converted.network
     check_owners(document, services)
+    check_sleepers(document, services)
     used = {
         attachment.target
         for member in services.values()

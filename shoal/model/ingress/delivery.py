@@ -7,6 +7,7 @@ resend them.
 
 import msgspec
 
+from shoal.model.ids import ServiceID
 from shoal.model.ingress.traefik_options import Options
 
 ROUTING_ID = "ingress/routing"
@@ -32,6 +33,8 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
         challenges: responses to HTTP-01 challenges, by token.
         held: URL schemes of the backends whose requests wait for a task to start. Agents before
             0.3 return 503.
+        wakes: for the held backends of services that scale to zero, the service that a request
+            wakes.
     """
 
     on: bool = True
@@ -41,3 +44,4 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
     default_certificate: int | None = None
     challenges: dict[str, str] = {}
     held: dict[str, str] = {}
+    wakes: dict[str, ServiceID] = {}

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from manager.ca.authority import ClusterAuthority, Subject
 from manager.control.attachments import Attachments
 from manager.control.store_writer import StoreWriter
+from manager.control.waking import Waker
 from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.dispatcher.draining_updates import DrainingUpdates
@@ -174,6 +175,7 @@ class Lab:
             ),
             draining,
             attachments,
+            Waker(writer, self.memory, CLOCK),
         )
         server = rpc.server(current, ACCESS, CLOCK)
         add_DispatcherServicer_to_server(dispatcher, server)

@@ -5,6 +5,7 @@ import socket
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from typing import Any
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -116,7 +117,7 @@ async def updating(traefik: Traefik, held: HeldConnections) -> AsyncIterator[Sit
 
 
 async def test_held_requests_arrive_once_and_unchanged(traefik: Traefik) -> None:
-    async with updating(traefik, HeldConnections()) as site:
+    async with updating(traefik, HeldConnections(AsyncMock())) as site:
         async with asyncio.TaskGroup() as group:
             get = group.create_task(site.ask("/metrics"))
             post = group.create_task(site.ask("/upload", bytes(1_000_000)))
@@ -131,7 +132,10 @@ async def test_held_requests_arrive_once_and_unchanged(traefik: Traefik) -> None
 
 
 async def test_pending_requests_do_not_block_other_requests(traefik: Traefik) -> None:
-    async with updating(traefik, HeldConnections()) as site, asyncio.TaskGroup() as group:
+    async with (
+        updating(traefik, HeldConnections(AsyncMock())) as site,
+        asyncio.TaskGroup() as group,
+    ):
         site.may_answer.clear()
         requests = [group.create_task(site.ask("/poll")) for _ in range(10)]
         await until(lambda: site.held.count == 10)
@@ -142,7 +146,10 @@ async def test_pending_requests_do_not_block_other_requests(traefik: Traefik) ->
 
 
 async def test_request_of_disconnected_client_is_dropped(traefik: Traefik) -> None:
-    async with updating(traefik, HeldConnections()) as site, asyncio.TaskGroup() as group:
+    async with (
+        updating(traefik, HeldConnections(AsyncMock())) as site,
+        asyncio.TaskGroup() as group,
+    ):
         order = group.create_task(site.ask("/order", b"one"))
         await until(lambda: site.held.count == 1)
         order.cancel()
@@ -153,7 +160,7 @@ async def test_request_of_disconnected_client_is_dropped(traefik: Traefik) -> No
 
 
 async def test_requests_above_the_limit_get_503(traefik: Traefik) -> None:
-    async with updating(traefik, HeldConnections(limit=2)) as site:
+    async with updating(traefik, HeldConnections(AsyncMock(), limit=2)) as site:
         async with asyncio.TaskGroup() as group:
             held = [group.create_task(site.ask("/")) for _ in range(2)]
             await until(lambda: site.held.count == 2)
@@ -164,12 +171,12 @@ async def test_requests_above_the_limit_get_503(traefik: Traefik) -> None:
 
 
 async def test_held_request_gets_503_after_timeout(traefik: Traefik) -> None:
-    async with updating(traefik, HeldConnections(seconds=0.2)) as site:
+    async with updating(traefik, HeldConnections(AsyncMock(), seconds=0.2)) as site:
         assert (await site.ask("/"))[0] == 503
 
 
 async def test_holding_continues_during_rollback_and_ends_on_pause(traefik: Traefik) -> None:
-    async with updating(traefik, HeldConnections(seconds=3600)) as site:
+    async with updating(traefik, HeldConnections(AsyncMock(), seconds=3600)) as site:
         async with asyncio.TaskGroup() as group:
             held = group.create_task(site.ask("/"))
             await until(lambda: site.held.count == 1)

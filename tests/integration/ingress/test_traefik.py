@@ -373,7 +373,7 @@ async def test_rejected_config_keeps_last_routes_with_new_tasks(
     good = Apps(labelled("x", f"x.test:{a}"), labelled("y", f"y.test:{a}")).table().routing
     bad = Apps(labelled("x", f"x.test:{b}")).table().routing
     bad.http["middlewares"] = {"odd": {"nosuch": {"option": 1}}}
-    proxy = Proxy(traefik.directory, AsyncMock())
+    proxy = Proxy(traefik.directory, AsyncMock(), AsyncMock())
     proxy.follow(Mock(state=Mock(pid=1)))
     async with aiohttp.ClientSession(f"http://127.0.0.1:{traefik.ports['local']}") as session:
         for routing in (good, bad):

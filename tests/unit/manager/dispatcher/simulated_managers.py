@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from agent.cluster.assignments import NOTHING, merge
 from manager.control.attachments import Attachments
 from manager.control.store_writer import StoreWriter
+from manager.control.waking import Waker
 from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.dispatcher.draining_updates import DrainingUpdates
@@ -97,6 +98,7 @@ class Manager:
             AssignmentSender(self.memory, self.sessions, self._decrypted, self.draining, parts),
             self.draining,
             attachments,
+            Waker(writer, self.memory, CLOCK),
         )
         self.group: StoppableGroup | None = None
 

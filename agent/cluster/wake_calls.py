@@ -1,0 +1,26 @@
+"""Asks a manager to wake a service for which this node's Traefik holds a request."""
+
+from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.manager_calls import ask_in_turn
+from proto import dispatcher_pb2, dispatcher_pb2_grpc
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.model.ids import ServiceID
+
+
+async def wake_service(
+    agent: ClusterAgent, current: CurrentIdentity, service: ServiceID
+) -> None:
+    """Return once the service is not asleep; its task starts later. Idempotent.
+
+    Raises:
+        Unavailable: no manager is reachable, or the cluster has no quorum.
+        PermissionDenied: this node runs no Traefik.
+    """
+    # The session's manager is known to respond; a failed one would cost the call's timeout.
+    connected = agent.direct(manager) if (manager := agent.state().manager) else ""
+    await ask_in_turn(
+        current,
+        sorted(agent.manager_addresses(), key=lambda address: address != connected),
+        lambda to: dispatcher_pb2_grpc.DispatcherStub(to).Wake,
+        dispatcher_pb2.WakeRequest(service_id=service),
+    )
