@@ -4,10 +4,9 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from itertools import accumulate
 
-from shoal.model.traffic import BUCKETS, Side, Sides, Totals, bucket_of
-
 from manager.orchestration.judge.evidence import CONVINCING, SUSPICIOUS, evidence
 from manager.orchestration.judge.readings import ProbeRound
+from shoal.model.traffic import BUCKETS, Side, Sides, Totals, bucket_of
 
 _FIRST_SLOW_BUCKET = bucket_of(0.1) + 1
 _FEWEST_TIMED = 15
@@ -45,7 +44,9 @@ class Finding:
 
     @property
     def is_suspicious(self) -> bool:
-        return self.evidence >= SUSPICIOUS
+        """Whether more requests might convince. Few requests give little evidence."""
+        is_frequent = self.new_harmed >= max(2, self.new_requests / 4)
+        return self.evidence >= (1.5 if is_frequent else SUSPICIOUS)
 
     @property
     def slow_seconds(self) -> float:

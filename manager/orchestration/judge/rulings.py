@@ -3,8 +3,6 @@
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
-from shoal.model.traffic import Sides, Totals
-
 from manager.orchestration.judge import harms
 from manager.orchestration.judge.cross_check import Mark, Pause
 from manager.orchestration.judge.evidence import CONVINCING, evidence
@@ -24,6 +22,7 @@ from shoal.model.canary.records import (
     RequestCounts,
 )
 from shoal.model.canary.settings import CanarySettings, Judged
+from shoal.model.traffic import Sides, Totals
 
 _USUAL_SHARE = 10
 _SHARES = range(1, 51)
@@ -61,6 +60,7 @@ class Notes:
         share: the share outside of pauses.
         first: the first counters.
         routed: the counters when the first probes were answered, so the split was in effect.
+        midway: the counters after half of the duration.
         served_at: when the new version's first request was counted.
         periods: for each harm, where its counting begins; missing during its warm-up.
         pauses: when each recent pause ended.
@@ -72,6 +72,7 @@ class Notes:
     share: int = 0
     first: Mark | None = None
     routed: Mark | None = None
+    midway: Mark | None = None
     served_at: float | None = None
     periods: dict[Harm, Mark] = field(default_factory=dict)
     pause: Pause | None = None
@@ -152,11 +153,7 @@ class _Hearing:
             return self._ruling(
                 Outcome.GO_ON, f"paused to compare: {finding_text(pause.finding)}"
             )
-        new, old = self._new, self._old
-        numbers = (
-            f"new: {new.failed} of {new.requests} failed, old: {old.failed} of {old.requests}"
-        )
-        return self._ruling(Outcome.GO_ON, numbers)
+        return self._ruling(Outcome.GO_ON, self._failures())
 
     def _since(self, mark: Mark | None) -> Sides:
         return self._now.sides - mark.sides if mark else Sides()
@@ -181,11 +178,13 @@ class _Hearing:
                 and self._canary.settings.judge is Judged.ALL
             ):
                 periods[Harm.SLOWNESS] = now
+        is_midway = 2 * self._elapsed >= self._canary.settings.seconds
         is_routed = bool(self._reading.probes) or self._elapsed >= _PROBE_WAIT
         self._notes = replace(
             notes,
             first=first,
             routed=notes.routed or (now if is_routed else None),
+            midway=notes.midway or (now if is_midway else None),
             served_at=served_at,
             periods=periods | notes.periods,
         )
@@ -292,7 +291,7 @@ class _Hearing:
         notes, settings = self._notes, self._canary.settings
         if broken := self._broken_old_version():
             return Outcome.PASSED, broken
-        doubts = [finding for finding in findings if finding.is_suspicious]
+        doubts = [finding for finding in findings if self._is_doubt(finding)]
         is_second_look = bool(notes.pauses) and self._now.at - notes.pauses[-1] < _SECOND_LOOK
         is_open = bool(doubts or notes.pause) or is_second_look or self._awaits_probes()
         if is_open and self._elapsed < longest(settings):
@@ -307,11 +306,23 @@ class _Hearing:
             return None
         if requests < _FEWEST_REQUESTS:
             return Outcome.NOT_JUDGED, f"{requests_text(requests)}, {probes}"
-        if 2 * (failed := self._new.failed) >= requests:
-            old = self._old
-            both = f"{failed} of {requests} requests failed on the new version"
-            return Outcome.NOT_JUDGED, f"{both}, {old.failed} of {old.requests} on the old"
-        return Outcome.PASSED, f"no harm seen in {requests_text(requests)}"
+        if 2 * self._new.failed >= requests:
+            return Outcome.NOT_JUDGED, f"too many requests fail to compare ({self._failures()})"
+        failures = f" ({self._failures()})" if self._new.failed else ""
+        return Outcome.PASSED, f"no harm seen in {requests_text(requests)}{failures}"
+
+    def _failures(self) -> str:
+        new, old = self._new, self._old
+        return (
+            f"new: {new.failed} of {new.requests} failed, old: {old.failed} of {old.requests}"
+        )
+
+    def _is_doubt(self, finding: Finding) -> bool:
+        """Whether a finding is worth more time. Harm that ended with the warm-up is not."""
+        if not finding.is_suspicious:
+            return False
+        midway = self._notes.midway
+        return midway is None or finding.harmed_in(self._since(midway).new) > 0
 
     def _is_quiet(self) -> bool:
         """Whether nothing fails and the whole duration would bring too few requests."""
