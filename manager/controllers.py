@@ -33,6 +33,7 @@ from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.notifier import LeaderAlerts, LeaderlessAlerts, StartupAlerts
 from manager.monitoring.startup_problems import startup_problems
 from manager.plugins.distribution import PluginDistribution
+from manager.replicas import may_sleep
 from manager.store import maintenance, raft_log
 from manager.store.encryption import Sealer
 from manager.view import View, has_mesh
@@ -98,6 +99,16 @@ def _volume_backups(m: ManagerParts, c: Context) -> Reconcile:
         writer=m.operations.writer,
     )
     return VolumeBackups(tools, c.jobs).reconcile
+
+
+def _has_sleepers(view: View) -> bool:
+    return any(may_sleep(view, service) for service in view.services())
+
+
+def _sleep(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.autoscaling.sleep import Sleep
+
+    return Sleep(m.memory, c.commit, m.traffic, m.clock).reconcile
 
 
 def _leaderless_alerts(m: ManagerParts, c: Context) -> Reconcile:
@@ -240,6 +251,15 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Service, Task),
         only_if=affects_exposed_ports,
         batch_seconds=0.05,
+    ),
+    Controller(
+        "sleep",
+        Scope.LEADER,
+        _sleep,
+        woken_by=(Service,),
+        batch_seconds=0.5,
+        needed_if=_has_sleepers,
+        imports=("manager.autoscaling.sleep",),
     ),
     Controller(
         "public addresses",

@@ -2,7 +2,8 @@
 
 Called when the service or its tasks change and when nodes join or leave. Scaling up fills the
 lowest free slots. Scaling down removes slots that are not running, then slots on the nodes with
-the most tasks of this service.
+the most tasks of this service. A sleeping service keeps its slots with their stopped tasks, as a
+stopped one does.
 """
 
 from collections.abc import Iterable, Sequence
@@ -13,15 +14,18 @@ from manager.orchestration.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.restart import heal
 from manager.orchestration.orchestrator.slots import SlotKey, by_slot, is_finished
-from manager.replicas import effective_replicas
+from manager.orchestration.orchestrator.stopped_services import stop_slots
+from manager.replicas import effective_replicas, is_asleep, may_sleep
 from manager.serving import gets_requests
 from manager.sidecars import shares_namespaces
 from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
-from shoal.model.defaults import Mode, mode_of
+from shoal.model.defaults import Mode, mode_of, moves_start_first
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
+
+ASLEEP = "its service is asleep"
 
 TasksBySlot = dict[SlotKey, list[Task]]
 
@@ -37,6 +41,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return converted
     make = TaskMaker(view, service, now, ids)
     tasks_by_slot = by_slot(view.tasks_of_service(service.id))
+    if is_asleep(view, service):
+        return Decision(groups=tuple(stop_slots(make, ASLEEP)))
     occupied = {
         slot_key: tasks
         for slot_key, tasks in tasks_by_slot.items()
@@ -66,6 +72,8 @@ def _fill(
     make: TaskMaker, tasks_by_slot: TasksBySlot, occupied: TasksBySlot, count: int
 ) -> Iterable[Group]:
     """Create tasks in the lowest free slots."""
+    # A request that arrives just after the service fell asleep need not wait for the old task.
+    overlaps = may_sleep(make.view, make.service) and moves_start_first(make.service.spec)
     number = 0
     while count > 0:
         number += 1
@@ -74,7 +82,9 @@ def _fill(
             continue
         count -= 1
         before = make.predecessor(tasks_by_slot.get(slot_key, ()))
-        created = make.create(slot_key, before, reason="wanted by the service")
+        created = make.create(
+            slot_key, before, start_first=overlaps, reason="wanted by the service"
+        )
         yield Group((created,), reason="fill a slot")
 
 

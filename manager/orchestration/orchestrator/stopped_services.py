@@ -4,6 +4,7 @@ The deciders that create tasks skip a stopped service. Its slots, volume claims,
 and ports stay as they are.
 """
 
+from collections.abc import Iterator
 from datetime import datetime
 
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
@@ -25,16 +26,21 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return NOTHING
     if service is None or not is_stopped(view, service):
         return Decision(groups=(Group((Delete(record),), "the service was changed"),))
-    make = TaskMaker(view, service, now, ids)
-    groups = []
-    for tasks in by_slot(view.tasks_of_service(service.id)).values():
+    groups = tuple(stop_slots(TaskMaker(view, service, now, ids), REASON))
+    return Decision(groups=groups) if groups else NOTHING
+
+
+def stop_slots(make: TaskMaker, reason: str) -> Iterator[Group]:
+    """Stop all tasks of a service, and keep them as the history of their slots."""
+    service = make.service
+    for tasks in by_slot(make.view.tasks_of_service(service.id)).values():
         kept = [task for task in tasks if task.desired_state < TaskState.REMOVE]
         if is_finished(kept) and kept[-1].status.state is TaskState.COMPLETE:
             continue  # a start must not repeat a completed job
         if is_finished(kept) and not job_schedule(service.spec):
             # Its restart policy has given up. A start fills the slot only if it is empty.
-            changes = tuple(make.remove(task, REASON) for task in kept)
+            changes = tuple(make.remove(task, reason) for task in kept)
         else:
-            changes = tuple(make.stop(task, REASON) for task in kept if task.wanted)
-        groups += [Group(changes, REASON)] if changes else []
-    return Decision(groups=tuple(groups)) if groups else NOTHING
+            changes = tuple(make.stop(task, reason) for task in kept if task.wanted)
+        if changes:
+            yield Group(changes, reason)

@@ -1,0 +1,1 @@
+"""Replicas that follow the load: autoscaling, and scale to zero."""
