@@ -15,6 +15,7 @@ from shoal.model.canary.settings import CanarySettings
 from shoal.model.traffic import BUCKETS, Side, Sides, Totals, bucket_of
 
 OLD, NEW, AGAIN = range(3)
+DEFAULTS = CanarySettings()
 PEST = -1
 """The visitor who requests a URL that is broken or slow in both versions."""
 
@@ -45,6 +46,7 @@ class Case:
         late: seconds by which counters are late. A ruling always takes a second to reach
             Traefik.
         pest: what one more visitor requests 5 times a second: "GET", "POST" or "slow".
+        is_pest_on_new: that visitor gets the new version whenever it has a share.
         cold_requests: the new version fails that many requests, and all for `cold_seconds`.
         cold_cache: for that many seconds, the new version is 10 times slower.
         outage: the fraction of both versions' requests that fail for 1 to 15 s at some time.
@@ -59,13 +61,14 @@ class Case:
     spread: float = 0.5
     late: int = 0
     pest: str = ""
+    is_pest_on_new: bool = False
     cold_requests: int = 0
     cold_seconds: int = 0
     cold_cache: int = 0
     outage: float = 0.0
     new_leader: bool = False
     mode: CanaryMode = CanaryMode.AUTOMATIC
-    settings: CanarySettings = CanarySettings()
+    settings: CanarySettings = DEFAULTS
 
 
 class Site:
@@ -154,6 +157,8 @@ class Site:
 
     def _side_of(self, visitor, is_write: bool) -> int:
         share, cookie = self._routed.share, (visitor, self._routed.generation)
+        if share and visitor == PEST and self._case.is_pest_on_new:
+            return NEW
         if share and cookie in self._cookies:
             return self._cookies[cookie]
         side = NEW if self._random.random() * 100 < share else OLD
