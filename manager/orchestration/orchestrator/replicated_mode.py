@@ -2,8 +2,8 @@
 
 Called when the service or its tasks change and when nodes join or leave. Scaling up fills the
 lowest free slots. Scaling down removes slots that are not running, then slots on the nodes with
-the most tasks of this service. A sleeping service keeps its slots with their stopped tasks, as a
-stopped one does.
+the most tasks of this service. A sleeping service keeps its slots with their stopped tasks, as
+a stopped one does.
 """
 
 from collections.abc import Iterable, Sequence
