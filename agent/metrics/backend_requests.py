@@ -22,7 +22,6 @@ _DURATIONS = re.compile(
     r'service="((?:old|new|again)![^"]*)\.([\w-]+)@file",le="([^"]+)"\} (\S+)'
 )
 _SIDE = re.compile(r"(old|new|again)!([\w-]+)!")
-_NOT_OF_VISITORS = ("again!", "probe!")
 
 
 class Series(NamedTuple):
@@ -84,7 +83,7 @@ class BackendRequests:
                 del self._requests[service]
 
     def _count(self, series: Series, count: int, now: float) -> None:
-        if series.bucket is None and not series.backend.startswith(_NOT_OF_VISITORS):
+        if series.bucket is None and not series.backend.startswith("again!"):
             self._requests[series.service] += count
             self._seen[series.service, ""] = now
         if side := _SIDE.match(series.backend):
