@@ -112,7 +112,7 @@ def _totals(counts: Mapping[Series, int]) -> Totals:
     for series, count in counts.items():
         if series.bucket is None:
             codes[series.code] += count
-        elif series.protocol not in ("websocket", "sse") and 200 <= series.code < 500:
+        elif series.protocol not in ("websocket", "sse") and 200 <= series.code < 499:
             durations[series.bucket] += count
     return Totals(
         requests=codes.total(),

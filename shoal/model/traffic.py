@@ -11,7 +11,7 @@ from shoal.model.ids import NodeID, TaskID
 
 REPORT_SECONDS = 1.0
 """Seconds between two reports of an agent."""
-BUCKETS: tuple[float, ...] = tuple(0.01 * 2**step for step in range(11))
+BUCKETS: tuple[float, ...] = tuple(0.025 * 2**step for step in range(10))
 """The upper bounds of Traefik's duration buckets, in seconds. A last bucket has no bound."""
 
 SideName = Literal["old", "new", "again"]
@@ -39,7 +39,7 @@ class Totals(SwarmJSON, frozen=True, kw_only=True):
         not_found: had the status 404.
         abandoned: the client left before the response (Traefik's status 499).
         durations: requests in each of `BUCKETS` and above them, not cumulative; missing entries
-            are 0. Without failed requests, WebSockets and server-sent events.
+            are 0. Without failed and abandoned requests, WebSockets and server-sent events.
     """
 
     requests: int = 0

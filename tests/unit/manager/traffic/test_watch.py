@@ -72,7 +72,7 @@ class Cluster:
 @pytest.fixture
 async def cluster() -> AsyncIterator[Cluster]:
     made = Cluster()
-    running = asyncio.create_task(made.watch.run())
+    running = asyncio.create_task(made.watch.run())  # noqa: TID251 - spans the fixture
     yield made
     assert running.cancel()
 
