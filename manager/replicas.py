@@ -20,7 +20,9 @@ def effective_replicas(view: View, service: Service) -> int:
     record = view.keyed(ServiceScale, service.id)
     if record is None:
         return settings.awake(replicas_of(service.spec))
-    return min(max(record.replicas, settings.min), settings.max)
+    if not (record.replicas or settings.min) and record.spec_version == service.spec_version:
+        return 0
+    return settings.awake(record.replicas)
 
 
 def is_asleep(view: View, service: Service) -> bool:
@@ -47,10 +49,22 @@ def rescaling(
     conflicts with a concurrent change of the service.
     """
     present = view.keyed(ServiceScale, service.id)
-    change = ScaleChange(
-        time=now, before=effective_replicas(view, service), after=replicas, reason=reason
-    )
-    record = present or ServiceScale(id=ServiceScale.id_for(service.id), replicas=replicas)
-    changes = (*record.changes, change)[-KEPT_CHANGES:]
-    record = replace(record, replicas=replicas, changes=changes, updated_at=now)
+    before = effective_replicas(view, service)
+    record = present or ServiceScale(id=ServiceScale.id_for(service.id), replicas=before)
+    record = next_record(replace(record, replicas=before), service, replicas, reason, now)
     return Update(service), Update(record) if present else Create(record)
+
+
+def next_record(
+    record: ServiceScale, service: Service, replicas: int, reason: str, now: datetime
+) -> ServiceScale:
+    """Return the record with a new number, and with that change in its history."""
+    change = ScaleChange(time=now, before=record.replicas, after=replicas, reason=reason)
+    return replace(
+        record,
+        service_name=service.spec.name,
+        replicas=replicas,
+        spec_version=service.spec_version,
+        changes=(*record.changes, change)[-KEPT_CHANGES:],
+        updated_at=now,
+    )

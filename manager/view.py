@@ -13,7 +13,8 @@ import msgspec
 from msgspec import field
 
 from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.defaults import has_one_pinned_replica
+from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.defaults import Mode, mode_of
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.mesh import MESH_SETTINGS, MeshSettings
 from shoal.model.objects import (
@@ -29,6 +30,8 @@ from shoal.model.objects import (
 )
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole, NodeState
 from shoal.model.volumes.locations import AnonymousVolumes
 
@@ -236,6 +239,12 @@ def is_stopped(view: View, service: Service) -> bool:
     """Whether `shoal app stop` keeps the service without tasks."""
     record = view.keyed(ServiceStop, service.id)
     return record is not None and record.spec_version == service.spec_version
+
+
+def has_one_pinned_replica(spec: ServiceSpec) -> bool:
+    """Whether a service has at most one replica, and volume pinning is not disabled."""
+    is_single = mode_of(spec) is Mode.REPLICATED and most_replicas(spec) <= 1
+    return is_single and is_on(spec.labels, PIN_VOLUMES, default=True)
 
 
 def adopted_volumes(view: View, service: Service | None) -> AnonymousVolumes | None:

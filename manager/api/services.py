@@ -13,6 +13,7 @@ from manager.api.wire.services import service_json
 from manager.apps.service_risks import service_risks
 from manager.apps.version_recorder import VersionRecorder
 from manager.apps.volume_options import changed_volumes
+from manager.control.autoscaled_services import shown_replicas
 from manager.control.list_filters import SERVICE_FILTERS, TaskCounts, count_tasks, list_services
 from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
@@ -49,12 +50,19 @@ class ServiceHandlers:
         listed = list_services(view, filters)
         if call.flag("status"):
             counted = (
-                (service, (call.version, count_tasks(view, service))) for service in listed
+                (
+                    service,
+                    (call.version, count_tasks(view, service), shown_replicas(view, service)),
+                )
+                for service in listed
             )
             return await call.json_list(self._counted.encoded(counted))
         self._versions.listed(filters.get("label"))
         return await call.json_list(
-            self._plain.encoded((service, (call.version, None)) for service in listed)
+            self._plain.encoded(
+                (service, (call.version, None, shown_replicas(view, service)))
+                for service in listed
+            )
         )
 
     @handles(docker_routes.SERVICE_INSPECT)
@@ -62,7 +70,12 @@ class ServiceHandlers:
         view = (await self._backend.read(call)).memory
         service = find_service(view, call.parts["id"])
         return call.json(
-            service_json(service, call.version, defaults=call.flag("insertDefaults"))
+            service_json(
+                service,
+                call.version,
+                defaults=call.flag("insertDefaults"),
+                replicas=shown_replicas(view, service),
+            )
         )
 
     @handles(docker_routes.SERVICE_CREATE)
@@ -114,9 +127,11 @@ class ServiceHandlers:
         return call.empty(200)
 
 
-def _service_with_context(service: Service, context: tuple[Version, TaskCounts | None]) -> Json:
-    version, counts = context
-    return service_json(service, version, counts=counts)
+def _service_with_context(
+    service: Service, context: tuple[Version, TaskCounts | None, int | None]
+) -> Json:
+    version, counts, replicas = context
+    return service_json(service, version, counts=counts, replicas=replicas)
 
 
 def version_of(call: Call) -> int:

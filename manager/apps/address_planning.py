@@ -21,6 +21,7 @@ from manager.orchestration.allocator.networks import chosen_pools
 from manager.view import View
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.versions import app_of
+from shoal.model.autoscaling.settings import most_replicas, scale_settings
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.defaults import Mode, endpoint_of, is_job, mode_of, replicas_of
 from shoal.model.endpoint_options import fixed_addresses
@@ -155,6 +156,8 @@ def _task_count(view: View, spec: ServiceSpec) -> int:
         return 1
     if mode_of(spec) is Mode.GLOBAL:
         return sum(1 for _ in view.nodes())
+    if scale_settings(spec) is not None:
+        return most_replicas(spec)
     present = view.service_named(spec.name) if has_open_replicas(spec) else None
     return replicas_of(present.spec if present is not None else spec)
 

@@ -15,6 +15,7 @@ from manager.view import View
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.records import AppEdits, ManualEdit
 from shoal.model.audit import Caller
+from shoal.model.autoscaling.settings import MANUAL_LABEL
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.shoal_labels import ADDED_DOMAINS, DOMAIN_FROM_FLAG
@@ -127,7 +128,7 @@ def _settings(spec: ServiceSpec) -> Iterator[tuple[str, object]]:
         if name == DOMAIN_LABEL and ADDED_DOMAINS in spec.labels:
             if own := own_routes(spec.labels):
                 yield _DOMAIN, ",".join(route.text for route in own)
-        elif name not in (IMAGE_LABEL, DOMAIN_FROM_FLAG, ADDED_DOMAINS):
+        elif name not in (IMAGE_LABEL, DOMAIN_FROM_FLAG, ADDED_DOMAINS, MANUAL_LABEL):
             yield _DOMAIN if name == DOMAIN_LABEL else f"label {name}", text
     yield from _container_items(spec.task_template.container_spec or ContainerSpec())
     for word, value in named_fields(replace(without_platforms(spec), networks=())):

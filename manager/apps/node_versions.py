@@ -11,6 +11,7 @@ from manager.apps.planner import DeployPlan
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.apps.versions import short_name
+from shoal.model.autoscaling.settings import SCALE_KEY, SCALE_LABEL
 from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.domain_label import TLS_PORT_LABEL
@@ -41,6 +42,7 @@ class Feature(msgspec.Struct, frozen=True):
 
 FEATURES = (
     Feature("x-shoal-overlap", lambda spec: is_on(spec.labels, OVERLAP)),
+    Feature(SCALE_KEY, lambda spec: SCALE_LABEL in spec.labels),
     Feature("a namespace of another service", is_sidecar),
     Feature("a fixed address or an interface setting", has_endpoint_options),
     Feature("a writable bind of the project's folder", has_bind_volume, needs_answer=True),

@@ -8,13 +8,17 @@ from manager.apps.readiness import readiness_of
 from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service
+from manager.replicas import effective_replicas
 from manager.view import View
+from shoal.model.autoscaling.manual import scaled_by_hand, with_replicas
+from shoal.model.autoscaling.settings import active_scale_settings, scale_settings
 from shoal.model.defaults import (
     Mode,
     host_ports,
     is_job,
     is_on_host_network,
     mode_of,
+    replicas_of,
     restart_rule,
 )
 from shoal.model.endpoint_options import has_fixed_address
@@ -30,13 +34,23 @@ from shoal.model.volumes.local_volumes import local_volumes
 
 def resolved(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
     """Return the spec as it would be stored. An unset replica count keeps its value."""
-    if (
-        has_open_replicas(spec)
-        and present is not None
-        and mode_of(present.spec) is Mode.REPLICATED
-    ):
-        spec = replace(spec, mode=present.spec.mode)
+    if has_open_replicas(spec):
+        spec = _with_kept_replicas(view, spec, present)
     return resolve_networks(view, _with_ids(view, canonical_service(spec)))
+
+
+def _with_kept_replicas(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
+    """Fill in the replica count. A user's `scale` holds until `x-shoal-scale` changes."""
+    settings = scale_settings(spec)
+    if present is None or mode_of(present.spec) is not Mode.REPLICATED:
+        return with_replicas(spec, settings.awake(1)) if settings else spec
+    stored, is_autoscaled = replicas_of(present.spec), active_scale_settings(present.spec)
+    if settings is None:
+        kept = max(effective_replicas(view, present), 1) if is_autoscaled else stored
+        return with_replicas(spec, kept)
+    if not is_autoscaled and settings == scale_settings(present.spec):
+        return scaled_by_hand(spec, stored)
+    return with_replicas(spec, settings.awake(stored))
 
 
 def has_open_replicas(spec: ServiceSpec) -> bool:

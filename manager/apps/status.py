@@ -10,6 +10,7 @@ from manager.apps.readiness import (
     trouble_of,
     update_state,
 )
+from manager.apps.scaling_status import scaling_status
 from manager.apps.versions import current_number, stored_versions
 from manager.control.list_filters import count_tasks
 from manager.ingress.traefik_service import active_settings
@@ -62,6 +63,7 @@ def service_status(
         running=running,
         down=not (running or is_job(service.spec)) and (tasks.desired > 0 or tasks.lacks_nodes),
         desired=tasks.desired,
+        scaling=scaling_status(view, service),
         urls=tuple(urls_of(service.spec)) if active_settings(view) is not None else (),
         ports=tuple(dict.fromkeys(_ports(view, service, tasks, host))),
     )

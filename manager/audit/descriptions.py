@@ -33,6 +33,7 @@ from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, Versi
 from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion, VersionState
+from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
@@ -80,6 +81,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | DeployerImages()
                 | OneOff()
                 | ServiceStop()
+                | ServiceScale()
             ):
                 continue
             case (

@@ -6,6 +6,7 @@ from functools import partial
 
 import msgspec
 
+from manager.control.autoscaled_services import check_autoscaled, spec_from_client
 from manager.control.credentials import read_header, registry_auth_of, seal_registry_auth
 from manager.control.fixed_addresses import check_fixed_addresses
 from manager.control.lookup import find_service
@@ -123,7 +124,11 @@ class Services:
         def decide() -> tuple[Group, tuple[Service, ServiceSpec]]:
             service = find_service(self._memory, name_or_id)
             self._check_version(service, request.version)
-            changed = changed_service(self._memory, service, request, self._clock.now())
+            wanted = request
+            if not request.rolls_back:
+                spec = spec_from_client(self._memory, service, request.spec, request.version)
+                wanted = msgspec.structs.replace(request, spec=spec)
+            changed = changed_service(self._memory, service, wanted, self._clock.now())
             # Reseal existing credentials too: older versions did not record their registry.
             if text := auth or registry_auth_of(self._sealer, service):
                 given_for = request.spec if auth else service.spec
@@ -202,6 +207,7 @@ def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> N
     check_ports_free(view, spec, owner)
     check_fixed_addresses(view, spec)
     check_routes(view, spec)
+    check_autoscaled(view, spec)
     check_replicated_volumes(view, spec, view.service(owner))
     if cycle := owner_cycle(view, spec):
         raise invalid(

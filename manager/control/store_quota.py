@@ -20,9 +20,10 @@ from manager.store.memory import Memory
 from shoal.common.clock import monotonic
 from shoal.model.access.records import EndedSession
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group
-from shoal.model.defaults import Mode, job_size, mode_of, replicas_of
+from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
 from shoal.model.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
@@ -205,7 +206,7 @@ def _tasks_of(memory: Memory, service: Service) -> int:
     """Return how many tasks the leader creates for the service."""
     match mode_of(service.spec):
         case Mode.REPLICATED:
-            return replicas_of(service.spec)
+            return most_replicas(service.spec)
         case Mode.REPLICATED_JOB:
             return job_size(service.spec).completions
         case _:

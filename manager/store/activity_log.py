@@ -8,6 +8,7 @@ from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
 from shoal.model.audit import SHOAL, Entry, bounded
+from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.changes import Record
 from shoal.model.objects import Node, Service, StoredObject, Task, TaskStatus
 from shoal.model.states import TaskState, UpdateState
@@ -40,7 +41,7 @@ def of_status(task: Task, status: TaskStatus, node: Node) -> list[Put]:
 
 
 def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
-    """Return the entry for a node's or a rollout's state change by the leader."""
+    """Return the entry for a node's or a rollout's state change, or for autoscaling."""
     match before, after:
         case Node() as old, Node() as node if old.state is not node.state:
             kind, name, host = "node", node.hostname or node.id, node.hostname
@@ -53,6 +54,9 @@ def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
         ):
             kind, name, host = "rollout", service.spec.name, ""
             action, detail = _ROLLOUTS[status.state], status.message
+        case _, ServiceScale(changes=(*_, last)) as scale:
+            kind, name, host = "service", scale.service_name, ""
+            action, detail = "scale", f"replicas {last.before} -> {last.after}: {last.reason}"
         case _:
             return []
     entry = Entry(

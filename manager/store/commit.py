@@ -37,6 +37,7 @@ from manager.store.kv import (
 )
 from manager.store.memory import Memory
 from manager.store.mutation import Mutations
+from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
@@ -159,7 +160,8 @@ class Commit:
             into.ops.append(Put(key, encode_object(obj)))
             wanted = keys.guard_keys(obj)
             into.ops.extend(_new_spec(obj, before))
-            if self._fence:  # users' changes go to the audit log instead
+            # Users' changes go to the audit log instead. Any manager can wake a service.
+            if self._fence or isinstance(obj, ServiceScale):
                 into.ops.extend(activity_log.of_change(before, obj))
             into.compares.extend(self._references_exist(obj, before))
         for guard in sorted(wanted - held):

@@ -202,12 +202,6 @@ def moves_start_first(spec: ServiceSpec) -> bool:
     return update_rule(spec).order is UpdateOrder.START_FIRST and not local_volumes(spec)
 
 
-def has_one_pinned_replica(spec: ServiceSpec) -> bool:
-    """Whether a service has at most one replica, and volume pinning is not disabled."""
-    is_single = mode_of(spec) is Mode.REPLICATED and replicas_of(spec) <= 1
-    return is_single and shoal_labels.is_on(spec.labels, shoal_labels.PIN_VOLUMES, default=True)
-
-
 def stop_grace_period(spec: TaskSpec) -> timedelta:
     """Return the time between the stop signal and the kill."""
     container = spec.container_spec

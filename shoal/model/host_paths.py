@@ -4,8 +4,9 @@ import posixpath
 from ipaddress import ip_address
 from typing import NamedTuple
 
+from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.container import HostConfig, Mount
-from shoal.model.defaults import host_ports, is_global, is_job, job_size, mounts_in, replicas_of
+from shoal.model.defaults import host_ports, is_global, is_job, job_size, mounts_in
 from shoal.model.run_options import address_ports, run_options, with_run_options
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
@@ -78,8 +79,8 @@ def has_loopback_port(spec: ServiceSpec) -> bool:
 
 
 def concurrent_tasks(spec: ServiceSpec) -> int:
-    """Return how many tasks a replicated service or job runs at a time."""
-    return job_size(spec).concurrent if is_job(spec) else replicas_of(spec)
+    """Return how many tasks a replicated service or job runs at a time, at most."""
+    return job_size(spec).concurrent if is_job(spec) else most_replicas(spec)
 
 
 def is_spread(spec: ServiceSpec) -> bool:

@@ -5,6 +5,7 @@ import msgspec
 from manager.api.wire.envelope import Json, envelope, instant
 from manager.control.list_filters import TaskCounts
 from shoal.common.engine_http.versions import MAXIMUM, Version
+from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.defaults import is_job
 from shoal.model.objects import Endpoint, Service
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
@@ -34,15 +35,17 @@ def service_json(
     *,
     defaults: bool = False,
     counts: TaskCounts | None = None,
+    replicas: int | None = None,
 ) -> Json:
     """Return the service as a client of that API version expects it.
 
     With `defaults`, settings that the user left out are filled in. `counts` adds
-    `ServiceStatus`.
+    `ServiceStatus`. `replicas` replaces the spec's number, for an autoscaled service.
     """
     shown_spec = _with_old_networks if version < NETWORKS_IN_TEMPLATE else _unchanged
     out = envelope(service)
-    out["Spec"] = shown_spec(with_defaults(service.spec) if defaults else service.spec)
+    spec = service.spec if replicas is None else with_replicas(service.spec, replicas)
+    out["Spec"] = shown_spec(with_defaults(spec) if defaults else spec)
     if service.previous_spec is not None:
         out["PreviousSpec"] = shown_spec(service.previous_spec)
     out["Endpoint"] = _endpoint(service.endpoint, service.spec)

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from manager.apps.compose import deploy_section
 from manager.apps.compose.app_spec import ProjectBind
+from manager.apps.compose.autoscaling import scale_label
 from manager.apps.compose.container import container_spec
 from manager.apps.compose.document import Document
 from manager.apps.compose.element import Element
@@ -19,6 +20,7 @@ from manager.apps.compose.security_options import security_options
 from manager.apps.compose.sidecars import sidecar_labels
 from shoal.model.apps.names import KEY_LABEL, built_image_name, service_key, service_name
 from shoal.model.apps.one_shot import job_mode
+from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.defaults import is_job
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
@@ -86,6 +88,7 @@ def convert_service(
         OVERLAP: "true" if overlaps else "",
         KEY_LABEL: service_key(key) if is_shortened else "",
         **ingress_labels(service, ports),
+        SCALE_LABEL: scale_label(service),
     }
     spec = ServiceSpec(
         name=name,

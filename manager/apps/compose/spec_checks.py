@@ -7,10 +7,12 @@ from contextlib import contextmanager
 from msgspec.structs import replace
 
 from manager.apps.compose.element import Element
+from shoal.model.autoscaling.settings import SCALE_KEY
 from shoal.model.errors import ClusterError
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
+from shoal.model.validate.autoscaling import SCALE_FIELD
 from shoal.model.validate.network import check_network
 from shoal.model.validate.service import check_service
 
@@ -85,6 +87,9 @@ def refusing(element: Element, keys: Mapping[str, str] | None = None) -> Iterato
         yield
     except ClusterError as error:
         field, sentence = _ERROR.findall(str(error))[0]
+        if field == SCALE_FIELD and element[SCALE_KEY].is_given:
+            element[SCALE_KEY].refuse(sentence)
+            return
         for prefix, path in (keys or {}).items():
             if field.startswith(prefix):
                 for key in path.split("."):

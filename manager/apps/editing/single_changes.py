@@ -12,6 +12,7 @@ from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
 from shoal.common.clock import Clock
 from shoal.model.api.services import SecretChange, ServiceChange, successor_name
+from shoal.model.autoscaling.manual import scaled_by_hand
 from shoal.model.defaults import Mode, endpoint_of, image_registry, is_job, mode_of
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import parse_reference
@@ -21,7 +22,7 @@ from shoal.model.formats.units import parse_size
 from shoal.model.ids import SecretID
 from shoal.model.objects import Service
 from shoal.model.spec.secrets_and_configs import Driver, PayloadSpec
-from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Limit, ResourceRequirements, Resources
 from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.states import UpdateState
@@ -133,7 +134,7 @@ def _with_replicas(spec: ServiceSpec, wanted: ServiceChange) -> ServiceSpec:
         raise InvalidArgument(
             f"Replicas: {spec.name} is {mode}; only replicated services scale"
         )
-    return replace(spec, mode=ServiceMode(replicated=Replicated(replicas=wanted.replicas)))
+    return scaled_by_hand(spec, wanted.replicas)
 
 
 def _with_image(spec: ServiceSpec, wanted: ServiceChange) -> ServiceSpec:

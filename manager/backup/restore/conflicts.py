@@ -6,9 +6,10 @@ from msgspec.structs import replace
 
 from manager.backup.restore.takeover import States
 from manager.orchestration.orchestrator.slots import by_slot, slot_key_of
+from manager.replicas import effective_replicas
 from manager.view import View
 from shoal.model.changes import Change, Delete, Update
-from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.defaults import Mode, mode_of
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
@@ -51,7 +52,7 @@ def remove_surplus(view: View, states: States, known: Container[TaskID]) -> Iter
         if mode_of(service.spec) is not Mode.REPLICATED:
             continue
         slots = by_slot(task for task in view.tasks_of_service(service.id) if task.wanted)
-        for tasks in sorted(slots.values(), key=rank)[replicas_of(service.spec) :]:
+        for tasks in sorted(slots.values(), key=rank)[effective_replicas(view, service) :]:
             for task in tasks:
                 reason = "the backup has fewer replicas"
                 yield Update(replace(task, desired_state=TaskState.REMOVE, reason=reason))

@@ -9,6 +9,7 @@ from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.view import View, adopted_volumes
 from shoal.model.apps.versions import short_name
+from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.defaults import is_job
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID, TaskID
@@ -121,8 +122,8 @@ def _new_tasks(service: Service, node: Node) -> Iterator[Task]:
         service_spec=service.spec,
         node_id=node.id,
     )
-    if (replicated := service.spec.mode.replicated) is None:
+    if service.spec.mode.replicated is None:
         yield task
         return
-    for slot in range(1, min(replicated.replicas or 1, _MAX_SLOTS) + 1):
+    for slot in range(1, min(most_replicas(service.spec) or 1, _MAX_SLOTS) + 1):
         yield replace(task, slot=slot)

@@ -1,6 +1,7 @@
-"""Wake rules for stopped services and one-off tasks.
+"""Wake rules for stopped and autoscaled services, and for one-off tasks.
 
-Whoever writes a stop record also writes its service, which wakes the other deciders.
+Whoever writes a stop record or a new number of replicas also writes its service, which wakes
+the other deciders.
 """
 
 from collections.abc import Iterable
@@ -8,6 +9,7 @@ from collections.abc import Iterable
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
+from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.changes import Event
 from shoal.model.objects import KeyedObject, Node, Service, Task
 
@@ -25,6 +27,17 @@ def stopped_service(event: Event, view: View) -> Iterable[str]:
     """Wake a service that has a stop record, when it or one of its tasks changes."""
     key = _service_id(event.object)
     return (key,) if view.keyed(ServiceStop, key) is not None else ()
+
+
+def scaled_services(view: View) -> Iterable[str]:
+    return [_service_id(record) for record in view.all_keyed(ServiceScale)]
+
+
+@on_change_of(ServiceScale, Service)
+def scaled_service(event: Event, view: View) -> Iterable[str]:
+    """Wake a service that has a stored number of replicas, when either changes."""
+    key = _service_id(event.object)
+    return (key,) if view.keyed(ServiceScale, key) is not None else ()
 
 
 @on_change_of(OneOff, Service, Task, Node)

@@ -13,10 +13,9 @@ from msgspec.structs import replace
 from manager.orchestration.scheduler.outdated_copies import recording
 from manager.orchestration.scheduler.volume_claims import has_started
 from manager.orchestration.scheduler.volume_nodes import details_of
-from manager.view import View
+from manager.view import View, has_one_pinned_replica
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
-from shoal.model.defaults import has_one_pinned_replica
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on

@@ -19,18 +19,27 @@ _MOST_REPLICAS = (1 << 31) - 1
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("counts", nargs="+", type=_count, metavar="SERVICE=N")
+    parser.add_argument(
+        "counts",
+        nargs="+",
+        type=_count,
+        metavar="SERVICE=N",
+        help="a number pauses autoscaling (x-shoal-scale), and SERVICE=auto resumes it",
+    )
     add_app_argument(parser)
     add_rollout_arguments(parser)
     add_connection_arguments(parser)
 
 
-def _count(text: str) -> tuple[str, int]:
+def _count(text: str) -> tuple[str, int | None]:
+    """Parse `web=3`, or `web=auto` with None as its number."""
     name, _, number = text.rpartition("=")
+    if name and number.lower() == "auto":
+        return target_name(name), None
     count = parse_integer_in_range(number, 0, _MOST_REPLICAS)
     if not name or count is None:
         raise argparse.ArgumentTypeError(
-            f"{text!r} is not a service and a number of replicas, such as web=3"
+            f"{text!r} is not a service and a number of replicas, such as web=3 or web=auto"
         )
     return target_name(name), count
 
@@ -40,18 +49,20 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _scale(client: Client, arguments: argparse.Namespace) -> int:
-    apps: dict[str, dict[str, int]] = {}
+    apps: dict[str, dict[str, int | None]] = {}
     for text, count in arguments.counts:
         app, service = await find_service(client, arguments, text)
         if apps.setdefault(app, {}).setdefault(service.name, count) != count:
             raise InvalidArgument(f"{app}/{service.name} is given twice: keep one number")
     if len(apps) > 1:
         raise InvalidArgument(f"scale one app at a time, not {' and '.join(apps)}")
-    [(app, replicas)] = apps.items()
+    [(app, counts)] = apps.items()
+    replicas = {name: count for name, count in counts.items() if count is not None}
+    auto = tuple(name for name in counts if name not in replicas)
     rollout = RolloutClient(client, app, yes=arguments.yes)
 
     async def work() -> Verdict:
-        request = ScaleRequest(replicas=replicas, timeout=arguments.timeout)
+        request = ScaleRequest(replicas=replicas, auto=auto, timeout=arguments.timeout)
         with open_display(f"Scaling {app}", arguments.progress) as display:
             return await rollout.follow(APP_SCALE, request, display)
 

@@ -26,9 +26,15 @@ class LifecycleRequest(FullJSON, frozen=True, kw_only=True):
 
 
 class ScaleRequest(FullJSON, frozen=True, kw_only=True):
-    """The new `replicas` by service. The other fields are as in `DeployRequest`."""
+    """Scales services. `timeout` and `confirmed` are as in `DeployRequest`.
+
+    Attributes:
+        replicas: the new number by service. It pauses the service's autoscaling.
+        auto: the services whose autoscaling resumes.
+    """
 
     replicas: Mapping[str, int] = field(default_factory=dict)
+    auto: tuple[str, ...] = ()
     timeout: int = 0
     confirmed: tuple[str, ...] | None = None
 

@@ -28,6 +28,7 @@ from shoal.model.apps.project_binds import LocalBind
 from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.settings import ProjectVariables
+from shoal.model.autoscaling.api import ScalingStatus
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth
 
@@ -142,6 +143,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
         ports: its published ports, as `ADDRESS:PORT/PROTOCOL`; ` on HOST` follows for a port
             that is published on one address.
         canary: its canary, until that has ended.
+        scaling: set if it has `x-shoal-scale`.
     """
 
     name: str
@@ -155,6 +157,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
     ports: tuple[str, ...] = ()
     down: bool = False
     canary: CanaryStatus | None = None
+    scaling: ScalingStatus | None = None
 
 
 class AppStatus(SwarmJSON, frozen=True, kw_only=True):

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from shoal.model.apps.project_binds import bind_path
 from shoal.model.apps.versions import short_name
-from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.defaults import Mode, mode_of
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
@@ -71,7 +72,7 @@ def update_risks(
 
 def _scales_out(before: ServiceSpec, after: ServiceSpec) -> bool:
     is_replicated = mode_of(before) is mode_of(after) is Mode.REPLICATED
-    return is_replicated and replicas_of(before) <= 1 < replicas_of(after)
+    return is_replicated and most_replicas(before) <= 1 < most_replicas(after)
 
 
 def _scaling(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
@@ -90,8 +91,8 @@ def _scaling(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
         )
     names = " and ".join(dict.fromkeys(storage.description for storage in shared))
     yield (
-        f"{replicas_of(after)} replicas will write to {names}: {effect}. Keep 1 replica unless"
-        " the program supports shared files"
+        f"{most_replicas(after)} replicas will write to {names}: {effect}. Keep 1 replica"
+        " unless the program supports shared files"
     )
 
 

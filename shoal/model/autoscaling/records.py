@@ -24,10 +24,13 @@ class ServiceScale(KeyedObject, frozen=True, kw_only=True, gc=False):
     It is written only when the number changes. Read it through `manager.replicas`.
 
     Attributes:
+        spec_version: of the service at the last change. Any later update wakes the service.
         changes: the last `KEPT_CHANGES` changes, the oldest first.
     """
 
     table = "scale"
 
     replicas: int
+    service_name: str = ""
+    spec_version: int = 0
     changes: tuple[ScaleChange, ...] = ()

@@ -19,6 +19,7 @@ from shoal.model.spec.service import (
     UpdateConfig,
 )
 from shoal.model.states import FailureAction, UpdateOrder
+from shoal.model.validate.autoscaling import check_autoscaling
 from shoal.model.validate.container_settings import check_label_names, check_shoal_labels
 from shoal.model.validate.endpoint_options import check_endpoint_options
 from shoal.model.validate.limits import check_limits
@@ -47,6 +48,7 @@ def check_service(spec: ServiceSpec) -> None:
     check_networks(spec.networks, "Networks")
     check_endpoint_options(spec)
     check_sidecar(spec)
+    check_autoscaling(spec)
     if is_job(spec) and spec.update_config is not None:
         raise invalid(
             "UpdateConfig",

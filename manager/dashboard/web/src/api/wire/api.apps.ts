@@ -57,6 +57,7 @@ export interface ServiceStatus {
   Ports?: string[];
   Down?: boolean;
   Canary?: CanaryStatus | null;
+  Scaling?: ScalingStatus | null;
 }
 
 export interface CanaryStatus {
@@ -84,6 +85,26 @@ export interface RequestCounts {
   Requests: number;
   Failed: number;
   Slow: number;
+}
+
+export interface ScalingStatus {
+  Min: number;
+  Max: number;
+  Cpu: number;
+  Requests: number;
+  IdleSeconds: number;
+  Replicas: number;
+  Manual: boolean;
+  Asleep: boolean;
+  Summary: string;
+  Events: ScalingEvent[];
+}
+
+export interface ScalingEvent {
+  Time: string;
+  Before: number;
+  After: number;
+  Reason: string;
 }
 
 export interface ServiceFailure {
