@@ -17,6 +17,7 @@ class Harm(Enum):
     """What a finding counts."""
 
     FAILED_READS = auto()
+    UNREPEATED_READS = auto()
     FAILED_WRITES = auto()
     SLOWNESS = auto()
     FAILED_PROBES = auto()
@@ -68,6 +69,15 @@ def failed_reads(period: Sides, share: float) -> Finding:
     # Traefik counts nothing for a candidate that its health check has marked as down.
     new = (again.requests - again.failed, max(period.new.reads.requests, again.requests))
     return _compare(Harm.FAILED_READS, new, (old.failed, old.requests), share)
+
+
+def unrepeated_reads(period: Sides, share: float) -> Finding:
+    """Count failed reads that got no second attempt, as a GET with a body does not."""
+    new, old = period.new.reads, period.old.reads
+    failed = max(0, new.failed - period.again.total.requests)
+    return _compare(
+        Harm.UNREPEATED_READS, (failed, new.requests), (old.failed, old.requests), share
+    )
 
 
 def failed_writes(period: Sides, share: float) -> Finding:

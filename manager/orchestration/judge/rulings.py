@@ -169,7 +169,7 @@ class _Hearing:
         served = self._since(first)
         requests = max(served.new.total.requests, served.again.total.requests)
         served_at = now.at if notes.served_at is None and requests else notes.served_at
-        periods = {Harm.FAILED_WRITES: first}
+        periods = {Harm.FAILED_WRITES: first, Harm.UNREPEATED_READS: first}
         if served_at is not None and requests >= _WARM_UP_REQUESTS:
             if now.at - served_at >= _WARM_UP:
                 periods[Harm.FAILED_READS] = now
@@ -245,6 +245,7 @@ class _Hearing:
     def _findings(self) -> list[Finding]:
         measures = {
             Harm.FAILED_READS: harms.failed_reads,
+            Harm.UNREPEATED_READS: harms.unrepeated_reads,
             Harm.FAILED_WRITES: harms.failed_writes,
             Harm.SLOWNESS: harms.slowness,
         }

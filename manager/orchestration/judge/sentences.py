@@ -5,6 +5,7 @@ from manager.orchestration.judge.readings import ProbeRound
 
 _SUBJECTS = {
     Harm.FAILED_READS: "GET requests",
+    Harm.UNREPEATED_READS: "GET requests",
     Harm.FAILED_WRITES: "requests other than GET",
     Harm.SLOWNESS: "requests",
     Harm.FAILED_PROBES: "probes",

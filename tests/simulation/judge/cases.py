@@ -11,6 +11,7 @@ HALF_FAIL = Version(fails=0.5)
 HARMLESS = {
     "both fail 2 %": Case(old=FLAKY, new=FLAKY),
     "crawler on a broken URL": Case(pest="GET"),
+    "crawler on a URL that times out": Case(pest="timeout"),
     "sticky client, broken POST": Case(pest="POST"),
     "sticky client, slow URL": Case(pest="slow"),
     "cold start": Case(cold_requests=5, cold_seconds=3, cold_cache=8),
@@ -30,6 +31,7 @@ HARMFUL = {
     "half fail, 40 sticky visitors": Case(new=HALF_FAIL),
     "half fail, 50 % POST": Case(new=HALF_FAIL, visitors=0, writes=0.5),
     "half fail, only POST": Case(new=HALF_FAIL, visitors=0, writes=1.0),
+    "half fail, GETs with a body": Case(new=HALF_FAIL, visitors=0, gets_have_bodies=True),
     "half fail, counters 5 s late": Case(new=HALF_FAIL, visitors=0, late=5),
     "half fail, crawler": Case(new=HALF_FAIL, visitors=0, pest="GET"),
     "half fail, 500 requests/s": Case(new=HALF_FAIL, visitors=0, rate=500),

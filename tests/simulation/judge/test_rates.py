@@ -13,6 +13,7 @@ MOST_WRITES = 5
 """The other phases of a canary need 5 of its 10 writes."""
 
 
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("name", HARMLESS)
 def test_harmless_version_is_not_rolled_back(name, request):
     runs = 3000 if request.config.getoption("--full") else RUNS
@@ -26,6 +27,7 @@ def test_harmless_version_is_not_rolled_back(name, request):
     [
         ("half fail", 9, 25),
         ("half fail, only POST", 10, 25),
+        ("half fail, GETs with a body", 12, 25),
         ("half fail, 500 requests/s", 9, 25),
         ("half fail, counters 5 s late", 15, 25),
         ("half fail, only probes", 7, 0),
@@ -40,7 +42,7 @@ def test_harmful_version_is_rolled_back_soon(name, seconds, failed_requests):
     assert result.record_writes[-1] <= MOST_WRITES
 
 
-@pytest.mark.parametrize("pest", ["POST", "slow"])
+@pytest.mark.parametrize("pest", ["POST", "slow", "timeout"])
 def test_sticky_client_that_always_gets_the_new_version_causes_no_rollback(pest):
     result = tally(Case(pest=pest, is_pest_on_new=True), RUNS)
     assert result.rolled_back == 0

@@ -40,12 +40,14 @@ class Case:
 
     Attributes:
         rate: requests per second; `writes` is the fraction that are POSTs.
+        gets_have_bodies: so that Traefik repeats none.
         visitors: who keep cookies; the nth makes 1/n as many requests as the first. With 0, no
             client keeps cookies.
         spread: the standard deviation of the logarithm of durations.
         late: seconds by which counters are late. A ruling always takes a second to reach
             Traefik.
-        pest: what one more visitor requests 5 times a second: "GET", "POST" or "slow".
+        pest: what one more visitor requests 5 times a second: "GET" or "POST" that fail,
+            a GET that is "slow", or one that fails after a "timeout".
         is_pest_on_new: that visitor gets the new version whenever it has a share.
         cold_requests: the new version fails that many requests, and all for `cold_seconds`.
         cold_cache: for that many seconds, the new version is 10 times slower.
@@ -57,6 +59,7 @@ class Case:
     new: Version = Version()
     rate: float = 50.0
     writes: float = 0.1
+    gets_have_bodies: bool = False
     visitors: int = 40
     spread: float = 0.5
     late: int = 0
@@ -169,7 +172,7 @@ class Site:
     def _request(self, visitor, at: float, is_write: bool) -> None:
         side = self._side_of(visitor, is_write)
         has_failed, end = self._attempt(visitor, side, at, is_write)
-        if has_failed and side == NEW and not is_write:
+        if has_failed and side == NEW and not is_write and not self._case.gets_have_bodies:
             has_failed, _ = self._attempt(visitor, AGAIN, end, is_write)
         self.failed_requests += has_failed
 
@@ -183,6 +186,7 @@ class Site:
         if visitor == PEST and case.pest == "slow":
             seconds += 2
         elif visitor == PEST:
+            seconds += 3 * (case.pest == "timeout")
             has_failed = True
         column = 1 if has_failed else 2 + bucket_of(seconds)
         self._ending.setdefault(int(at + seconds), []).append((side, is_write, column))
