@@ -105,5 +105,7 @@ async def _load_traffic(engine: Engine, clock: Clock) -> tuple[object, ...]:
     from agent.api.traffic import TrafficHandlers
     from agent.metrics.traffic_meter import TrafficMeter
 
-    meter = TrafficMeter(lambda: engine.registry, engine.runtime.stats, clock)
+    meter = TrafficMeter(
+        lambda: engine.registry, engine.runtime.stats, clock, engine.execs.count_running
+    )
     return (TrafficHandlers(meter),)

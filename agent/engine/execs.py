@@ -141,6 +141,10 @@ class Execs(TaskOwner):
             instance.id for instance in self._of(container) if instance.exit_code is None
         )
 
+    def count_running(self, container: Container) -> int:
+        """Return how many of a container's execs have started and not exited."""
+        return sum(one.started and one.exit_code is None for one in self._of(container))
+
     def _of(self, container: Container) -> list[Exec]:
         ids = sorted(container.execs)
         return [self._execs[exec_id] for exec_id in ids if exec_id in self._execs]

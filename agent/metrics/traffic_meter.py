@@ -32,7 +32,9 @@ class TrafficMeter:
         containers: Callable[[], Iterable[Container]],
         stats: Callable[[str], Awaitable[Stats]],
         clock: Clock,
+        execs: Callable[[Container], int] = lambda _: 0,
     ) -> None:
+        self._execs = execs
         self._containers = containers
         self._stats = stats
         self._clock = clock
@@ -101,7 +103,7 @@ class TrafficMeter:
         for task, keys in zip(tasks, inbound, strict=True):
             known = self._opened.get(task.id, {})
             self._opened[task.id] = opened = {key: known.get(key, now) for key in keys}
-            found[task.service_name] += sum(
+            found[task.service_name] += self._execs(task) + sum(
                 now - since >= _LASTING_SECONDS for since in opened.values()
             )
         return dict(+found)

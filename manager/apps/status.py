@@ -15,6 +15,7 @@ from manager.apps.versions import current_number, stored_versions
 from manager.control.list_filters import count_tasks
 from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.slots import creation_order, name_of, unreachable
+from manager.replicas import is_asleep
 from manager.serving import is_down
 from manager.view import View, contact_address_of, has_mesh, is_stopped, public_addresses_of
 from shoal.model.api.apps import AppStatus, ServiceStatus
@@ -70,6 +71,8 @@ def service_status(
 
 
 def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
+    if is_asleep(view, service):
+        return "asleep", "the next request wakes it"
     if is_stopped(view, service):
         left = view.tasks_of_service(service.id)
         is_over = all(task.ended or unreachable(view, task) for task in left)

@@ -167,7 +167,8 @@ class Traffic(Struct, frozen=True, kw_only=True):
         requests: that reached its backends since this manager began to watch. Never decreases.
         requests_per_second: between each node's last two reports.
         sides: since the canary's start, also for a new leader.
-        connections: inbound connections of its tasks that have been open for about a second.
+        connections: inbound connections of its tasks that have been open for about a second,
+            and running execs.
         tasks: its running tasks that were in two reports.
         silent: nodes that serve it and have no current numbers. Their `requests` and `sides`
             still count. Every node is silent for the first second or two of watching.

@@ -21,6 +21,8 @@ from shoal.cli.apps.terminal import (
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.engine_http.log_lines import LineSplitter
+from shoal.model.api.app_lifecycle import LifecycleRequest
+from shoal.model.api.shoal_routes import APP_START
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 
 
@@ -86,11 +88,25 @@ async def _exit_code(client: Client, path: str) -> int:
     return code
 
 
+async def _wake(client: Client, app: str, service: str) -> None:
+    from shoal.cli.apps.display import open_display
+    from shoal.cli.apps.rollout import RolloutClient
+
+    request = LifecycleRequest(services=(service,))
+    with open_display(f"Waking {app}/{service}", "auto") as display:
+        verdict = await RolloutClient(client, app).follow(APP_START, request, display)
+    if not verdict.succeeded:
+        causes = (failure.message for failure in verdict.failures)
+        raise FailedPrecondition(": ".join((verdict.summary, *causes)))
+
+
 async def _find_container(client: Client, name: str) -> str:
     target = await find_target(client, name)
     if len(target.services) > 1:
         choices = ", ".join(f"{name.rstrip('/')}/{service.name}" for service in target.services)
         raise InvalidArgument(f"specify which service: {choices}")
+    if target.services and target.services[0].state == "asleep":
+        await _wake(client, name.partition("/")[0], target.services[0].name)
     live = [replica for replica in await list_replicas(client, target) if replica.is_live]
     if not live:
         raise FailedPrecondition(
