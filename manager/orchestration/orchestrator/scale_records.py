@@ -7,7 +7,7 @@ coming back when the limits change again.
 from datetime import datetime
 
 from manager.replicas import effective_replicas, next_record
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
@@ -22,6 +22,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return NOTHING
     if service is None or active_scale_settings(service.spec) is None:
         return Decision(groups=(Group((Delete(record),), "it is not autoscaled any more"),))
+    if not record.replicas and is_stopped(view, service):  # so that a start runs it
+        return Decision(groups=(Group((Delete(record),), "it was stopped while asleep"),))
     if (replicas := effective_replicas(view, service)) == record.replicas:
         return NOTHING
     reason = "its limits were changed" if record.replicas else "woken by an update"

@@ -11,6 +11,7 @@ from shoal.model.defaults import Mode, mode_of
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.validate.sleep import obstacle_to_sleep
 from shoal.model.validate.spec_errors import invalid
 
 SCALE_FIELD = f"Labels.{SCALE_LABEL}"
@@ -42,4 +43,4 @@ def _obstacle(spec: ServiceSpec, settings: ScaleSettings) -> str:
         return "a fixed IP or MAC address belongs to one task: remove it, or set max to 1"
     if owner_names(spec):
         return "it joins the namespaces of another service, so it cannot scale by itself"
-    return ""
+    return "" if settings.min else obstacle_to_sleep(spec)
