@@ -6,6 +6,7 @@ from agent.api import cluster
 from agent.api.attach_exec_logs import StreamHandlers
 from agent.api.build.cache import BuildCacheHandlers
 from agent.api.build.routes import Builds
+from agent.api.canary_probe import CanaryProbeHandlers
 from agent.api.cluster import ClusterGateway
 from agent.api.container_files import ArchiveHandlers
 from agent.api.containers import ContainerHandlers
@@ -79,6 +80,7 @@ def build(
         HealthTrialHandlers(engine),
         HostPathHandlers(engine.plugins),
         StartCheckHandlers(engine.plugins),
+        CanaryProbeHandlers(engine),
         tunnels,
         NotImplementedHandlers(),
     )

@@ -79,11 +79,18 @@ async def open_loopback(
 
 async def read_metrics(netns: str) -> str:
     """Return the metrics of the Traefik in a namespace, in Prometheus' text format."""
+    async with traefik_session(netns) as session, session.get("/metrics") as response:
+        response.raise_for_status()  # 404 if the user's flags have moved the metrics
+        return await response.text(errors="replace")
+
+
+@contextlib.asynccontextmanager
+async def traefik_session(netns: str) -> AsyncIterator[aiohttp.ClientSession]:
+    """Yield a client for the loopback entry point of the Traefik in a namespace."""
     descriptor = os.open(netns, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        async with _session(descriptor) as session, session.get("/metrics") as response:
-            response.raise_for_status()  # 404 if the user's flags have moved the metrics
-            return await response.text(errors="replace")
+        async with _session(descriptor) as session:
+            yield session
     finally:
         os.close(descriptor)
 

@@ -16,6 +16,7 @@ from shoal.model.ingress.delivery import (
 )
 from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE, OWN_TLS
 from shoal.model.ingress.traefik_options import Options
+from shoal.model.traffic import BUCKETS
 
 DIRECTORY = "/run/ingress"
 CHALLENGE_PORT = 8083
@@ -45,12 +46,10 @@ LONG_UPLOAD_FLAGS = tuple(
 )
 """With these flags, `stalled_clients` replaces Traefik's 60 s read timeout."""
 _METRICS = "--metrics.prometheus"
-DURATION_BUCKETS = tuple(0.025 * 2**n for n in range(10))
-"""The upper bounds of Traefik's duration histograms, in seconds."""
 _SIDE_FLAGS = (
     # Only service metrics tell the sides of a canary apart.
     f"{_METRICS}.addserviceslabels=true",
-    f"{_METRICS}.buckets={','.join(map(str, DURATION_BUCKETS))}",
+    f"{_METRICS}.buckets={','.join(map(str, BUCKETS))}",
 )
 _METRICS_FLAGS = (
     f"{_METRICS}.entrypoint={LOCAL_ENTRY_POINT}",

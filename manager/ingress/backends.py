@@ -1,5 +1,7 @@
 """The addresses and ports of the tasks behind a backend. Pure."""
 
+from collections.abc import Iterable
+
 import msgspec
 from msgspec import field
 
@@ -10,6 +12,7 @@ from manager.serving import gets_requests
 from manager.sidecars import task_with_network
 from manager.view import View
 from shoal.model.assignment import RoutedPorts
+from shoal.model.canary.records import CANDIDATE_OF_LABEL, is_candidate
 from shoal.model.defaults import endpoint_of, image_of, is_job, is_on_host_network
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.port_readiness import IMAGE_PORT, default_port
@@ -37,14 +40,16 @@ class Servers(msgspec.Struct):
     problem: str = ""
 
 
-def servers_of(view: View, service: Service, backend: str, options: Options) -> Servers:
-    """Return a backend's Traefik servers, given its load balancer `options`."""
+def servers_of(
+    view: View, service: Service, backend: str, options: Options, tasks: Iterable[Task]
+) -> Servers:
+    """Return the Traefik servers among `tasks`, given a backend's load balancer `options`."""
     server = options.get("server", {})
     common = {key: server[key] for key in ("weight", "preservePath") if key in server}
     if server.get("url"):
         return Servers([{"url": server["url"], **common}])
     found = Servers()
-    for task in view.tasks_of_service(service.id):
+    for task in tasks:
         if not gets_requests(view, task):
             continue
         spec, own = _as_started(service, task, backend, server)
@@ -70,7 +75,7 @@ def _as_started(
         comparable_template(task.service_spec),
         comparable_template(service.spec),
     )
-    if made_from.container_spec != wanted.container_spec:
+    if task.service_id == service.id and made_from.container_spec != wanted.container_spec:
         # The previous spec has labels that were corrected after the task had started.
         for spec in filter(None, (service.previous_spec, task.service_spec)):
             options = routes_of(spec).backends.get(backend)
@@ -106,10 +111,18 @@ def _published(spec: ServiceSpec) -> tuple[int, ...]:
     return tuple(port.target_port for port in ports if port.protocol in ("", "tcp"))
 
 
+def route_owner(view: View, service: Service) -> Service:
+    """Return the service whose routes lead to this one: for a candidate, the one it copies."""
+    name = service.spec.labels.get(CANDIDATE_OF_LABEL)
+    return (view.service_named(name) if name else None) or service
+
+
 def is_routed(view: View, task: Task) -> bool:
     """Whether a task is an ingress backend, by its current or earlier labels."""
     if proxy_service(view) is None:
         return False
+    if is_candidate(task.service_spec.labels):
+        return True
     service = view.service(task.service_id)
     specs = (task.service_spec, *((service.spec, service.previous_spec) if service else ()))
     return any(spec is not None and routes_of(spec).backends for spec in specs)
@@ -125,6 +138,7 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
     service = view.service(task.service_id) if is_starting else None
     if service is None or is_job(service.spec):
         return None
+    service = route_owner(view, service)
     if DOMAIN_LABEL not in service.spec.labels and proxy_service(view) is None:
         return None
     routes, ports = routes_of(service.spec), set()
@@ -139,7 +153,8 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
     return RoutedPorts(
         ports=tuple(sorted(ports)),
         host_address=_address(view, task).strip("[]") if uses_host_network else "",
-        in_update=service.update is not None and not rolls_back(service),
+        in_update=task.service_id != service.id
+        or (service.update is not None and not rolls_back(service)),
     )
 
 

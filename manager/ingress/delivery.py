@@ -19,6 +19,7 @@ from manager.view import View
 from shoal.model.access.records import AccessSettings, DashboardDomain
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.assignment import Assignments, Payload
+from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, KeyPair
@@ -63,7 +64,7 @@ class IngressDelivery:
                 return obj.spec, (is_used or has_sidecars) and holds_requests(obj)
             case Node():
                 return is_down(obj), obj.addr, obj.spec.role, obj.manager and obj.manager.addr
-            case AccessSettings() | DashboardDomain() | ServiceStop():
+            case AccessSettings() | Canary() | DashboardDomain() | ServiceStop():
                 return obj
             case Certificate() | CertificateOrder() | ExposedPorts() | IngressSettings():
                 return obj

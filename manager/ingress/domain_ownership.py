@@ -10,6 +10,7 @@ from manager.ingress.traefik_service import proxy_service
 from manager.view import View
 from shoal.model.access.records import SETTINGS_NAME, DashboardDomain
 from shoal.model.apps.versions import app_of
+from shoal.model.canary.records import is_candidate
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import NO_ROUTES, Routes, certificate_names, routes_of
 from shoal.model.objects import Service
@@ -20,8 +21,12 @@ Routed = tuple[Service, Routes]
 
 
 def routed_services(view: View) -> list[Routed]:
-    """Return the services with labels for the ingress, the oldest first."""
-    found = ((service, routes_of(service.spec)) for service in view.services())
+    """Return the services with labels for the ingress, the oldest first.
+
+    A canary's candidate has no routes of its own, whatever the labels of its containers say.
+    """
+    services = (service for service in view.services() if not is_candidate(service.spec.labels))
+    found = ((service, routes_of(service.spec)) for service in services)
     return sorted(
         (entry for entry in found if entry[1] != NO_ROUTES), key=lambda each: each[0].created_at
     )

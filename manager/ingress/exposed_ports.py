@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from manager.agents.agent_http import get
 from manager.agents.connector import AgentConnector
-from manager.ingress.backends import needs_exposed_ports
+from manager.ingress.backends import needs_exposed_ports, route_owner
 from manager.ingress.traefik_service import proxy_service
 from manager.store.commit import Commit
 from manager.store.memory import Memory
@@ -59,7 +59,7 @@ class ExposedPortsFinder:
         changes: list[Change] = []
         for service in services:
             known = stored.pop(ExposedPorts.id_for(service.id), None)
-            if not needs_exposed_ports(service.spec):
+            if not needs_exposed_ports(route_owner(self._memory, service).spec):
                 continue
             by_image = await self._with_new_images(service, known.by_image if known else {})
             if by_image and known is not None:

@@ -42,6 +42,7 @@ class Definitions:
         used: the services whose tasks are backends in the configuration.
         holding: the scheme of each backend whose requests wait while it has no server.
         waking: for those of services that scale to zero, the service that a request wakes.
+        origins: the service that defines each backend, and its name and options there.
     """
 
     def __init__(self, view: View, routed: Sequence[Routed]) -> None:
@@ -65,6 +66,7 @@ class Definitions:
         self.used: set[ServiceID] = set()
         self.holding: dict[str, str] = {}
         self.waking: dict[str, ServiceID] = {}
+        self.origins: dict[str, tuple[Service, str, Options]] = {}
         self.problems: list[RouteProblem] = []
 
     def report(self, service: Service, message: str) -> None:
@@ -118,7 +120,9 @@ class Definitions:
     def _add_backend(self, name: str, service: Service, options: Options) -> str:
         key = qualified(name, service)
         if key not in self.services:
-            found = servers_of(self._view, service, name, options)
+            tasks = self._view.tasks_of_service(service.id)
+            found = servers_of(self._view, service, name, options, tasks)
+            self.origins[key] = (service, name, options)
             balancer = {"passHostHeader": True, **options}
             balancer.pop("server", None)
             if "sticky" in balancer:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from manager.ingress.canary_routes import CanaryRoutes
 from manager.ingress.domain_ownership import (
     Routed,
     dashboard_domain,
@@ -55,6 +56,7 @@ class _TableWriter:
     def __init__(self, view: View, routed: Sequence[Routed]) -> None:
         self._view = view
         self._http = Definitions(view, routed)
+        self._canaries = CanaryRoutes(view, self._http)
         self._routed = routed
         self._owners = host_owners(routed)
         self._first: dict[tuple[str, str, int], tuple[Service, Router, str]] = {}
@@ -67,6 +69,7 @@ class _TableWriter:
                 http.report(service, problem)
             for router in routes.routers:
                 self._add(service, router)
+        self._canaries.write()
         sections = {
             "routers": http.routers,
             "services": http.services,
@@ -96,9 +99,8 @@ class _TableWriter:
             self._http.report(service, problem)
         rule, target = self._rule(service, router), self._target(service, router)
         for scheme in router.schemes:
-            if not self._claim(
-                (scheme, rule, router.priority), service, router, target["service"]
-            ):
+            requests = (scheme, rule, router.priority)
+            if not self._claim(requests, service, router, target["service"]):
                 continue
             options = {
                 "entryPoints": [scheme],
@@ -108,7 +110,9 @@ class _TableWriter:
             }
             if scheme == HTTPS:
                 options["tls"] = {}
-            self._http.routers[qualified(f"{scheme}-{router.name}", service)] = options
+            name = _router_name(scheme, router, service)
+            self._http.routers[name] = options
+            self._canaries.note(name, router, target["service"])
         if HTTP not in router.schemes:
             self._http.routers[qualified(f"redirect-{router.name}", service)] = {
                 "entryPoints": [HTTP],
@@ -175,4 +179,9 @@ class _TableWriter:
             )
         else:
             self._http.add_servers(shared, self._http.servers(backend))
+            self._canaries.note(_router_name(requests[0], first, owner), first, backend)
         return False
+
+
+def _router_name(scheme: str, router: Router, service: Service) -> str:
+    return qualified(f"{scheme}-{router.name}", service)

@@ -290,6 +290,8 @@ DASHBOARD_TUNNEL = Route("POST", "/shoal/v1/dashboard/tunnel", ADMIN, stream=Tru
 
 # From a manager to an agent
 HOST_PATHS = Route("GET", "/shoal/host-paths", ADMIN)
+# GETs the URL of a service from the sides of its canary; answers the statuses by side
+CANARY_PROBE = Route("GET", "/shoal/canary-probe", ADMIN, stream=True)
 START_CHECK = Route("GET", "/shoal/start-check", ADMIN)
 # Runs a health check before the first regular one; answers a `HealthCheck` or no content
 HEALTH_TRIAL = Route("GET", "/shoal/health-trial/{id}", ADMIN, stream=True)

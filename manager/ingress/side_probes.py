@@ -1,0 +1,41 @@
+"""Asks an ingress node to send GETs to the old and the new version of a canary."""
+
+from functools import partial
+from urllib.parse import urlencode
+
+from manager.agents.agent_http import get
+from manager.agents.connector import AgentConnector
+from manager.agents.node_queries import NodeQueries
+from manager.ingress.traefik_service import ingress_nodes
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.api.shoal_routes import CANARY_PROBE
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.ingress.probes import ProbeStatuses
+from shoal.model.objects import Service
+
+_SECONDS = 10.0
+_NODES_TRIED = 3
+
+
+async def probe_sides(
+    view: View, agents: AgentConnector, service: Service, *, new: int, old: int
+) -> ProbeStatuses:
+    """Return the statuses of up to `new` and `old` GETs of the service's URL.
+
+    They skip authentication middlewares and are not counted as requests. A status is
+    `NO_RESPONSE` after 2 s. If responses are slow, fewer probes are sent.
+
+    Raises:
+        Unavailable: no node could send them.
+    """
+    query = urlencode({"service": service.id, "new": new, "old": old})
+    queries, reason = NodeQueries(partial(get, agents), _SECONDS), "no node runs the ingress"
+    nodes = sorted(ingress_nodes(view), key=lambda node: node.lost_since is not None)
+    for node in nodes[:_NODES_TRIED]:
+        try:
+            target = f"{CANARY_PROBE.path()}?{query}"
+            return await queries.read(node.id, target, ProbeStatuses)
+        except ClusterError as error:
+            reason = f"node {name_of(node)}: {error}"
+    raise Unavailable(f"cannot probe service {service.spec.name}: {reason}")
