@@ -2,7 +2,7 @@
 
 import asyncio
 import io
-import uuid
+import itertools
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any
@@ -24,6 +24,7 @@ from tests.unit.manager.ingress.apps import labelled
 from tests.unit.manager.ingress.canaries import KEY, NEW, OLD, CanaryApps
 
 OLD_2 = "127.0.0.3"
+_LOADS = itertools.count()
 
 
 class Site:
@@ -74,7 +75,7 @@ class Site:
 
     async def load(self) -> None:
         """Wait for HTTPS too, which can keep the last routes longer than the loopback."""
-        routing, path = self.apps.table().routing, f"/{uuid.uuid4()}"
+        routing, path = self.apps.table().routing, f"/{next(_LOADS)}"
         mark = {"rule": f"Path(`{path}`)", "tls": {}, "service": NO_SERVICE}
         routing.http["routers"]["mark"] = mark | {"entryPoints": ["https"]}
         await self.traefik.load_routing(routing)
