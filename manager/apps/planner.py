@@ -49,6 +49,7 @@ from shoal.model.apps.versions import (
     app_of,
     short_name,
 )
+from shoal.model.autoscaling.settings import SCALE_KEY
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.defaults import is_job, job_schedule, mode_of
 from shoal.model.endpoint_options import has_fixed_address
@@ -58,6 +59,7 @@ from shoal.model.objects import Service
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_services
+from shoal.model.validate.autoscaling import SCALE_FIELD
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
 from shoal.model.validate.spec_errors import plain_sentence
 from shoal.model.volumes.data_mounts import Storage, data_mounts
@@ -220,7 +222,8 @@ class Planner:
             yield
         except ClusterError as error:
             said = f"{kind} {self._target.app.name}_{name}: "
-            self._refusals.append(f"{kind} {name}: {plain_sentence(error).removeprefix(said)}")
+            sentence = plain_sentence(error).replace(f"{SCALE_FIELD}:", f"{SCALE_KEY}:")
+            self._refusals.append(f"{kind} {name}: {sentence.removeprefix(said)}")
 
     def _plan_objects(self) -> None:
         app, draft, now = self._target.app, self._draft, self._now

@@ -7,8 +7,10 @@ from contextlib import contextmanager
 from msgspec.structs import replace
 
 from manager.apps.compose.element import Element
-from shoal.model.autoscaling.settings import SCALE_KEY
+from shoal.model.autoscaling.settings import SCALE_KEY, SCALE_LABEL
 from shoal.model.errors import ClusterError
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.ingress.routes import routes_of
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
@@ -70,6 +72,9 @@ def check_converted_service(service: Element, spec: ServiceSpec) -> None:
         ),
     )
     template = replace(spec.task_template, container_spec=container)
+    if SCALE_LABEL in spec.labels and not routes_of(spec).routers:
+        # `shoal domain add` may have given it a route. The plan checks it with those domains.
+        spec = replace(spec, labels={**spec.labels, DOMAIN_LABEL: "added.invalid"})
     with refusing(service, _OF_SERVICES):
         check_service(replace(spec, task_template=template))
 
