@@ -31,6 +31,7 @@ ROOTS = {
         "ReplicateRequest",
         "VolumeChange",
     ),
+    "api.rollouts": ("RolloutStatus",),
     "api.tokens": ("CreatedToken", "TokenRequest", "TokenStatus"),
     "api.volume_backups": (
         "AppBackup",

@@ -19,6 +19,7 @@ from shoal.model.traffic import REPORT_SECONDS, NodeTraffic, Sides, TaskCounters
 
 _log = structlog.get_logger(__name__)
 
+_ROUTER_COUNTERS = "--metrics.prometheus.addrouterslabels=true"
 _FRESH_SECONDS = REPORT_SECONDS / 4
 _LASTING_SECONDS = REPORT_SECONDS / 2
 """A health check's connection, which Traefik closes after 250 ms, does not last that long."""
@@ -114,9 +115,12 @@ def _tasks_of(running: Iterable[Container], services: set[str]) -> list[Containe
 
 
 async def _read_proxy(proxy: Container) -> Mapping[Series, int] | None:
+    """Return a Traefik's counters; None if it has none, which must not pass for no requests."""
+    has_backends = counts_sides(proxy.record.command)
+    if not has_backends and _ROUTER_COUNTERS not in map(str.lower, proxy.record.command):
+        return None
     if (text := await try_read_metrics(proxy.state.pid)) is None:
         return None
-    has_backends = counts_sides(proxy.record.command)
     return await asyncio.to_thread(parse_series, text, has_backends=has_backends)
 
 

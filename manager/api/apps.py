@@ -11,6 +11,7 @@ from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory, remove_volume
 from manager.api.replicated_volumes import remove_replicated
 from manager.apps.removal import AppRemover
+from manager.apps.rollout_status import rollout_status
 from manager.apps.status import app_status
 from manager.apps.stored_compose_files import KeptFiles
 from manager.apps.versions import history, missing_app
@@ -88,6 +89,11 @@ class AppHandlers:
     @handles(shoal_routes.APP_HISTORY)
     async def history(self, call: Call) -> web.StreamResponse:
         return call.json(history((await self._backend.read(call)).memory, call.parts["app"]))
+
+    @handles(shoal_routes.APP_ROLLOUT)
+    async def rollout(self, call: Call) -> web.StreamResponse:
+        operations = await self._backend.read(call)
+        return call.json(rollout_status(operations.memory, call.parts["app"]))
 
     @handles(shoal_routes.APP_BINDS)
     async def binds(self, call: Call) -> web.StreamResponse:

@@ -117,7 +117,9 @@ def test_prometheus_discovers_nodes_and_answers_grafana_queries(
 
     flags = (f"--config.file={settings}", f"--storage.tsdb.path={tmp_path}/data")
     with running("prometheus", *flags, f"--web.listen-address={address}"):
-        expected = {name for name in METRICS if not name.startswith("volume_")}  # it has none
+        # The cluster has no replicated volume, canary or autoscaled service.
+        absent = re.compile("volume_|service_(canary_|min_|max_|asleep)")
+        expected = {name for name in METRICS if not absent.match(name)}
         eventually(lambda: scraped() ^ expected, lambda odd: not odd, pause=0.5)
         eventually(
             lambda: {labels["instance"] for labels in series("up == 1")}, {"m1", "w1"}.__eq__

@@ -12,8 +12,9 @@ from manager.view import View, contact_address_of, public_addresses_of
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.live_state import NodeRow, RolloutRow, ServiceRow, TaskRow
 from shoal.model.apps.versions import app_of
+from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary
 from shoal.model.defaults import is_job, mode_of
-from shoal.model.ids import NodeID
+from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, NodeDescription, Task
 from shoal.model.states import NodeState
 
@@ -73,7 +74,15 @@ def service_row(view: View, standing: Standing, host: NodeID) -> ServiceRow:
         updated_at=service.updated_at,
         can_roll_back=service.previous_spec is not None,
         rollout=_rollout(view, standing),
+        scaling=status.scaling,
+        canary=canary_mode(view, service.id),
+        candidate_of=service.spec.labels.get(CANDIDATE_OF_LABEL, ""),
     )
+
+
+def canary_mode(view: View, service: ServiceID) -> str:
+    canary = view.keyed(Canary, service)
+    return "" if canary is None or canary.has_ended else canary.mode
 
 
 def _rollout(view: View, standing: Standing) -> RolloutRow | None:

@@ -8,7 +8,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
-from manager.api.live.rows import node_row, service_row, task_row
+from manager.api.live.rows import canary_mode, node_row, service_row, task_row
 from manager.monitoring.problem_watch import ProblemWatch
 from manager.monitoring.problems.service_state import Standing
 from manager.orchestration.orchestrator.slots import OutdatedTasks
@@ -53,7 +53,12 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
     faults = _faults(problems)
     for identity, standing in watch.standings.items():
         rows, fault = last.services.get(identity), faults.get(standing.service.spec.name, "")
-        if rows is None or rows.standing is not standing or rows.fault != fault:
+        if (
+            rows is None
+            or rows.standing is not standing
+            or rows.fault != fault
+            or rows.service.canary != canary_mode(view, identity)
+        ):
             outdated = OutdatedTasks(view, standing.service)
             tasks = (task_row(task, outdated) for task in view.tasks_of_service(identity))
             row = service_row(view, standing, me)

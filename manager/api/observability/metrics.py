@@ -11,10 +11,13 @@ from manager.control.operations import Operations
 from manager.ingress.certificates.inventory import Inventory
 from manager.orchestration.control_loop.statistics import PASS_BOUNDS, LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
+from manager.replicas import is_asleep
 from manager.replication.status import volume_statuses
 from manager.view import View
 from shoal.model.api.metrics import Sample, sample
 from shoal.model.apps.versions import app_of
+from shoal.model.autoscaling.settings import active_scale_settings
+from shoal.model.canary.records import Canary
 from shoal.model.defaults import mode_of
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Service
@@ -42,7 +45,7 @@ async def manager_samples(backend: Backend) -> list[Sample]:
         return samples
     states = Counter[TaskState]()
     for service in list(view.services()):
-        samples += _service_samples(view, service)
+        samples += service_samples(view, service)
         states.update(task.status.state for task in view.tasks_of_service(service.id))
         await asyncio.sleep(0)  # let other requests run in a large cluster
     samples += [sample("cluster_tasks", states[state], state.api_name) for state in TaskState]
@@ -82,7 +85,8 @@ def _loop_samples(loop: LoopStatistics) -> Iterator[Sample]:
     yield sample("control_loop_errors_total", loop.errors)
 
 
-def _service_samples(view: View, service: Service) -> Iterator[Sample]:
+def service_samples(view: View, service: Service) -> Iterator[Sample]:
+    """Yield the metrics of a service, its canary and its autoscaling."""
     if service.pending_delete:  # a new service may have its name already
         return
     labels, mode = (service.spec.name, app_of(service.spec.labels)), mode_of(service.spec).value
@@ -91,6 +95,14 @@ def _service_samples(view: View, service: Service) -> Iterator[Sample]:
     yield sample("service_running_tasks", counts.running, *labels, mode)
     if service.update_status is not None:
         yield sample("service_update_state", 1, *labels, service.update_status.state.value)
+    if (canary := view.keyed(Canary, service.id)) is not None:
+        yield sample("service_canary_phase", 1, *labels, canary.phase.value)
+        if canary.is_routed:
+            yield sample("service_canary_share_ratio", canary.share / 100, *labels)
+    if (scale := active_scale_settings(service.spec)) is not None:
+        yield sample("service_min_replicas", scale.min, *labels)
+        yield sample("service_max_replicas", scale.max, *labels)
+        yield sample("service_asleep", is_asleep(view, service), *labels)
 
 
 def _node_samples(view: View) -> Iterator[Sample]:

@@ -22,13 +22,15 @@ RESOLVED = "resolved"
 _GIVE_UP_AFTER = timedelta(days=1)
 _RANKS: dict[str, int] = {severity: rank for rank, severity in enumerate(reversed(Severity))}
 _OF_HOSTS = (ProblemKind.HOST_LOST, ProblemKind.DISK_FILLING)
-_OF_DATA = (
+_RISKS = (
     ProblemKind.BACKUP_FAILED,
     ProblemKind.VOLUME_UNCONFIRMED,
     ProblemKind.VOLUME_ONE_COPY,
     ProblemKind.VOLUME_FILLING,
+    ProblemKind.CANARY_HELD,
+    ProblemKind.AT_MAX_REPLICAS,
 )
-"""Risks to a service's data, which say nothing about whether the service works."""
+"""Risks to a service or its data, which say nothing about whether the service works."""
 _MAX_TEXT = 1000
 
 
@@ -57,14 +59,14 @@ class Tracker:
         suffering = {
             name
             for problem in self.problems.values()
-            if problem.kind not in _OF_DATA
+            if problem.kind not in _RISKS
             for name in problem.services
         }
         # Keep an alert firing while its service still has a problem, even with another cause.
         lasting = {
             cause
             for cause, alert in firing.items()
-            if alert.kind not in (*_OF_HOSTS, *_OF_DATA)
+            if alert.kind not in (*_OF_HOSTS, *_RISKS)
             and suffering.intersection(alert.services)
         }
         changed = (self.problems.keys() ^ firing.keys()) - lasting

@@ -15,6 +15,7 @@ from manager.view import View
 from shoal.model.api.problems import Action, Input, ProblemKind, Request
 from shoal.model.api.services import successor_name
 from shoal.model.api.shoal_routes import NODE_SET_AVAILABILITY
+from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, endpoint_of, image_registry, mode_of
 from shoal.model.objects import Node, Service, Task
@@ -160,6 +161,8 @@ def _activations(view: View, service: Service, task: Task | None) -> Iterator[Ac
 
 
 def _fewer_replicas(standing: Standing, make: ServiceActions) -> Iterator[Action]:
+    if active_scale_settings(standing.service.spec) is not None:
+        return  # scaling by hand would pause autoscaling
     is_replicated = mode_of(standing.service.spec) is Mode.REPLICATED
     if is_replicated and 0 < standing.serving < standing.tasks.desired:
         yield make.scale(standing.serving)

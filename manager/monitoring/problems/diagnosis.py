@@ -5,6 +5,8 @@ from collections.abc import Container, Iterable, Sequence
 
 from manager.monitoring.problems import cluster, hosts, ingress, volume_backups, volumes
 from manager.monitoring.problems.advice import would_take
+from manager.monitoring.problems.autoscaling import services_at_max
+from manager.monitoring.problems.canaries import canary_problems
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.replicated_volumes import replication_problems
@@ -42,6 +44,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     quorum = quorum_of(view, () if facts.quorum else facts.silent)
     broken = {trouble.name for trouble in troubles if trouble.severity != Severity.WARNING}
     broken |= {service.spec.name for service in view.services() if is_stopped(view, service)}
+    troubled = {trouble.name for trouble in troubles}
     problems = [
         *cluster.quorum_problems(view, facts),
         *(
@@ -58,6 +61,8 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *replication_problems(view),
         *volumes.left_behind(view, facts),
         *(service_problem(view, group, facts) for group in by_id.values()),
+        *canary_problems(view, facts, troubled),
+        *services_at_max(view, facts, troubled),
         *cluster.store_problems(view, facts, full),
         *cluster.backup_problems(view, facts),
         *volume_backups.backup_risks(view, facts),

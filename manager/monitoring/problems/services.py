@@ -17,12 +17,14 @@ from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.defaults import is_job
 from shoal.model.objects import Task
 
-_ROLLBACK_SHOWN = timedelta(days=1)
+ROLLBACK_SHOWN = timedelta(days=1)
 _SHARED = {ProblemKind.IMAGE_MISSING: "image", ProblemKind.REGISTRY_LOGIN: "registry"}
 _NO_OUTPUT = TaskOutput()
+_AUTOSCALED = "Autoscaling has chosen this number, and adds no replicas until these have room"
 
 
 class Trouble(Struct, frozen=True):
@@ -118,7 +120,7 @@ def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
         return Trouble(standing, cause, task, service.updated_at)
     if (slow := standing.slowest) and (delay := slowness(standing, slow, facts)):
         return Trouble(standing, delay, slow, slow.created_at, now - slow.created_at < SLOW)
-    if status and was_rolled_back(service) and now - status.started_at < _ROLLBACK_SHOWN:
+    if status and was_rolled_back(service) and now - status.started_at < ROLLBACK_SHOWN:
         if standing.undone and task is not standing.undone:
             cause = cause_of(standing.undone, _NO_OUTPUT, 0)
         summary = cause.summary if cause else "a new task failed to start"
@@ -170,7 +172,9 @@ def _outlook(trouble: Trouble) -> str:
     standing, tasks = trouble.standing, trouble.standing.tasks
     state = "is paused" if update_state(standing.service) in PAUSED else "waits"
     rollout = f"The rollout {state} with {tasks.ready} of {tasks.desired} tasks updated"
+    is_autoscaled = active_scale_settings(standing.service.spec) is not None
     return sentences(
         rollout if standing.is_rolling_out else "",
+        _AUTOSCALED if trouble.cause.kind is ProblemKind.NO_ROOM and is_autoscaled else "",
         "The restart policy allows no more attempts" if tasks.given_up else "",
     )

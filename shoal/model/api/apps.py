@@ -4,6 +4,7 @@
     GET  /shoal/v1/apps                 a list of AppStatus; `?all=1` adds apps without services
     GET  /shoal/v1/apps/APP             AppStatus
     GET  /shoal/v1/apps/APP/history     a list of HistoryEntry, the oldest first
+    GET  /shoal/v1/apps/APP/rollout     RolloutStatus
     POST /shoal/v1/apps/APP/plan        DeployRequest -> Plan; changes nothing
     POST /shoal/v1/apps/APP/deploy      DeployRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/rollback    RollbackRequest -> lines of DeployEvent

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from datetime import datetime
 
 from shoal.model.api.problems import Problem
+from shoal.model.autoscaling.api import ScalingStatus
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 
 KEEP_ALIVE_SECONDS = 5.0
@@ -75,7 +76,12 @@ class RolloutRow(FullJSON, frozen=True, kw_only=True):
 
 
 class ServiceRow(FullJSON, frozen=True, kw_only=True):
-    """A service, as in `app_api.ServiceStatus`; `version` is Docker's `Version.Index`."""
+    """A service, as in `app_api.ServiceStatus`; `version` is Docker's `Version.Index`.
+
+    Attributes:
+        canary: the mode of its canary, until that has ended.
+        candidate_of: for the temporary service of a canary, the name of the real one.
+    """
 
     id: str
     name: str
@@ -92,6 +98,9 @@ class ServiceRow(FullJSON, frozen=True, kw_only=True):
     updated_at: datetime
     can_roll_back: bool
     rollout: RolloutRow | None
+    scaling: ScalingStatus | None = None
+    canary: str = ""
+    candidate_of: str = ""
 
 
 class TaskRow(FullJSON, frozen=True, kw_only=True):

@@ -89,6 +89,13 @@ METRICS = {
     "service_desired_tasks": _gauge("Tasks that should run.", *_SERVICE, "mode"),
     "service_running_tasks": _gauge("Running tasks.", *_SERVICE, "mode"),
     "service_update_state": _gauge("1 for the state of the last update.", *_SERVICE, "state"),
+    "service_canary_phase": _gauge("1 for the phase of the last canary.", *_SERVICE, "phase"),
+    "service_canary_share_ratio": _gauge(
+        "Share of visitors on the new version, during a canary.", *_SERVICE
+    ),
+    "service_min_replicas": _gauge("Lower limit, while autoscaling is active.", *_SERVICE),
+    "service_max_replicas": _gauge("Upper limit, while autoscaling is active.", *_SERVICE),
+    "service_asleep": _gauge("1 if scaled to zero, while autoscaling is active.", *_SERVICE),
     "volume_current_copies": _gauge(
         "Current copies of a replicated volume on nodes that are up.", *_VOLUME
     ),

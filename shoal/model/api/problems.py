@@ -41,6 +41,8 @@ class ProblemKind(StrEnum):
     ROLLOUT_STUCK = "rollout-stuck"
     BELOW_REPLICAS = "below-replicas"
     ROLLED_BACK = "rolled-back"
+    CANARY_HELD = "canary-held"
+    AT_MAX_REPLICAS = "at-max-replicas"
     VOLUME_UNCONFIRMED = "volume-unconfirmed"
     VOLUME_ONE_COPY = "volume-one-copy"
     VOLUME_FILLING = "volume-filling"

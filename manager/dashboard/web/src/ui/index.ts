@@ -2,7 +2,7 @@
 export { ActionButton, type ActionProps, Copy } from "./buttons";
 export { Checkbox, checkedOf, Dialog, Field, FormDialog, Switch, textOf } from "./dialogs";
 export { Icon, type IconName } from "./Icon";
-export { Card, Empty, Facts, Loaded, Notice, Page, Tabs } from "./layout";
+export { Card, Empty, Facts, Loaded, Notice, Page, Tabs, withCode } from "./layout";
 export { lazy } from "./lazy";
 export { Search, useSearch } from "./Search";
 export { Ago, Badge, Meter, type Tone, useNow } from "./status";

@@ -32,7 +32,7 @@ export interface Revisions {
 
 export interface Problem {
   ID: string;
-  Kind: "quorum-lost" | "host-lost" | "volume-unavailable" | "node-unreachable" | "store-filling" | "disk-filling" | "registry-login" | "image-missing" | "port-taken" | "no-room" | "no-host" | "wrong-secret" | "out-of-memory" | "unhealthy" | "crash-loop" | "cannot-start" | "task-failed" | "rollout-stuck" | "below-replicas" | "rolled-back" | "volume-unconfirmed" | "volume-one-copy" | "volume-filling" | "volume-left" | "route" | "certificate" | "quorum-at-risk" | "backup-overdue" | "backup-failed" | "backup-missing";
+  Kind: "quorum-lost" | "host-lost" | "volume-unavailable" | "node-unreachable" | "store-filling" | "disk-filling" | "registry-login" | "image-missing" | "port-taken" | "no-room" | "no-host" | "wrong-secret" | "out-of-memory" | "unhealthy" | "crash-loop" | "cannot-start" | "task-failed" | "rollout-stuck" | "below-replicas" | "rolled-back" | "canary-held" | "at-max-replicas" | "volume-unconfirmed" | "volume-one-copy" | "volume-filling" | "volume-left" | "route" | "certificate" | "quorum-at-risk" | "backup-overdue" | "backup-failed" | "backup-missing";
   Severity: "critical" | "error" | "warning";
   Title: string;
   Reason: string;
@@ -106,6 +106,9 @@ export interface ServiceRow {
   UpdatedAt: string;
   CanRollBack: boolean;
   Rollout: RolloutRow | null;
+  Scaling: ScalingStatus | null;
+  Canary: string;
+  CandidateOf: string;
 }
 
 export interface RolloutRow {
@@ -119,6 +122,26 @@ export interface RolloutRow {
   Failed: number;
   Deadline: string | null;
   FailureAction: string;
+}
+
+export interface ScalingStatus {
+  Min: number;
+  Max: number;
+  Cpu: number;
+  Requests: number;
+  IdleSeconds: number;
+  Replicas: number;
+  Manual: boolean;
+  Asleep: boolean;
+  Summary: string;
+  Events: ScalingEvent[];
+}
+
+export interface ScalingEvent {
+  Time: string;
+  Before: number;
+  After: number;
+  Reason: string;
 }
 
 export interface TaskRow {

@@ -7,6 +7,9 @@ import type { ServiceRow } from "@/api/wire/api.live_state";
 import { link } from "@/router";
 import { lazy, Page, Tabs } from "@/ui";
 import { ProblemList } from "@/views/overview/ProblemList";
+import { AppRollout } from "@/views/releases/AppRollout";
+import { Canaries } from "@/views/releases/Canaries";
+import { Autoscaling } from "@/views/services/Autoscaling";
 import { Charts, Logs, tabsAfter, Timeline } from "@/views/services/embedded";
 import { isRollingOut, Rollout } from "@/views/services/Rollout";
 import { Scale } from "@/views/services/Scale";
@@ -54,7 +57,7 @@ export function AppPage({ tab, ...app }: App & { tab: string }) {
   );
 }
 
-function Summary({ services }: App) {
+function Summary({ name, services }: App) {
   const { tasks, problems } = useLive();
   const rolling = services.filter(isRollingOut);
   const own = useMemo(() => {
@@ -67,6 +70,8 @@ function Summary({ services }: App) {
       <ProblemList
         problems={problems.filter(({ Services }) => services.some(({ Name }) => Services.includes(Name)))}
       />
+      <AppRollout app={name} />
+      <Canaries app={name} services={services} />
       {rolling.map((service) => (
         <Rollout
           key={service.ID}
@@ -76,6 +81,14 @@ function Summary({ services }: App) {
         />
       ))}
       <ServiceTable services={services} action={hasRole("deployer") ? scale : undefined} />
+      {services.map((service) => (
+        <Autoscaling
+          key={service.ID}
+          service={service}
+          title={`Autoscaling of ${service.Name}`}
+          changes={1}
+        />
+      ))}
       <TaskMap tasks={own} />
       <TaskTable tasks={own} />
     </>

@@ -3,7 +3,7 @@ import { get, path, post } from "@/api/client";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import type { RiskyChange } from "@/api/wire/api.services";
 import { useGet } from "@/api/useGet";
-import { ActionButton, Field } from "@/ui";
+import { ActionButton, Field, Notice } from "@/ui";
 import { Risks } from "@/views/spec/Risks";
 
 const risksPath = (id: string, replicas: number) =>
@@ -31,7 +31,7 @@ export function Scale({ service, shortcut }: { service: ServiceRow; shortcut?: s
   );
 }
 
-function Fields({ service: { ID, Desired } }: { service: ServiceRow }) {
+function Fields({ service: { ID, Desired, Scaling } }: { service: ServiceRow }) {
   const [replicas, setReplicas] = useState(Desired);
   const risks = useGet<RiskyChange[]>(replicas > Desired ? risksPath(ID, replicas) : null).data ?? [];
   return (
@@ -47,6 +47,9 @@ function Fields({ service: { ID, Desired } }: { service: ServiceRow }) {
           onInput={(event) => setReplicas(Number(event.currentTarget.value))}
         />
       </Field>
+      {Scaling && !Scaling.Manual && (
+        <Notice tone="warn">This pauses autoscaling until you resume it.</Notice>
+      )}
       <Risks risks={risks} />
       {risks.length > 0 && <input type="hidden" name="warned" value="yes" />}
     </>

@@ -6,8 +6,10 @@ import { imageName, plural } from "@/format";
 import { link, navigate } from "@/router";
 import { ActionButton, Ago, Card, Facts, Notice, Page, Tabs } from "@/ui";
 import { ProblemList } from "@/views/overview/ProblemList";
+import { Canaries } from "@/views/releases/Canaries";
 import { SpecEditor } from "@/views/spec/SpecEditor";
 import { ServiceVersions } from "@/views/spec/Versions";
+import { Autoscaling } from "./Autoscaling";
 import { Charts, Logs, tabsAfter, Timeline } from "./embedded";
 import { LostDomains } from "./LostDomains";
 import { Rollout } from "./Rollout";
@@ -74,11 +76,13 @@ function Summary({ service }: { service: ServiceRow }) {
   return (
     <>
       <ProblemList problems={ownProblems} />
+      <Canaries app={service.App} services={[service]} />
       <Rollout service={service} title="Rollout" keys />
       <Card>
         <Facts facts={facts} />
         <TaskMap tasks={own} />
       </Card>
+      <Autoscaling service={service} title="Autoscaling" />
       <TaskTable tasks={own} />
     </>
   );

@@ -8,6 +8,8 @@ const SERVICE_TONES: Record<string, Tone> = {
   paused: "warn",
   waiting: "warn",
   "rolling back": "warn",
+  canary: "busy",
+  preview: "busy",
   updating: "busy",
   starting: "busy",
   stopping: "busy",
@@ -23,7 +25,8 @@ const ENDED_TONES: Record<string, Tone> = {
   orphaned: "bad",
 };
 
-function serviceState({ State, Running, Desired }: ServiceRow): string {
+function serviceState({ State, Running, Desired, Canary }: ServiceRow): string {
+  if (State === "running" && Canary) return Canary === "preview" ? Canary : "canary";
   if (["paused", "waiting"].includes(State) && Running === 0 && Desired > 0) return "down";
   return State === "running" && Desired === 0 ? "stopped" : State;
 }

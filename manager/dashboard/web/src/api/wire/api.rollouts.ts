@@ -1,0 +1,17 @@
+// Generated from shoal.model.api.rollouts by `make dashboard`.
+
+export interface RolloutStatus {
+  Version: number;
+  State: string;
+  Summary: string;
+  UpdatedAt: string | null;
+  Steps: RolloutStep[];
+}
+
+export interface RolloutStep {
+  Service: string;
+  Phase: string;
+  State: string;
+  Message: string;
+  Outcome: string;
+}
