@@ -260,7 +260,7 @@ class Manager:
                 self._clock,
                 parts.loop_statistics,
             )
-            backend.backups = manager.backups
+            backend.backups, backend.traffic = manager.backups, parts.traffic
             limit_writes(backend, self._config)
             async with EngineServer(cluster_api(backend), identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+from manager.agents import agent_http
 from manager.audit import stored_log
 from manager.audit.elections import note_election
 from manager.backup.returning_managers import ReturningManagers
@@ -43,6 +44,7 @@ from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backup import BackupSchedule
+from shoal.model.canary.records import Canary
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
@@ -109,6 +111,24 @@ def _sleep(m: ManagerParts, c: Context) -> Reconcile:
     from manager.autoscaling.sleep import Sleep
 
     return Sleep(m.memory, c.commit, m.traffic, m.clock).reconcile
+
+
+def _has_running_canary(view: View) -> bool:
+    return any(not canary.has_ended for canary in view.all_keyed(Canary))
+
+
+def _canaries(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.apps.canary.controller import Canaries, CanaryTools
+    from manager.ingress.side_probes import probe_sides
+
+    tools = CanaryTools(
+        operations=m.operations,
+        clock=m.clock,
+        read_traffic=m.traffic.read,
+        probe=partial(probe_sides, m.memory, m.env.agents),
+        ask_agent=partial(agent_http.get, m.env.agents),
+    )
+    return Canaries(tools, c.jobs).reconcile
 
 
 def _leaderless_alerts(m: ManagerParts, c: Context) -> Reconcile:
@@ -218,6 +238,15 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         batch_seconds=0.2,
         needed_if=_has_volume_backups,
         imports=("manager.backup.volumes.controller",),
+    ),
+    Controller(
+        "canaries",
+        Scope.LEADER,
+        _canaries,
+        woken_by=(Canary,),
+        retry=Backoff(first=0.2, cap=2.0),
+        needed_if=_has_running_canary,
+        imports=("manager.apps.canary.controller", "manager.ingress.side_probes"),
     ),
     Controller(
         "certificates",

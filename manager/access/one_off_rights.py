@@ -1,11 +1,13 @@
-"""A one-off task needs the right to change the service that it copies. Pure."""
+"""A one-off task or a canary needs the right to change the service that it copies. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from manager.view import View
-from shoal.model.apps.lifecycle import RUN_OF_LABEL, OneOff, is_one_off
+from shoal.model.apps.lifecycle import RUN_OF_LABEL, OneOff
+from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import PermissionDenied
+from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
 
 
@@ -14,20 +16,30 @@ def with_origins(view: View, changes: Sequence[Change]) -> Sequence[Change]:
 
     So a deployer may run a service that has secrets, but not one that has privileges. Only the
     route for runs creates a `OneOff`, and it adds nothing but a command, a user and variables.
+    The same holds for a canary's candidate: its rollout has had the new spec admitted.
     """
     origins = {
-        change.object.id.partition("/")[2]: Update(origin)
-        for change in changes
-        if isinstance(change, Create) and isinstance(change.object, OneOff)
-        if (origin := view.service(change.object.origin)) is not None
+        copy: Update(origin)
+        for copy, identity in _copies(changes)
+        if (origin := view.service(identity)) is not None
     }
     return [origins.get(change.object.id, change) for change in changes] if origins else changes
 
 
+def _copies(changes: Sequence[Change]) -> Iterator[tuple[str, ServiceID]]:
+    """Yield the IDs of each temporary service that is written, and of its origin."""
+    for change in changes:
+        if isinstance(change, Create) and isinstance(change.object, OneOff):
+            yield change.object.id.partition("/")[2], change.object.origin
+        elif isinstance(change.object, Canary) and change.object.phase is CanaryPhase.STARTING:
+            yield change.object.candidate, change.object.service_id
+
+
 def check_not_disguised(before: Service | None, service: Service) -> None:
-    """Refuse the label of a run, which hides a service from its app's status and backups."""
-    if is_one_off(service.spec.labels) and not (before and is_one_off(before.spec.labels)):
-        raise PermissionDenied(
-            f"service {service.spec.name}: remove the label {RUN_OF_LABEL}, which only"
-            " `shoal run` sets"
-        )
+    """Refuse the labels that hide a service from its app's status and backups."""
+    for label, command in ((RUN_OF_LABEL, "shoal run"), (CANDIDATE_OF_LABEL, "shoal deploy")):
+        if label in service.spec.labels and not (before and label in before.spec.labels):
+            raise PermissionDenied(
+                f"service {service.spec.name}: remove the label {label}, which only"
+                f" `{command}` sets"
+            )

@@ -14,6 +14,8 @@ from manager.backup.backups import Backups
 from manager.control.operations import Operations
 from manager.ingress.dns_lookup import Resolve, resolve_addresses
 from manager.orchestration.control_loop.statistics import LoopStatistics
+from manager.traffic.agent_stream import follow_agent
+from manager.traffic.watch import TrafficWatch
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import Unavailable
@@ -62,6 +64,7 @@ class Backend:
         self.loop_statistics = loop_statistics or LoopStatistics()
         self.resolve: Resolve = resolve_addresses
         self.backups: Backups | None = None
+        self.traffic = TrafficWatch(operations.memory, partial(follow_agent, agents))
 
     async def catch_up(self, call: Call) -> bool:
         """Wait until this manager's state is current; False if there is no quorum."""

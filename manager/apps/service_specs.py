@@ -141,7 +141,7 @@ def with_update_defaults(view: View, spec: ServiceSpec, present: Service | None)
     """Default to zero-downtime updates with automatic rollback on failure."""
     if is_job(spec) or spec.update_config is not None:
         return spec
-    order = UpdateOrder.START_FIRST if _can_overlap(spec) else UpdateOrder.STOP_FIRST
+    order = UpdateOrder.START_FIRST if can_overlap(spec) else UpdateOrder.STOP_FIRST
 
     def config(action: FailureAction) -> UpdateConfig:
         return UpdateConfig(parallelism=1, order=order.value, failure_action=action.value)
@@ -159,7 +159,7 @@ def with_update_defaults(view: View, spec: ServiceSpec, present: Service | None)
     return replace(spec, update_config=update, rollback_config=rollback)
 
 
-def _can_overlap(spec: ServiceSpec) -> bool:
+def can_overlap(spec: ServiceSpec) -> bool:
     """Whether an old and a new task can run at once: they share no files, ports or devices."""
     template = spec.task_template
     mounts = template.container_spec.mounts if template.container_spec is not None else ()

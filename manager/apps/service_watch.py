@@ -99,7 +99,7 @@ class ServiceWatch:
         if not states <= self._seen:
             self._seen |= states
             self._progress_at = now
-        if room_is_coming and tasks.blocked is not None and _lacks_room(tasks.blocked):
+        if room_is_coming and tasks.blocked is not None and lacks_room(tasks.blocked):
             self._progress_at = now
         for task in tasks.running:  # its host's clock may be ahead or behind
             reported = max(task.status.timestamp, task.created_at)
@@ -177,7 +177,8 @@ class ServiceWatch:
         return None
 
 
-def _lacks_room(task: Task) -> bool:
+def lacks_room(task: Task) -> bool:
+    """Whether the task waits for resources or an IP address that other tasks use."""
     return task.status.state <= TaskState.PENDING and is_lack_of_room(task.status.err)
 
 

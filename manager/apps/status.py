@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from manager.apps.canary.status import running_canary
 from manager.apps.readiness import (
     NO_NODE,
     PAUSED,
@@ -64,6 +65,7 @@ def service_status(
         running=running,
         down=not (running or is_job(service.spec)) and (tasks.desired > 0 or tasks.lacks_nodes),
         desired=tasks.desired,
+        canary=running_canary(view, service),
         scaling=scaling_status(view, service),
         urls=tuple(urls_of(service.spec)) if active_settings(view) is not None else (),
         ports=tuple(dict.fromkeys(_ports(view, service, tasks, host))),

@@ -35,6 +35,7 @@ from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import LastBackup
+from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.certificates import Certificate
@@ -58,6 +59,13 @@ from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})
 _DEPLOY_ENDS = {VersionState.DEPLOYED: "finish", VersionState.FAILED: "fail"}
+_CANARY_ACTIONS = {
+    CanaryPhase.STARTING: "start",
+    CanaryPhase.PROMOTING: "promote",
+    CanaryPhase.ROLLED_BACK: "rollback",
+    CanaryPhase.ABORTED: "abort",
+    CanaryPhase.SKIPPED: "skip",
+}
 
 
 class Description(NamedTuple):
@@ -108,6 +116,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
             case EndedSession():
                 if isinstance(change, Create):
                     yield Description("user", "logout", "")
+            case Canary():
+                yield from _of_canary(view, change, after)
             case AppVersion():
                 yield from _of_app(change, view.find(after.id), after)
             case _:
@@ -203,6 +213,20 @@ def _of_volume(
     elif not isinstance(change, Update):  # renewals would flood the log
         action = "hold" if isinstance(change, Create) else "release"
         yield Description("volume", action, ", ".join(record.volumes), reason)
+
+
+def _of_canary(view: Tables, change: Change, canary: Canary) -> Iterator[Description]:
+    """Describe a canary's start and its outcome, but not changes of its share."""
+    before, service = view.find(canary.id), view.service(canary.service_id)
+    if isinstance(change, Delete) or service is None or canary.phase not in _CANARY_ACTIONS:
+        return
+    was = (before.candidate, before.phase) if isinstance(before, Canary) else None
+    if was != (canary.candidate, canary.phase):
+        detail = f"version {canary.app_version}, {canary.mode}"
+        # Only the judge's sentences: that of a failed task may quote its command.
+        judged = canary.result if canary.result and canary.result.is_judged else None
+        detail += f"; {judged.message}" if judged else ""
+        yield Description("canary", _CANARY_ACTIONS[canary.phase], service.spec.name, detail)
 
 
 def _of_backup(record: LastBackup | VolumeBackupRecord | AppRestore) -> Description:

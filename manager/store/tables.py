@@ -11,7 +11,7 @@ from typing import Any, TypeVar, cast
 
 from manager.store.network_use import NO_CLAIMS, NetworkClaims, add_claims, add_count, claims_of
 from manager.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals
-from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import host_ports
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
@@ -70,7 +70,7 @@ def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
         case Service():
             networks = obj.spec.task_template.networks
             on = [("service on", attachment.target) for attachment in networks]
-            if (app := app_of(obj.spec.labels)) and not is_one_off(obj.spec.labels):
+            if (app := app_of(obj.spec.labels)) and not is_temporary(obj.spec.labels):
                 on.append(("app", app))
             on.extend(("sidecar of", owner) for owner in owner_names(obj.spec))
             return [("service", ""), ("name", obj.spec.name), *on]

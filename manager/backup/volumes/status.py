@@ -20,7 +20,7 @@ from shoal.model.api.volume_backups import (
     VolumeBackupStatus,
     VolumeSelection,
 )
-from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
 from shoal.model.formats.wording import utc_text
 from shoal.model.volume_backups import (
@@ -171,7 +171,7 @@ def backup_status(view: View, now: datetime, app: str = "") -> VolumeBackupStatu
     services = (
         view.services_of_app(app)
         if app
-        else [s for s in view.services() if not is_one_off(s.spec.labels)]
+        else [s for s in view.services() if not is_temporary(s.spec.labels)]
     )
     status = VolumeBackupStatus(
         now=now,

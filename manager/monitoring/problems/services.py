@@ -16,7 +16,7 @@ from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
-from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.defaults import is_job
 from shoal.model.objects import Task
@@ -101,7 +101,7 @@ class Trouble(Struct, frozen=True):
 def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
     """Diagnose a service; None if it is healthy or converging normally."""
     service, task, now = standing.service, standing.witness(facts.now), facts.now
-    if is_one_off(service.spec.labels):  # whoever runs it sees its result
+    if is_temporary(service.spec.labels):  # its run or its deploy reports the result
         return None
     failure, status = standing.failure(now), service.update_status
     output = facts.outputs.get(task.id, _NO_OUTPUT) if task else _NO_OUTPUT

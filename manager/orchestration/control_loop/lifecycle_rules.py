@@ -1,4 +1,4 @@
-"""Wake rules for stopped and autoscaled services, and for one-off tasks.
+"""Wake rules for stopped services, one-off tasks and canaries.
 
 Whoever writes a stop record or a new number of replicas also writes its service, which wakes
 the other deciders.
@@ -9,7 +9,10 @@ from collections.abc import Iterable
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
+from shoal.model.apps.rollouts import AppRollout
+from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.records import ServiceScale
+from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
 from shoal.model.objects import KeyedObject, Node, Service, Task
 
@@ -45,6 +48,23 @@ def run(event: Event, view: View) -> Iterable[str]:
     """Wake all runs: there are few, and each may depend on a node or on a sidecar's owner."""
     del event
     return runs(view)
+
+
+def canaries(view: View) -> Iterable[str]:
+    return [record.service_id for record in view.all_keyed(Canary)]
+
+
+@on_change_of(Canary, AppRollout, Service)
+def canary(event: Event, view: View) -> Iterable[str]:
+    """Wake the canaries of the app in which something has changed."""
+    match event.before or event.object:
+        case Canary(app=app) | AppRollout(app=app):
+            pass
+        case Service(spec=spec):
+            app = app_of(spec.labels)
+        case _:
+            return ()
+    return [record.service_id for record in view.all_keyed(Canary) if record.app == app]
 
 
 def _service_id(stored: object) -> str:

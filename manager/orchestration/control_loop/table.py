@@ -33,6 +33,7 @@ from manager.orchestration.control_loop.failing_keys import (
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.orchestration.orchestrator import (
+    canary_ends,
     constraint_enforcer,
     cron_jobs,
     global_mode,
@@ -504,6 +505,7 @@ TABLE: tuple[Row, ...] = (
         lifecycle_rules.scaled_services,
         scale_records.decide,
     ),
+    Row("canaries", lifecycle_rules.canary, lifecycle_rules.canaries, canary_ends.decide),
     Row("replicated", _tasks_or_their_node, _services, replicated_mode.decide, UPDATE_MESSAGE),
     Row("global", _tasks_or_any_node, _services, global_mode.decide, UPDATE_MESSAGE),
     Row("jobs", _tasks_or_any_node, _services, job_modes.decide, UPDATE_MESSAGE),

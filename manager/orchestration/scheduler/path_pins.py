@@ -6,7 +6,7 @@ from shlex import join
 from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
 from manager.view import View
-from shoal.model.apps.lifecycle import RUN_OF_LABEL
+from shoal.model.apps.lifecycle import origin_name
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_global
@@ -28,7 +28,7 @@ def placement_of(view: View, spec: ServiceSpec) -> AppPlacement | None:
 def path_rules(view: View, spec: ServiceSpec) -> list[PathRule]:
     """Return the placement rules for the host paths that a spec mounts."""
     record = placement_of(view, spec)
-    name = spec.labels.get(RUN_OF_LABEL, spec.name)
+    name = origin_name(spec.labels) or spec.name
     rules = record.paths.get(name, ()) if record is not None else ()
     used = host_paths(spec) if rules else {}
     return [rule for rule in rules if rule.path in used]

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from manager.orchestration.scheduler.outdated_copies import left_behind, recording
 from manager.view import View
 from shoal.model import shoal_labels
-from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.ids import IdSource, NodeID, ServiceID
@@ -38,7 +38,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Update a service's volume claims, dropping those on abandoned nodes."""
     del ids
     service = view.service(ServiceID(key))
-    if service is None or is_one_off(service.spec.labels):
+    if service is None or is_temporary(service.spec.labels):
         return NOTHING
     stored = {record.id: record for record in view.all_keyed(VolumeClaim, service.spec.name)}
     changes: list[Change] = []

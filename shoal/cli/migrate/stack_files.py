@@ -15,7 +15,7 @@ from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.migrate.inventory import Inventory, container_of, placement_of
 from shoal.cli.migrate.translation import DOCKER_SOCKETS, new_network
 from shoal.model import constraints, shoal_labels
-from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.names import KEY_LABEL
 from shoal.model.apps.project_binds import (
     PATH_LABEL,
@@ -62,7 +62,7 @@ def export(cluster: Inventory, names: Sequence[str]) -> Export:
     """Export the named stacks, or all."""
     stacks: dict[str, list[ServiceSpec]] = {}
     for service in cluster.services.values():
-        if service.name != PROXY_SERVICE and not is_one_off(service.spec.labels):
+        if service.name != PROXY_SERVICE and not is_temporary(service.spec.labels):
             stacks.setdefault(app_of(service.spec.labels), []).append(service.spec)
     if "" in stacks:
         name = "services"

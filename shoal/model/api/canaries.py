@@ -46,7 +46,8 @@ class CanaryStatus(FullJSON, frozen=True, kw_only=True):
         candidate: the full name of the temporary service that runs the new version.
         version: the app's version that it runs.
         mode: `automatic`, `hold` or `preview`.
-        phase: `starting`, `serving`, `promoting`, `promoted`, `rolled back` or `aborted`.
+        phase: `starting`, `serving`, `promoting`, `promoted`, `rolled back`, `aborted` or
+            `skipped`.
         is_held: it waits for a promotion or an abort.
         image: of the candidate; empty once that is removed. `running` and `desired` count its
             tasks.

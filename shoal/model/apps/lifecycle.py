@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from datetime import datetime
 
+from shoal.model.canary.records import CANDIDATE_OF_LABEL, is_candidate
 from shoal.model.ids import ServiceID
 from shoal.model.objects import KeyedObject
 
@@ -44,3 +45,13 @@ class OneOff(KeyedObject, frozen=True, kw_only=True, gc=False):
 def is_one_off(labels: Mapping[str, str]) -> bool:
     """Whether a service or a container with these labels belongs to a one-off task."""
     return RUN_OF_LABEL in labels
+
+
+def is_temporary(labels: Mapping[str, str]) -> bool:
+    """Whether a service is a one-off task or a canary's candidate, so no part of a version."""
+    return is_one_off(labels) or is_candidate(labels)
+
+
+def origin_name(labels: Mapping[str, str]) -> str:
+    """Return the name of the service that a temporary service copies; empty for all others."""
+    return labels.get(RUN_OF_LABEL) or labels.get(CANDIDATE_OF_LABEL, "")

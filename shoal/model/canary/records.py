@@ -2,12 +2,14 @@
 
 starting -> serving -> promoting -> promoted
     |          |           '------> rolled back
-    '----------'------------------> rolled back, aborted
+    '----------'------------------> rolled back, aborted, skipped
 """
 
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum
+
+import msgspec
 
 from shoal.model.canary.settings import CanarySettings
 from shoal.model.formats.json_names import FullJSON
@@ -32,6 +34,7 @@ class CanaryPhase(StrEnum):
     """The phase of a canary. The candidate gets requests while `serving` and `promoting`.
 
     While `promoting`, the service itself is updated, so some of its tasks are new too.
+    `skipped`: there was no room for the candidate, so the service is updated without one.
     """
 
     STARTING = "starting"
@@ -40,6 +43,7 @@ class CanaryPhase(StrEnum):
     PROMOTED = "promoted"
     ROLLED_BACK = "rolled back"
     ABORTED = "aborted"
+    SKIPPED = "skipped"
 
 
 class RequestCounts(FullJSON, frozen=True, kw_only=True):
@@ -62,6 +66,15 @@ class CanaryResult(FullJSON, frozen=True, kw_only=True):
     is_judged: bool = False
     old: RequestCounts = RequestCounts()
     new: RequestCounts = RequestCounts()
+
+
+class FailedTask(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """A task of a candidate that was rolled back. `node` is a name."""
+
+    id: str = ""
+    name: str = ""
+    node: str = ""
+    log_lines: tuple[str, ...] = ()
 
 
 class Canary(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -97,6 +110,7 @@ class Canary(KeyedObject, frozen=True, kw_only=True, gc=False):
     started_at: datetime | None = None
     deadline: datetime | None = None
     result: CanaryResult | None = None
+    failed_task: FailedTask | None = None
 
     @property
     def service_id(self) -> ServiceID:
@@ -110,6 +124,10 @@ class Canary(KeyedObject, frozen=True, kw_only=True, gc=False):
     @property
     def has_ended(self) -> bool:
         return not self.is_routed and self.phase is not CanaryPhase.STARTING
+
+    @property
+    def has_failed(self) -> bool:
+        return self.phase in (CanaryPhase.ROLLED_BACK, CanaryPhase.ABORTED)
 
     @property
     def is_held(self) -> bool:

@@ -79,6 +79,10 @@ class Routes(msgspec.Struct, frozen=True, kw_only=True):
 NO_ROUTES = Routes()
 
 
+def is_route_label(name: str) -> bool:
+    return name in (DOMAIN_LABEL, TLS_PORT_LABEL) or name[:8].lower() == "traefik."
+
+
 def routes_of(spec: ServiceSpec) -> Routes:
     """Return a service's routes. Labels of its containers count too, as under Compose."""
     container = spec.task_template.container_spec
@@ -86,7 +90,7 @@ def routes_of(spec: ServiceSpec) -> Routes:
         name.lower(): value
         for source in (container.labels if container is not None else {}, spec.labels)
         for name, value in source.items()
-        if name in (DOMAIN_LABEL, TLS_PORT_LABEL) or name[:8].lower() == "traefik."
+        if is_route_label(name)
     }
     return _parse(spec.name.lower(), tuple(sorted(labels.items()))) if labels else NO_ROUTES
 

@@ -1,0 +1,135 @@
+"""Plans a deploy's canaries, and refuses a hold that cannot run before anything is written."""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from manager.agents.node_queries import AskAgent
+from manager.apps.canary.candidate import candidate_spec
+from manager.apps.canary.eligibility import obstacle, why_not_meant
+from manager.apps.dry_run import Simulation
+from manager.apps.node_versions import require_new_nodes
+from manager.apps.planner import Action, DeployPlan, ServiceStep
+from manager.apps.readiness import readiness_of
+from manager.ingress.traefik_service import ingress_nodes
+from manager.store.tables import Tables
+from manager.view import View
+from shoal.model.api.canaries import CanaryOptions
+from shoal.model.apps.versions import short_name
+from shoal.model.canary.records import Canary
+from shoal.model.canary.settings import MAX_SHARE, Judged, canary_settings
+from shoal.model.changes import Create, Delete
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.objects import Service
+from shoal.model.states import NodeState, TaskState
+
+_ADVICE = "deploy without --canary and --preview"
+
+
+async def plan_canaries(
+    view: Tables,
+    plan: DeployPlan,
+    options: CanaryOptions,
+    is_rollback: bool,
+    ask_agent: AskAgent,
+    now: datetime,
+    ids: IdSource,
+) -> tuple[frozenset[str], tuple[str, ...]]:
+    """Return the full names of the services that hold, and the notices for a dry run."""
+    check_options(options)
+    if is_rollback or options.skip:
+        return frozenset(), ()
+    if not options.holds:
+        return frozenset(), tuple(_automatic_notices(view, plan.services))
+    held = _held_steps(view, plan.services)
+    await require_canary_nodes(view, ask_agent)
+    await asyncio.to_thread(_check_room, view, plan, held, options, now, ids)
+    names = [step.spec.name for step, _ in held]
+    what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
+    notices = (f"service {short_name(step.spec)} gets {what}" for step, _ in held)
+    return frozenset(names), tuple(notices)
+
+
+def check_options(options: CanaryOptions) -> None:
+    """Refuse options that contradict each other, and a share out of range."""
+    if options.skip + options.preview + (options.share is not None) > 1:
+        raise InvalidArgument("Canary: set only one of Skip, Share and Preview", field="Canary")
+    if options.share is not None and not 1 <= options.share <= MAX_SHARE:
+        raise InvalidArgument(
+            f"Canary.Share: give a percentage from 1 to {MAX_SHARE}, not {options.share}",
+            field="Canary.Share",
+        )
+
+
+async def require_canary_nodes(view: View, ask_agent: AskAgent) -> None:
+    """Raise `FailedPrecondition` if a manager or an ingress node is too old for canaries."""
+    managers = (node for node in view.nodes() if node.manager is not None)
+    nodes = {node.id: node for node in (*managers, *ingress_nodes(view))}
+    ready = (n for n in nodes.values() if n.state is NodeState.READY and n.is_connected)
+    await require_new_nodes(ask_agent, ready, "a canary")
+
+
+def _automatic_notices(view: View, steps: Sequence[ServiceStep]) -> Iterator[str]:
+    for step in steps:
+        is_on = canary_settings(step.spec.labels).judge is not Judged.OFF
+        if is_on and step.before is not None and not why_not_meant(view, step):
+            why = obstacle(view, step.spec, step.before)
+            outcome = f"no canary: {why}" if why else "a canary before its update"
+            yield f"service {short_name(step.spec)} gets {outcome}"
+
+
+def _held_steps(view: View, steps: Sequence[ServiceStep]) -> list[tuple[ServiceStep, Service]]:
+    """Return the steps that hold with their services, or raise with the reasons."""
+    held = [(s, s.before) for s in steps if s.before is not None and not why_not_meant(view, s)]
+    reasons = [(step, obstacle(view, step.spec, service)) for step, service in held]
+    if not held:
+        changed = (step for step in steps if step.action not in (Action.KEEP, Action.REMOVE))
+        reasons = [(step, why_not_meant(view, step)) for step in changed]
+    if refusals := [
+        f"service {short_name(step.spec)} cannot have a canary, because {why}: {_ADVICE}"
+        for step, why in reasons
+        if why
+    ]:
+        raise InvalidArgument.listing(refusals)
+    if not held:
+        raise FailedPrecondition("no service has a new version, so there is nothing to hold")
+    return held
+
+
+def _check_room(
+    view: Tables,
+    plan: DeployPlan,
+    held: Sequence[tuple[ServiceStep, Service]],
+    options: CanaryOptions,
+    now: datetime,
+    ids: IdSource,
+) -> None:
+    """Schedule the candidates on a copy of the cluster, beside the old tasks."""
+    candidates = {}
+    for step, service in held:
+        identity = ServiceID(ids.new())
+        spec = candidate_spec(view, service, step.spec, options, identity)
+        candidates[short_name(step.spec)] = Service(id=identity, spec=spec, created_at=now)
+    simulation = Simulation(view, now, ids)
+    simulation.run(
+        [
+            *_superseded_candidates(view, plan.version.app),
+            *plan.placement_changes,
+            *(change for change in plan.all_changes if not isinstance(change.object, Service)),
+            *map(Create, candidates.values()),
+        ]
+    )
+    for name, candidate in candidates.items():
+        task = readiness_of(simulation.view, candidate).blocked
+        if task is not None and task.status.state <= TaskState.PENDING:
+            raise FailedPrecondition(
+                f"service {name} has no room for a new version beside the old one"
+                f" ({task.status.err}): make room, or {_ADVICE}"
+            )
+
+
+def _superseded_candidates(view: View, app: str) -> list[Delete]:
+    """Return the removals of the candidates that a new deploy of the app supersedes."""
+    canaries = (canary for canary in view.all_keyed(Canary) if canary.app == app)
+    return [Delete(service) for c in canaries if (service := view.service(c.candidate))]

@@ -1,0 +1,72 @@
+"""Reads what a failed candidate's task has written, before the task is removed."""
+
+import msgspec
+
+from manager.agents.node_queries import AskAgent, NodeQueries
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View
+from shoal.common.engine_http.client_request import build_target
+from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
+from shoal.model.canary.records import FailedTask
+from shoal.model.errors import ClusterError
+from shoal.model.ids import NodeID
+from shoal.model.logs.search import LogPage, LogSearch
+from shoal.model.objects import Task
+from shoal.model.states import TaskState
+
+_SECONDS = 2.0
+_LINES = 15
+_LINE_LENGTH = 400
+
+
+class _Check(msgspec.Struct, frozen=True, rename="pascal"):
+    exit_code: int = 0
+    output: str = ""
+
+
+class _Health(msgspec.Struct, frozen=True, rename="pascal"):
+    log: tuple[_Check, ...] | None = None
+
+
+class _State(msgspec.Struct, frozen=True, rename="pascal"):
+    health: _Health | None = None
+
+
+class _Container(msgspec.Struct, frozen=True, rename="pascal"):
+    state: _State
+
+
+async def failed_task(view: View, ask_agent: AskAgent, task: Task) -> FailedTask:
+    """Return the task with its last log lines, and the output of a failed health check."""
+    is_placed = task.node_id is not None and task.status.state > TaskState.PENDING
+    node = view.node(task.node_id) if task.node_id and is_placed else None
+    lines: list[str] = []
+    if node is not None and (container := task.status.container) and container.container_id:
+        queries = NodeQueries(ask_agent, _SECONDS)
+        try:
+            lines += await _log(queries, node.id, task)
+            lines += await _failed_check(queries, node.id, container.container_id)
+        except ClusterError as error:
+            lines.append(f"(cannot read the output of its task: {error})")
+    return FailedTask(
+        id=task.id,
+        name=task.name,
+        node=name_of(node) if node is not None else "",
+        log_lines=tuple(line[:_LINE_LENGTH] for line in lines),
+    )
+
+
+async def _log(queries: NodeQueries, node: NodeID, task: Task) -> list[str]:
+    search = msgspec.json.encode(LogSearch(task=task.id, limit=_LINES))
+    target = build_target(HOST_LOG_SEARCH.path(), query={"query": search})
+    page = await queries.read(node, target, LogPage)
+    return [line.text for line in page.lines[-_LINES:]]
+
+
+async def _failed_check(queries: NodeQueries, node: NodeID, container: str) -> list[str]:
+    found = await queries.read_or_none(node, f"/containers/{container}/json", _Container)
+    checks = found.state.health.log if found and found.state.health else None
+    if not checks or not checks[-1].exit_code:
+        return []
+    heading = f"Its last health check exited with status {checks[-1].exit_code}."
+    return [heading, *checks[-1].output.splitlines()[-_LINES:]]
