@@ -43,8 +43,10 @@ from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.backup import BackupSchedule
 from shoal.model.canary.records import Canary
+from shoal.model.changes import Event
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
@@ -101,6 +103,20 @@ def _volume_backups(m: ManagerParts, c: Context) -> Reconcile:
         writer=m.operations.writer,
     )
     return VolumeBackups(tools, c.jobs).reconcile
+
+
+def _has_autoscaling(view: View) -> bool:
+    return any(SCALE_LABEL in service.spec.labels for service in view.services())
+
+
+def _affects_autoscaling(event: Event, _: View) -> bool:
+    return isinstance(event.after, Service) and SCALE_LABEL in event.after.spec.labels
+
+
+def _autoscaler(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.autoscaling.autoscaler import Autoscaler
+
+    return Autoscaler(m.memory, c.commit, m.traffic, m.clock).reconcile
 
 
 def _has_sleepers(view: View) -> bool:
@@ -280,6 +296,17 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Service, Task),
         only_if=affects_exposed_ports,
         batch_seconds=0.05,
+    ),
+    Controller(
+        "autoscaling",
+        Scope.LEADER,
+        _autoscaler,
+        woken_by=(Service,),
+        only_if=_affects_autoscaling,
+        batch_seconds=1.0,
+        retry=_every(1.0),
+        needed_if=_has_autoscaling,
+        imports=("manager.autoscaling.autoscaler",),
     ),
     Controller(
         "sleep",

@@ -11,6 +11,7 @@ from shoal.model.autoscaling.settings import (
     active_scale_settings,
     scale_settings,
 )
+from shoal.model.formats.wording import counted
 from shoal.model.objects import Service
 
 
@@ -25,11 +26,9 @@ def scaling_status(view: View, service: Service) -> ScalingStatus | None:
     )
     replicas = effective_replicas(view, service)
     is_manual = active_scale_settings(service.spec) is None
-    summary = _limits(settings)
+    summary = _describe(settings)
     if is_manual:
         summary = f"paused, scaled to {replicas} by hand; resume with `{_resume(service)}`"
-    elif events and events[-1].after == replicas:
-        summary += f"; {events[-1].before} -> {replicas}: {events[-1].reason}"
     return ScalingStatus(
         min=settings.min,
         max=settings.max,
@@ -44,8 +43,11 @@ def scaling_status(view: View, service: Service) -> ScalingStatus | None:
     )
 
 
-def _limits(settings: ScaleSettings) -> str:
-    return f"{settings.min} to {settings.max} replica{'s' * (settings.max > 1)}"
+def _describe(settings: ScaleSettings) -> str:
+    limits = f"from {settings.min} to {counted(settings.max, 'replica')}"
+    targets = [f"{settings.requests:g} requests/s"] if settings.requests else []
+    targets += [f"{settings.cpu:g}% CPU"] if settings.cpu else []
+    return f"{limits}, for {' or '.join(targets)} each" if targets else limits
 
 
 def _resume(service: Service) -> str:

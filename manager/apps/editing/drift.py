@@ -9,6 +9,7 @@ from typing import Any
 
 from manager.apps.editing.edits import Converted, as_deployed
 from manager.view import View
+from shoal.model.autoscaling.settings import MANUAL_LABEL, SCALE_LABEL
 from shoal.model.compose.compose_text import compose_document
 from shoal.model.compose.text_changes import ABSENT
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
@@ -23,6 +24,7 @@ Place = tuple[str, ...]
 Drift = dict[Place, dict[Place, object]]
 """For each differing key path, the values that would make the files match the services."""
 _OF_DOMAINS = (DOMAIN_LABEL, DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE, ADDED_DOMAINS)
+_OF_AUTOSCALING = (("deploy", "replicas"), ("deploy", "labels", MANUAL_LABEL))
 
 
 def drift_of(view: View, files: Converted) -> Drift:
@@ -35,6 +37,8 @@ def drift_of(view: View, files: Converted) -> Drift:
         is_by_command = is_on(stored.labels, DOMAIN_FROM_FLAG) or ADDED_DOMAINS in stored.labels
         for place, value in _differences(old, new, ("services", key)):
             if is_by_command and place[-1] in _OF_DOMAINS:
+                continue
+            if SCALE_LABEL in stored.labels and place[2:] in _OF_AUTOSCALING:
                 continue
             section = place[2]
             declarations: dict[Place, object] = {

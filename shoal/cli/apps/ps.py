@@ -6,6 +6,7 @@ import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.listings import addresses, print_services
+from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -14,6 +15,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus
 from shoal.model.api.shoal_routes import APP_LIST
+from shoal.model.autoscaling.records import KEPT_CHANGES
 from shoal.model.formats.wording import ago
 
 
@@ -68,6 +70,7 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
     for service in target.services:
         if service.message:
             print(printable(f"{service.name}: {service.message}"))
+    print_scaling(target.services, changes=KEPT_CHANGES)
     print()
     print_table(
         ("TASK", "NODE", "STATE", "SINCE", "ERROR"),

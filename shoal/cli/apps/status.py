@@ -7,6 +7,7 @@ import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app
 from shoal.cli.apps.listings import addresses, print_services
+from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import app_status, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -136,6 +137,7 @@ def _print_apps(apps: Sequence[AppStatus], selected: str) -> None:
         if app.name == selected:
             print()
             print_services(app.services)
+            print_scaling(app.services, changes=1)
 
 
 def _row(app: AppStatus) -> tuple[str, ...]:

@@ -23,7 +23,7 @@ class ScalingStatus(FullJSON, frozen=True, kw_only=True):
         idle_seconds: the time without requests before it sleeps; 0 if it never does.
         replicas: how many it should have now.
         manual: a user's `scale` overrides the settings.
-        summary: one line with the limits, and the last change or the override.
+        summary: the limits and targets, or the override; it follows the word "autoscaling".
         events: the last changes, the oldest first.
     """
 

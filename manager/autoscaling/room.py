@@ -1,0 +1,54 @@
+"""Finds out whether the nodes have room for more replicas of a service. Pure."""
+
+from manager.apps.service_watch import is_lack_of_room
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestration.orchestrator.slots import by_slot
+from manager.view import View
+from shoal.model.autoscaling.settings import MAX_REPLICAS
+from shoal.model.constraints import first_unmet
+from shoal.model.objects import Service, Task
+from shoal.model.states import TaskState
+
+
+def room_for_replicas(view: View, service: Service, replicas: int) -> int:
+    """Return the number that a service with `replicas` may grow to.
+
+    `max_replicas_per_node` is counted here, because the scheduler applies it to each version
+    separately: during an update it would place replicas that the new version has no room for.
+    """
+    if any(map(_is_unplaced, view.tasks_of_service(service.id))):
+        return replicas
+    placement = service.spec.task_template.placement
+    if placement is None or not placement.max_replicas:
+        return MAX_REPLICAS
+    constraints = constraints_of(service.spec) or ()
+    return placement.max_replicas * sum(
+        accepts_new_tasks(node) and first_unmet(constraints, node) is None
+        for node in view.nodes()
+    )
+
+
+def replicas_without_room(view: View, service: Service) -> int:
+    """Return how many slots were added and have found no node since."""
+    return sum(
+        any(map(_is_unplaced, slot)) and all(task.node_id is None for task in slot)
+        for slot in _slots(view, service)
+    )
+
+
+def blocks_own_update(view: View, service: Service) -> bool:
+    """Whether a start-first update lacks the resources to run a new task beside an old one."""
+    return any(
+        any(_is_unplaced(task) and is_lack_of_room(task.status.err) for task in slot)
+        and any(task.wanted and task.status.state is TaskState.RUNNING for task in slot)
+        for slot in _slots(view, service)
+    )
+
+
+def _slots(view: View, service: Service) -> list[list[Task]]:
+    tasks = view.tasks_of_service(service.id)
+    return list(by_slot(t for t in tasks if t.desired_state < TaskState.REMOVE).values())
+
+
+def _is_unplaced(task: Task) -> bool:
+    return task.wanted and task.status.state < TaskState.ASSIGNED and bool(task.status.err)

@@ -1,0 +1,20 @@
+"""Prints the autoscaling of services, for `shoal status` and `shoal ps`."""
+
+from collections.abc import Iterable
+
+from shoal.common.clock import SystemClock
+from shoal.common.error_text import printable
+from shoal.model.api.apps import ServiceStatus
+from shoal.model.formats.wording import ago
+
+
+def print_scaling(services: Iterable[ServiceStatus], *, changes: int) -> None:
+    """Print each autoscaled service's settings, and why it was scaled the last few times."""
+    now = SystemClock().now()
+    for service in services:
+        if (scaling := service.scaling) is None:
+            continue
+        print(printable(f"{service.name}: autoscaling {scaling.summary}"))
+        for event in () if scaling.manual else scaling.events[-changes:]:
+            change = f"{event.before} -> {event.after} replicas"
+            print(printable(f"  {ago(event.time, now)}: {change}: {event.reason}"))
