@@ -2,12 +2,10 @@
 
 import msgspec
 
+from manager.autoscaling.observation import is_in_release
 from manager.ingress.traefik_service import proxy_service
 from manager.serving import gets_requests
 from manager.view import View
-from shoal.model.apps.rollouts import AppRollout
-from shoal.model.apps.versions import app_of
-from shoal.model.canary.records import Canary
 from shoal.model.ids import TaskID
 from shoal.model.objects import Service
 from shoal.model.traffic import Traffic
@@ -33,7 +31,9 @@ def quiet_after(
     """
     serving = (t.id for t in view.tasks_of_service(service.id) if gets_requests(view, t))
     tasks = frozenset(serving)
-    if not tasks or traffic.connections or _is_being_released(view, service):
+    if not tasks or traffic.connections or is_in_release(view, service):
+        return None
+    if service.update is not None:  # it is paused: a woken task would get the failed spec
         return None
     if before is None and traffic.silent:  # its requests are not being counted yet
         return None
@@ -55,13 +55,3 @@ def obstacle_to_waking(view: View, service: Service) -> str:
     if view.sidecars_of(service.spec.name):
         return "other services use its namespaces"
     return ""
-
-
-def _is_being_released(view: View, service: Service) -> bool:
-    canary = view.keyed(Canary, service.id)
-    rollout = view.keyed(AppRollout, app_of(service.spec.labels))
-    return (
-        service.update is not None
-        or (canary is not None and not canary.has_ended)
-        or (rollout is not None and rollout.is_running and not rollout.is_held)
-    )

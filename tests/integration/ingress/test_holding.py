@@ -13,6 +13,8 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from agent.ingress.request_holding import HeldConnections
+from shoal.model.autoscaling.settings import SCALE_LABEL
+from shoal.model.errors import Unavailable
 from shoal.model.objects import UpdateProgress, UpdateStatus
 from shoal.model.states import UpdateState
 from tests.builders import at, make_task
@@ -184,3 +186,24 @@ async def test_holding_continues_during_rollback_and_ends_on_pause(traefik: Trae
             assert site.held.count == 1
             await site.set_state(UpdateState.ROLLBACK_PAUSED)
         assert held.result()[0] == (await site.ask("/"))[0] == 503
+
+
+async def test_held_requests_wake_service_although_first_call_fails(traefik: Traefik) -> None:
+    calls: list[str] = []
+
+    async def wake(service: str) -> None:
+        calls.append(service)
+        if len(calls) == 1:
+            raise Unavailable("no quorum")
+        await until(lambda: site.held.count == 20)
+        await site.start_task()
+
+    async with updating(traefik, HeldConnections(wake)) as site:
+        spec = site.service.spec
+        sleeper = replace(spec, labels={**spec.labels, SCALE_LABEL: "min=0"})
+        site.apps.view.put(replace(site.service, spec=sleeper))
+        await site.load()
+        async with asyncio.TaskGroup() as group:
+            requests = [group.create_task(site.ask("/")) for _ in range(20)]
+    assert {request.result()[0] for request in requests} == {200}
+    assert calls == [site.service.id] * 2
