@@ -23,6 +23,7 @@ from shoal.model.ingress.certificates import CHALLENGE_PATH
 from shoal.model.ingress.delivery import LOCAL_PORT
 
 _TIMEOUT = aiohttp.ClientTimeout(total=5.0)
+_PLAIN = {"Accept-Encoding": "identity"}  # gzip would add a third to Traefik's CPU time
 
 
 class TraefikClient:
@@ -79,7 +80,10 @@ async def open_loopback(
 
 async def read_metrics(netns: str) -> str:
     """Return the metrics of the Traefik in a namespace, in Prometheus' text format."""
-    async with traefik_session(netns) as session, session.get("/metrics") as response:
+    async with (
+        traefik_session(netns) as session,
+        session.get("/metrics", headers=_PLAIN) as response,
+    ):
         response.raise_for_status()  # 404 if the user's flags have moved the metrics
         return await response.text(errors="replace")
 

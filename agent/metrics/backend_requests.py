@@ -1,10 +1,11 @@
-"""Counts the requests that reach services, and those of each side of a canary. Pure."""
+"""Counts the requests that reach services, and those of each side of a canary."""
 
 import re
 from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from agent.metrics.ingress_requests import parse_requests
 from agent.metrics.readings import increase
 from shoal.model.traffic import BUCKETS, Side, Sides, Totals, bucket_of
 
@@ -12,14 +13,13 @@ KEPT_SECONDS = 600.0
 """How long totals outlive Traefik's counters, which go when their backend is removed."""
 
 _LABELS = r'\{code="(\d+)",method="([^"]*)",protocol="(\w+)",'
-_BACKEND = r'service="([^"]*)\.([\w-]+)@file"'
-_OF_BACKENDS = re.compile(rf"traefik_service_requests_total{_LABELS}{_BACKEND}\}} (\S+)")
-_OF_ROUTERS = re.compile(
-    rf'traefik_router_requests_total{_LABELS}router="(https?-[^"]*)\.([\w-]+)@file".*\}} (\S+)'
+_SERVICE = r'\.([\w-]+)@file"'
+_OF_BACKENDS = re.compile(
+    rf'traefik_service_requests_total{_LABELS}service="(.*){_SERVICE}\}} (\S+)'
 )
 _DURATIONS = re.compile(
     rf"traefik_service_request_duration_seconds_bucket{_LABELS}"
-    r'service="((?:old|new|again)![^"]*)\.([\w-]+)@file",le="([^"]+)"\} (\S+)'
+    rf'service="((?:old|new|again)!.*){_SERVICE},le="([^"]+)"\}} (\S+)'
 )
 _SIDE = re.compile(r"(old|new|again)!([\w-]+)!")
 
@@ -35,17 +35,24 @@ class Series(NamedTuple):
     bucket: int | None = None
 
 
-def parse_series(text: str, *, has_backends: bool) -> dict[Series, int]:
+def parse_series(text: str, *, has_backends: bool) -> dict[Series, int] | None:
     """Return the counters in Traefik's metrics, with buckets that are not cumulative.
 
     Without counters for backends, those of routers stand in. They include the requests that a
-    middleware has rejected.
+    middleware has rejected. None if the text has no metrics of Traefik at all.
     """
-    found: dict[Series, int] = {}
-    for code, method, protocol, backend, service, count in (
-        _OF_BACKENDS if has_backends else _OF_ROUTERS
-    ).findall(text):
-        found[Series(service, backend, int(code), method, protocol)] = int(float(count))
+    if "traefik_config_" not in text:
+        return None
+    if not has_backends:
+        return {
+            Series(service, name, int(code), "", ""): count
+            for (service, code, name), count in parse_requests(text).items()
+            if 'router="redirect-' not in name
+        }
+    found = {
+        Series(service, backend, int(code), method, protocol): int(float(count))
+        for code, method, protocol, backend, service, count in _OF_BACKENDS.findall(text)
+    }
     below: dict[Series, int] = {}
     for code, method, protocol, backend, service, bound, count in _DURATIONS.findall(text):
         series = Series(service, backend, int(code), method, protocol)

@@ -18,7 +18,7 @@ _log = structlog.get_logger(__name__)
 _SECONDS = 2.0
 # Managers name the routers for client requests `SCHEME-NAME.SERVICE`.
 _SERIES = re.compile(
-    r'(?P<series>traefik_router_requests_total\{code="(?P<code>\d+)",.*'
+    r'(?P<series>traefik_router_requests_total\{.*?\bcode="(?P<code>\d+)",.*'
     r'router="(?:https?|redirect)-[^@]*\.(?P<service>[\w-]+)@file".*\}) (?P<value>\S+)'
 )
 _ROUTER = re.compile(r'router="https?-([^@]*)\.[\w-]+@file"')

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 import structlog
 
 from agent.engine.container import Container
+from agent.engine.stats_and_top import interface_counters
 from agent.ingress.traefik_config import counts_sides
 from agent.metrics.backend_requests import BackendRequests, Series, parse_series
 from agent.metrics.ingress_requests import is_traefik, try_read_metrics
@@ -21,6 +22,8 @@ _log = structlog.get_logger(__name__)
 
 _ROUTER_COUNTERS = "--metrics.prometheus.addrouterslabels=true"
 _FRESH_SECONDS = REPORT_SECONDS / 4
+_QUIET_REPORTS = 60
+"""A Traefik without network traffic is read only this rarely: 100 services take it 40 ms."""
 _LASTING_SECONDS = REPORT_SECONDS / 2
 """A health check's connection, which Traefik closes after 250 ms, does not last that long."""
 
@@ -43,6 +46,8 @@ class TrafficMeter:
         self._requests = BackendRequests()
         self._read_at: float | None = None
         self._is_unreadable = False
+        self._packets: object = None
+        self._quiet_reports = 0
         self._reading = asyncio.Lock()  # out-of-order readings would count twice
         self._opened: dict[str, dict[object, float]] = {}  # when first seen, by container
 
@@ -74,9 +79,15 @@ class TrafficMeter:
         async with self._reading:
             now = monotonic()
             if self._read_at is None or now - self._read_at >= _FRESH_SECONDS:
-                readings = {f"{p.id}/{p.state.pid}": await _read_proxy(p) for p in proxies}
-                self._requests.add(readings, now)
-                self._read_at, self._is_unreadable = now, None in readings.values()
+                packets = [interface_counters(proxy.state.pid) for proxy in proxies]
+                is_quiet = packets == self._packets and not self._is_unreadable
+                self._quiet_reports = self._quiet_reports + 1 if is_quiet else 0
+                # Traefik counts a request just after its last packet, hence one more reading.
+                if self._quiet_reports % _QUIET_REPORTS == 1 or not is_quiet:
+                    readings = {f"{p.id}/{p.state.pid}": await _read_proxy(p) for p in proxies}
+                    self._requests.add(readings, now)
+                    self._is_unreadable = None in readings.values()
+                self._read_at, self._packets = now, packets
             return self._read_at
 
     async def _cpu(self, tasks: Sequence[Container]) -> dict[str, dict[TaskID, TaskCounters]]:

@@ -1,6 +1,6 @@
 """Request totals across failed readings, resets and replacements of Traefik."""
 
-from agent.metrics.backend_requests import KEPT_SECONDS, BackendRequests, Series
+from agent.metrics.backend_requests import KEPT_SECONDS, BackendRequests, Series, parse_series
 from shoal.model.traffic import Sides, side_backend
 
 PLAIN = Series("web", "web", 200, "GET", "http")
@@ -43,3 +43,19 @@ def test_totals_of_ended_canary_expire() -> None:
     assert totals.sides("web", "c1") != Sides()
     totals.add({"traefik": {PLAIN: 1}}, KEPT_SECONDS + 1)
     assert (totals.sides("web", "c1"), totals.requests("web")) == (Sides(), 5)
+
+
+def test_metrics_without_those_of_traefik_are_not_an_absence_of_requests() -> None:
+    assert parse_series("go_goroutines 41\n", has_backends=True) is None
+    assert parse_series("traefik_config_reloads_total 1\n", has_backends=True) == {}
+
+
+def test_router_counters_may_have_labels_from_the_users_flags() -> None:
+    labels = 'agent="curl",code="200",host="a",method="GET",protocol="http"'
+    text = "traefik_config_reloads_total 1\n" + "".join(
+        f'traefik_router_requests_total{{{labels},router="{router}@file",service="x"}} 1e+06\n'
+        for router in ("https-r.web", "redirect-r.web")
+    )
+    totals = BackendRequests()
+    totals.add({"traefik": parse_series(text, has_backends=False)}, 0)
+    assert totals.requests("web") == 1_000_000
