@@ -5,6 +5,8 @@ from manager.control.lookup import find_node
 from manager.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps
+from shoal.model.apps.lifecycle import origin_name
+from shoal.model.canary.records import Canary
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node
@@ -24,7 +26,7 @@ def selected_services(view: View, call: Call) -> frozenset[str]:
         if not (services := view.services_of_app(app)):
             raise NotFound(f"app {app} has no services")
         names.update(service.spec.name for service in services)
-    return frozenset(names)
+    return _with_candidates(view, names)
 
 
 def _selected_in_apps(view: View, call: Call) -> frozenset[str]:
@@ -42,7 +44,14 @@ def _selected_in_apps(view: View, call: Call) -> frozenset[str]:
         if not (services := [service for service in own if app in ("", owner_of(service))]):
             raise NotFound(f"app {app or caller_apps()[0]} has no services")
         names.update(service.spec.name for service in services)
-    return frozenset(names)
+    return _with_candidates(view, names)
+
+
+def _with_candidates(view: View, names: set[str]) -> frozenset[str]:
+    """Add the services that run new versions of the selected ones."""
+    candidates = (view.service(canary.candidate) for canary in view.all_keyed(Canary))
+    specs = (candidate.spec for candidate in candidates if candidate is not None)
+    return frozenset(names | {spec.name for spec in specs if origin_name(spec.labels) in names})
 
 
 def selected_node(view: View, call: Call) -> NodeID | None:
