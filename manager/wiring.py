@@ -162,8 +162,9 @@ class ManagerParts:
         sender = blueprint.sender(
             memory, self.sessions, self.decrypted_secrets, self.draining, networks, ingress
         )
-        attachments = Attachments(StoreWriter(kv, memory, barrier, ids), memory, clock)
-        waker = Waker(self.operations.writer, memory, clock)
+        unaudited = StoreWriter(kv, memory, barrier, ids)
+        attachments = Attachments(unaudited, memory, clock)
+        waker = Waker(unaudited, memory, clock)
         self.dispatcher = Dispatcher(
             memory, self.sessions, self._statuses, sender, self.draining, attachments, waker
         )
