@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from manager.agents import agent_http
+from manager.apps.rollouts.controller import Rollouts
 from manager.audit import stored_log
 from manager.audit.elections import note_election
 from manager.backup.returning_managers import ReturningManagers
@@ -52,6 +53,7 @@ from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.releases import ClusterFormat
+from shoal.model.rollouts import AppRollout
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
@@ -147,6 +149,16 @@ def _canaries(m: ManagerParts, c: Context) -> Reconcile:
     return Canaries(tools, c.jobs).reconcile
 
 
+def _rollouts(m: ManagerParts, c: Context) -> Reconcile:
+    return Rollouts(m.operations, m.clock, c, partial(agent_http.get, m.env.agents)).reconcile
+
+
+def _rollouts_for_old_leader(m: ManagerParts, c: Context) -> Reconcile:
+    return Rollouts(
+        m.operations, m.clock, c, partial(agent_http.get, m.env.agents)
+    ).reconcile_for_old_leader
+
+
 def _leaderless_alerts(m: ManagerParts, c: Context) -> Reconcile:
     alerts = LeaderlessAlerts(m.operations, c, m.problems.current, m.env.deliver_alert, m.clock)
     return partial(alerts.reconcile, m.env.alert_copy())
@@ -237,6 +249,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         ),
         woken_by=(Cluster, Node),
     ),
+    Controller("rollouts", Scope.LEADER, _rollouts, woken_by=(AppRollout,)),
     Controller(
         "backups",
         Scope.LEADER,
@@ -356,6 +369,12 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     ),
     Controller(
         "leaderless alerts", Scope.MANAGER, _leaderless_alerts, woken_by=(AlertChannel,)
+    ),
+    Controller(
+        "rollouts for an old leader",
+        Scope.MANAGER,
+        _rollouts_for_old_leader,
+        woken_by=(AppRollout,),
     ),
     Controller(
         "session balancing",

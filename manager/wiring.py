@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from manager.agents.connector import AgentConnector
 from manager.backup.scheduled_backups import Save
@@ -170,6 +171,7 @@ class ManagerParts:
         )
         self.loop_statistics = LoopStatistics()
         self._controllers = ControllerRunner(self, kv, memory, ids, rng)
+        me = replace(me, runs_rollouts=True)
         self._leadership = Leadership(kv, me, self._lead, env.is_listening, rng)
 
     @property

@@ -36,10 +36,13 @@ from shoal.model.api.hosts import InventoryItem
 from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.validate.ingress import check_ingress
 
 if TYPE_CHECKING:
     from manager.apps.deployer import Deployer
-    from manager.apps.rollout import Rollout, Send
+    from manager.apps.rollouts.following import Follower
+    from manager.apps.rollouts.progress import Send
     from manager.apps.target import Target
 
 
@@ -114,6 +117,10 @@ class AppHandlers:
             raise InvalidArgument(
                 "Unbuilt: only a plan can do without built images", field="Unbuilt"
             )
+        if request.email:
+            check_ingress(IngressSpec(email=request.email))
+        if follower := await deployer.repeated(call.parts["app"], request.request_id):
+            return await roll_out(call, follower, ())
         target = await deployer.project(call.parts["app"], request)
         rollout = await _begin(call, deployer, target, request.timeout)
         if isinstance(rollout, web.StreamResponse):
@@ -129,6 +136,8 @@ class AppHandlers:
     async def rollback(self, call: Call) -> web.StreamResponse:
         deployer = await self._deployer()
         request = await call.body(RollbackRequest)
+        if follower := await deployer.repeated(call.parts["app"], request.request_id):
+            return await roll_out(call, follower, ())
         target = await deployer.version(call.parts["app"], request)
         rollout = await _begin(call, deployer, target, request.timeout)
         if isinstance(rollout, web.StreamResponse):
@@ -169,7 +178,7 @@ class AppHandlers:
 
 async def _begin(
     call: Call, deployer: "Deployer", target: "Target", timeout: int
-) -> "Rollout | web.StreamResponse":
+) -> "Follower | web.StreamResponse":
     """Start the rollout, or respond with the risky changes that need confirmation."""
     from manager.apps.deployer import UnconfirmedRisks
 
@@ -183,7 +192,7 @@ async def _begin(
 
 async def roll_out(
     call: Call,
-    rollout: "Rollout",
+    rollout: "Follower",
     notices: Iterable[str],
     verify: "Callable[[Send, Verdict], Awaitable[None]] | None" = None,
 ) -> web.StreamResponse:

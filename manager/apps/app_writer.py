@@ -1,19 +1,17 @@
-"""Writes a deploy's changes to the store, idempotently, until a newer deploy supersedes it.
+"""Writes an app's services to the store, idempotently, until a later request overrules that.
 
 There is no lock, so a dead client or manager blocks nothing. A started write completes even if
-the client disconnects, because other users' writes may share its transaction.
+its task is cancelled, because other users' writes may share its transaction.
 """
 
 from collections.abc import Callable
 from contextlib import suppress
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.apps.planner import ServiceStep, service_change
 from manager.apps.readiness import update_state
 from manager.apps.service_stops import starting, stopping
-from manager.apps.versions import stored_versions
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
@@ -21,7 +19,7 @@ from manager.view import is_stopped
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of, short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict, PermissionDenied
@@ -74,7 +72,7 @@ class ServiceWriter:
                     changes = stopping(view, wanted, now)
             return Group(changes, f"deploy of {self._app}")
 
-        await self._commit(decide)
+        await self.commit(decide)
         if self._starts:
             self._stopped.discard(step.spec.name)
 
@@ -145,9 +143,11 @@ class ServiceWriter:
             change = decide()
             return Group((change,) if change is not None else (), f"deploy of {self._app}")
 
-        await self._commit(group)
+        await self.commit(group)
 
-    async def _commit(self, decide: Callable[[], Group]) -> None:
+    async def commit(self, decide: Callable[[], Group]) -> None:
+        """Write the changes, unless the request was overruled."""
+
         def fenced() -> tuple[Group, None]:
             self.check_current()
             return self._guarded(decide()), None
@@ -156,40 +156,3 @@ class ServiceWriter:
 
     def _guarded(self, group: Group) -> Group:
         return group
-
-
-class AppWriter(ServiceWriter):
-    """Store writes for one deploy; they fail once a deploy newer than `version` starts."""
-
-    def __init__(
-        self, operations: Operations, clock: Clock, version: AppVersion, *, starts: bool
-    ) -> None:
-        super().__init__(operations, clock, version.app, starts=starts)
-        self._version = version
-
-    @override
-    def check_current(self) -> None:
-        if not stored_versions(self._memory, self._app):
-            raise Conflict(f"app {self._app} was removed")
-        for other in stored_versions(self._memory, self._app):
-            if other.number > self._version.number and other.source != ENGINE_API:
-                raise Conflict(f"superseded by version {other.number} ({other.source})")
-        super().check_current()
-
-    @override
-    def _guarded(self, group: Group) -> Group:
-        return Group(group.changes, group.reason, (self._version.id,))
-
-    async def finish(self, state: VersionState) -> None:
-        """Store the deploy's result. A version that succeeded once stays deployed."""
-
-        def decide() -> Change | None:
-            version = self._memory.find(self._version.id)
-            if not isinstance(version, AppVersion) or version.state in (
-                state,
-                VersionState.DEPLOYED,
-            ):
-                return None
-            return Update(replace(version, state=state, updated_at=self._clock.now()))
-
-        await self._write(decide)

@@ -19,10 +19,11 @@ from manager.apps.image_pinning import ImagePinner, with_credentials
 from manager.apps.ingress_ports import check_ingress_ports, with_present_domains
 from manager.apps.node_versions import check_node_versions
 from manager.apps.placement.plan import has_placement, paths_to_survey, with_placement
-from manager.apps.planner import DeployPlan, ObjectStep, Planner
+from manager.apps.planner import Action, DeployPlan, ObjectStep, Planner
 from manager.apps.project_binds import ProjectBinds
 from manager.apps.risks import deploy_risks
-from manager.apps.rollout import Rollout
+from manager.apps.rollouts.following import Follower
+from manager.apps.rollouts.recording import followed_version, new_rollout, recording
 from manager.apps.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.settings.planning import SettingsPlan
 from manager.apps.settings.stored import read_settings
@@ -50,7 +51,7 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock, monotonic
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
-from shoal.model.api.apps import DeployRequest, Plan, RollbackRequest
+from shoal.model.api.apps import DeployRequest, Plan, Progress, RollbackRequest
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.domains import AppDomains
@@ -64,9 +65,11 @@ from shoal.model.changes import Create, Group, Update
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
+from shoal.model.rollouts import AppRollout
 
 MAX_TIMEOUT = 7 * 24 * 3600
 _REPORT_SECONDS = 4
+_REQUEST_ID_LENGTH = 64
 _BATCH_BYTES = 500 << 10
 _BATCH_OBJECTS = 200
 """Objects per transaction, leaving room for up to three app versions."""
@@ -159,7 +162,8 @@ class Deployer:
         """Return the deploy target for a rollback."""
         await self._operations.barrier.wait()
         version = rollback_version(self._memory, app, request.version)
-        target = replace(version_target(self._memory, version), confirmed=request.confirmed)
+        target = version_target(self._memory, version)
+        target = replace(target, confirmed=request.confirmed, request_id=request.request_id)
         target = with_present_domains(self._memory, target)
         return with_credentials(await self._with_options_checked(target), request.credentials)
 
@@ -185,12 +189,32 @@ class Deployer:
         notices = (*target.app.notices, *target.binds.details, *plan.notices, *plan.details)
         return Plan(changes=changes, notices=notices, risks=plan.risks)
 
-    async def begin(self, target: Target, patience: int) -> Rollout:
-        """Start a deploy: validate it, store all objects but services, return the rollout.
+    def follow(self, app: str) -> Follower:
+        """Return a follower of the app's newest rollout."""
+        if (rollout := self._memory.keyed(AppRollout, app)) is None:
+            raise NotFound(f"app {app} has no rollout")
+        return Follower(self._operations, self._ask_agent, app, rollout.app_version)
+
+    async def repeated(self, app: str, request_id: str) -> Follower | None:
+        """Return a follower of the rollout that this request has begun before, if it has."""
+        if len(request_id) > _REQUEST_ID_LENGTH:
+            raise InvalidArgument(
+                f"RequestId: give at most {_REQUEST_ID_LENGTH} characters", field="RequestId"
+            )
+        if not request_id:
+            return None
+        await self._operations.barrier.wait()
+        number = followed_version(self._memory, app, request_id)
+        return Follower(self._operations, self._ask_agent, app, number) if number else None
+
+    async def begin(self, target: Target, patience: int) -> Follower:
+        """Start a deploy: validate it, and store its rollout and all objects but services.
 
         `patience` is how many seconds a service may make no progress; 0 uses the defaults.
         """
-        timeout = patience_of(patience)
+        patience_of(patience)
+        if follower := await self.repeated(target.app.name, target.request_id):
+            return follower
         if target.binds.not_uploaded:
             raise InvalidArgument(
                 "the cluster does not have the files of"
@@ -204,14 +228,26 @@ class Deployer:
             risks = tuple(r for r in plan.risks if r.message not in (target.confirmed or ()))
             if risks and target.confirmed is not None:
                 raise UnconfirmedRisks(risks)
-            if await uninterrupted(writer.write(partial(self._next_write, target, copy, plan))):
-                plan = replace(plan, objects=first.objects, risks=risks)
+            next_write = partial(self._next_write, target, copy, plan, first, patience)
+            if await uninterrupted(writer.write(next_write)):
+                follower = self._follower(replace(plan, objects=first.objects, risks=risks))
                 await self._record(target, plan)
-                return Rollout(
-                    self._operations, self._clock, target, plan, timeout, self._ask_agent
-                )
+                return follower
             copy, plan = await self._plan(target)
         raise Conflict(f"another client keeps changing app {target.app.name}; try again")
+
+    def _follower(self, plan: DeployPlan) -> Follower:
+        words = {Action.CREATE: "Created", Action.UPDATE: "Updated"}
+        lines = (
+            Progress(kind=step.kind, name=step.name, state=words[step.action], done=True)
+            for step in plan.objects
+            if step.changes
+        )
+        notices = (*plan.notices, *(risk.warning for risk in plan.risks))
+        app, number = plan.version.app, plan.version.number
+        follower = Follower(self._operations, self._ask_agent, app, number, notices, lines)
+        follower.has_work = bool(plan.services)
+        return follower
 
     async def _record(self, target: Target, plan: DeployPlan) -> None:
         records = AppRecords(self._operations, self._clock, target.app.name)
@@ -220,7 +256,9 @@ class Deployer:
         if target.is_edit and target.change is None:
             await records.record_edits([step.spec_change for step in plan.services])
 
-    def _next_write(self, target: Target, copy: Tables, plan: DeployPlan) -> tuple[Group, bool]:
+    def _next_write(
+        self, target: Target, copy: Tables, plan: DeployPlan, first: DeployPlan, patience: int
+    ) -> tuple[Group, bool]:
         """Return the next transaction (empty if the plan is stale) and whether it is last."""
         if _state_of(self._memory, target) != _state_of(copy, target) or any(
             self._memory.find(change.object.id) != copy.find(change.object.id)
@@ -233,6 +271,11 @@ class Deployer:
         changes += plan.version_changes if is_all else ()
         if Create(plan.version) in changes and plan.version.source != ENGINE_API:
             changes += noting(self._memory, plan.version, current_caller(), target.commit)
+        if is_all and (plan.services or target.change is None):
+            whole, now = replace(plan, objects=first.objects), self._clock.now()
+            wanted = new_rollout(self._operations, target, whole, current_caller(), now)
+            wanted, is_new = replace(wanted, timeout=patience), Create(plan.version) in changes
+            changes.append(recording(self._operations, wanted, is_new_version=is_new))
         return Group(tuple(changes), f"deploy of {target.app.name}"), is_all
 
     async def _plan(

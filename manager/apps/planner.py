@@ -128,6 +128,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
         notices: notices from planning, in addition to those from the Compose file.
         details: notices that only a dry run shows.
         placement_changes: the part of `version_changes` that the scheduler reads.
+        held: the services whose canaries wait for `shoal promote`.
     """
 
     objects: tuple[ObjectStep, ...]
@@ -141,6 +142,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     details: tuple[str, ...] = ()
     placement_changes: tuple[Change, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
+    held: frozenset[str] = frozenset()
 
 
 def service_change(
@@ -392,7 +394,7 @@ class Planner:
 
     def _closed(self, version: AppVersion) -> AppVersion:
         """Return an unfinished version with its outcome, or marked as superseded."""
-        version = versions.settled(self._view, version)
+        version = versions.inferred(self._view, version)
         if version.state is VersionState.UNFINISHED:
             return replace(version, state=VersionState.SUPERSEDED)
         return version

@@ -23,7 +23,6 @@ from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
@@ -32,6 +31,7 @@ from shoal.model.errors import NotFound
 from shoal.model.formats.wording import counted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.rollouts import AppRollout
 from shoal.model.volume_backups import AppRestore
 
 STOP_SECONDS = 30.0

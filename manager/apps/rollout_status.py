@@ -2,7 +2,7 @@
 
 from manager.view import View
 from shoal.model.api.rollouts import RolloutStatus, RolloutStep
-from shoal.model.apps.rollouts import AppRollout
+from shoal.model.rollouts import AppRollout
 
 
 def rollout_status(view: View, app: str) -> RolloutStatus:

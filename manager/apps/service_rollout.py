@@ -1,19 +1,20 @@
 """Rolls out one service: waits for its dependencies, writes it, and monitors it.
 
 waiting -> watching -> succeeded
-   |          |------> failed
-   |          '------> rolling back -> failed
-   '-> failed (a dependency has, or the write was refused)
+ |  |  ^      |------> failed
+ |  v  |      '------> rolling back -> failed
+ | canary, held -> failed
+ '-> failed (a dependency has, or the write was refused)
 """
 
 from collections.abc import Mapping
 from datetime import timedelta
-from enum import Enum, auto
 
 from msgspec.structs import replace
 
 from manager.apps.address_budget import AddressBudget
 from manager.apps.app_writer import ServiceWriter
+from manager.apps.canary.standing import CanaryGate, CanaryStage
 from manager.apps.compose.app_spec import Condition
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.readiness import Readiness, trouble_of, update_state
@@ -31,7 +32,9 @@ from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job, job_schedule, longest_stop_time, update_rule
 from shoal.model.errors import ClusterError, Conflict, Unavailable
+from shoal.model.ids import TaskID
 from shoal.model.objects import Service
+from shoal.model.rollouts import Phase, StepState
 from shoal.model.sidecars import owner_names
 from shoal.model.states import FailureAction, TaskState, UpdateOrder, UpdateState
 from shoal.model.validate.spec_errors import plain_sentence
@@ -41,16 +44,12 @@ _AWAITED = {
     Condition.HEALTHY: "be healthy",
     Condition.COMPLETED: "complete",
 }
-
-
-class Phase(Enum):
-    """A service's rollout phase. `REMOVING` lasts until a removed service's tasks stop."""
-
-    WAITING = auto()
-    REMOVING = auto()
-    WATCHING = auto()
-    SUCCEEDED = auto()
-    FAILED = auto()
+_PHASES = {
+    CanaryStage.RUNNING: Phase.CANARY,
+    CanaryStage.HELD: Phase.HELD,
+    CanaryStage.PASSED: Phase.WAITING,
+    CanaryStage.FAILED: Phase.FAILED,
+}
 
 
 class ServiceRollout:
@@ -58,8 +57,11 @@ class ServiceRollout:
 
     Attributes:
         refusal: why its write was rejected; the write is retried while other services progress.
-        notices: notices not yet sent to the client.
+        notices: messages for the user.
         failure: why it failed; None if it has not, or only because a dependency failed.
+        holds: its canary waits for `shoal promote`.
+        awaits_canary: its spec may be written only after a canary.
+        precedes_promotion: it is held, or a held service depends on it.
     """
 
     def __init__(
@@ -85,6 +87,32 @@ class ServiceRollout:
         self.notices: list[str] = []
         self.failure: ServiceFailure | None = None
         self.progress = Progress(kind="service", name=self.name, state="Waiting")
+        self._gate: CanaryGate | None = None
+        self.holds = self.awaits_canary = self.precedes_promotion = False
+
+    def resume(self, state: StepState, gate: CanaryGate, *, holds: bool) -> None:
+        """Continue from a stored state. An update begins with a canary, if it gets one."""
+        self.phase, self.failure, self.holds = state.phase, state.failure, holds
+        self.show(state.state, state.detail)
+        if state.rolls_back_for:
+            task = self._view.task(TaskID(state.blamed_task))
+            self._rolls_back_for = Trouble(state.rolls_back_for, task)
+        if self.step.action is Action.UPDATE:
+            self._gate = gate
+            self.awaits_canary = self.phase not in (Phase.WATCHING, Phase.SUCCEEDED)
+
+    @property
+    def state(self) -> StepState:
+        """What `resume` needs."""
+        trouble = self._rolls_back_for if self.phase is Phase.WATCHING else None
+        return StepState(
+            phase=self.phase,
+            state=self.progress.state,
+            detail=self.progress.detail,
+            rolls_back_for=trouble.message if trouble else "",
+            blamed_task=trouble.task.id if trouble and trouble.task else "",
+            failure=self.failure,
+        )
 
     def meets(self, condition: Condition) -> bool:
         """Whether this service meets a dependent's `depends_on` condition."""
@@ -101,25 +129,49 @@ class ServiceRollout:
         """Advance as far as possible. Safe to retry after `Unavailable`."""
         self._follow_conversion()
         try:
-            if self.phase is Phase.WAITING and self._may_begin(others):
-                if budget.allows(self.step):
-                    await self._begin()
-                    budget.reserve(self.step)
-                else:
-                    self._show("Waiting", "for other services to finish their updates")
-            if self.phase is Phase.REMOVING and self._old_tasks_ended():
-                await self._apply()
-            if self.phase is Phase.WATCHING and not self._is_about_to_convert():
-                self._pause_for_owners(others)
-                await self._check(budget)
+            await self._advance(others, budget)
         except (Unavailable, Conflict):
             raise
         except ClusterError as error:
             if self.phase is Phase.WAITING:
                 self.refusal = plain_sentence(error)
-                self._show("Waiting", self.refusal)
+                self.show("Waiting", self.refusal)
             else:
                 self.fail(Trouble(plain_sentence(error)))
+        if self._gate is not None and (self.phase is Phase.SUCCEEDED or self.failure):
+            await self._gate.end(self.step, self.failure)
+            self._gate = None
+
+    async def _advance(
+        self, others: Mapping[str, "ServiceRollout"], budget: AddressBudget
+    ) -> None:
+        if self._gate is not None and self._is_canary_due(others):
+            await self._advance_canary(self._gate)
+        if self.phase is Phase.WAITING and not self.awaits_canary and self._may_begin(others):
+            if budget.allows(self.step):
+                await self._begin()
+                budget.reserve(self.step)
+            else:
+                self.show("Waiting", "for other services to finish their updates")
+        if self.phase is Phase.REMOVING and self._old_tasks_ended():
+            await self._apply()
+        if self.phase is Phase.WATCHING and not self._is_about_to_convert():
+            self._pause_for_owners(others)
+            await self._check(budget)
+
+    def _is_canary_due(self, others: Mapping[str, "ServiceRollout"]) -> bool:
+        if self.phase is Phase.WAITING:
+            return self.awaits_canary and self._may_begin(others)
+        return self.phase in (Phase.CANARY, Phase.HELD)
+
+    async def _advance_canary(self, gate: CanaryGate) -> None:
+        standing = await gate.advance(self.step)
+        if standing.notice and standing.notice not in self.notices:
+            self.notices.append(standing.notice)
+        self.phase, self.failure, self.refusal = _PHASES[standing.stage], standing.failure, ""
+        self.awaits_canary = standing.stage is not CanaryStage.PASSED
+        if self.awaits_canary:
+            self.show(standing.state, standing.detail)
 
     def _is_about_to_convert(self) -> bool:
         """Whether the service is about to become a job, so its exit is not a crash."""
@@ -149,16 +201,25 @@ class ServiceRollout:
         awaited = []
         for dependency in self.step.depends_on:
             other = others[dependency.service]
+            if other.phase is Phase.HELD and self._goes_before_promotion():
+                continue  # the old version of the other service is running
             if other.phase is not Phase.FAILED:
                 if not (other.meets(dependency.condition) or self._may_join(other)):
                     awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
             elif dependency.required and self.step.action is not Action.KEEP:
-                self.phase = Phase.FAILED
-                self._show("Skipped", f"it depends on {other.name}")
+                self.skip(f"it depends on {other.name}")
                 return False
         if awaited:
-            self._show("Waiting", f"for {', '.join(awaited)}")
+            self.show("Waiting", f"for {', '.join(awaited)}")
         return not awaited
+
+    def _goes_before_promotion(self) -> bool:
+        return self.awaits_canary if self.holds else self.precedes_promotion
+
+    def skip(self, reason: str) -> None:
+        """Leave the service as it is, because another one has failed."""
+        self.phase = Phase.FAILED
+        self.show("Skipped", reason)
 
     def _may_join(self, other: "ServiceRollout") -> bool:
         """Whether this sidecar may be updated before its owner `other` is ready.
@@ -189,7 +250,7 @@ class ServiceRollout:
         if step.before is not None and step.action in (Action.REMOVE, Action.RECREATE):
             await self._writer.remove(step.before)
             self.phase, self._removed_at = Phase.REMOVING, self._clock.now()
-            self._show("Removing")
+            self.show("Removing")
         else:
             await self._apply()
 
@@ -205,7 +266,7 @@ class ServiceRollout:
     async def _apply(self) -> None:
         if self.step.action is Action.REMOVE:
             self.phase = Phase.SUCCEEDED
-            self._show("Removed")
+            self.show("Removed")
             return
         if (present := self._view.service_named(self.step.spec.name)) is not None:
             self._watch = self._new_watch(present)  # before a new task can exit
@@ -228,24 +289,31 @@ class ServiceRollout:
             self.fail(Trouble("it was removed during the deploy"))
             return
         watch = self._watch = self._watch or self._new_watch(service)
+        harm = self._gate.harm(self.step) if self._gate is not None else ""
         if self._rolls_back_for is None and service.spec != self.step.spec:
             if update_state(service) in ROLLBACK_STATES:
                 await self._writer.restore_credentials(self.step)
-                self._rolls_back_for = watch.trouble or watch.cause(self._view, service)
+                cause = Trouble(harm) if harm else watch.trouble
+                self._rolls_back_for = cause or watch.cause(self._view, service)
                 watch = self._watch = self._new_watch(service)
             elif not compare_specs(service.spec, self.step.spec)[0]:
                 self.fail(Trouble("it was changed during the deploy"))
                 return
         watch.look(self._view, service, self._clock.now(), room_is_coming=budget.frees_room)
+        await self._conclude(service, watch, harm)
+
+    async def _conclude(self, service: Service, watch: ServiceWatch, harm: str) -> None:
         if self._rolls_back_for is not None:
-            self._show("Rolling back", self._rolls_back_for.message)
+            self.show("Rolling back", self._rolls_back_for.message)
             if watch.is_settled or watch.trouble is not None:
                 self.fail(self._rolls_back_for)
+        elif harm and service.previous_spec is not None:
+            await self._writer.roll_back(service)
         elif watch.trouble is None:
             if watch.is_settled and update_state(service) is UpdateState.ROLLBACK_COMPLETED:
                 await self._writer.clear_rollback(self.step)
             self.phase = Phase.SUCCEEDED if watch.is_settled else Phase.WATCHING
-            self._show(self._word(watch), _detail(watch.tasks, service))
+            self.show(self._word(watch), task_detail(watch.tasks, service))
         elif _may_roll_back(service):
             await self._writer.roll_back(service)
         else:
@@ -298,7 +366,7 @@ class ServiceRollout:
             outcome=self._outcome(),
         )
         self.phase = Phase.FAILED
-        self._show("Rolled back" if self.failure.rolled_back else "Error", trouble.message)
+        self.show("Rolled back" if self.failure.rolled_back else "Error", trouble.message)
 
     def _outcome(self) -> str:
         service = self._view.service_named(self.step.spec.name)
@@ -316,22 +384,27 @@ class ServiceRollout:
                 else ""
             )
             return f"{self.name} was rolled back{but}: {stands}"
-        if self.phase is Phase.WAITING or self.step.action is Action.KEEP:
+        if self.phase is Phase.WAITING or self.awaits_canary or self.step.action is Action.KEEP:
             return f"{self.name} was not changed: {stands}"
         if self.step.before is None:
             return f"{self.name} is new, so there is nothing to roll back to: {stands}"
         paused = ", its update is paused" if update_state(service) is UpdateState.PAUSED else ""
         return f"{self.name} was not rolled back{paused}: {stands}"
 
-    def _show(self, state: str, detail: str = "") -> None:
-        self.progress = Progress(
-            kind="service",
-            name=self.name,
-            state=state,
-            detail=detail,
-            done=self.phase in (Phase.SUCCEEDED, Phase.FAILED),
-            failed=self.phase is Phase.FAILED,
-        )
+    def show(self, state: str, detail: str = "") -> None:
+        self.progress = progress_of(self.name, self.phase, state, detail)
+
+
+def progress_of(name: str, phase: Phase, state: str, detail: str) -> Progress:
+    """Return a service's progress line."""
+    return Progress(
+        kind="service",
+        name=name,
+        state=state,
+        detail=detail,
+        done=phase in (Phase.SUCCEEDED, Phase.FAILED),
+        failed=phase is Phase.FAILED,
+    )
 
 
 def _may_roll_back(service: Service) -> bool:
@@ -343,7 +416,8 @@ def _may_roll_back(service: Service) -> bool:
     )
 
 
-def _detail(tasks: Readiness, service: Service) -> str:
+def task_detail(tasks: Readiness, service: Service) -> str:
+    """Describe a service's tasks for its progress line."""
     if schedule := job_schedule(service.spec):
         return schedule
     count = f"{tasks.ready}/{tasks.desired}"

@@ -6,7 +6,8 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.apps.deployer import Deployer
-from manager.apps.rollout import Rollout, Send
+from manager.apps.rollouts.following import Follower
+from manager.apps.rollouts.progress import Send
 from manager.apps.status import app_status
 from manager.apps.target import StoreChange, settings_target
 from manager.apps.versions import current_specs, settled, stored_versions
@@ -26,12 +27,13 @@ from shoal.model.apps.versions import (
 )
 from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, Conflict
+from shoal.model.rollouts import AppRollout
 
 Verify = Callable[[Send, Verdict, list[str]], Awaitable[None]]
 """Checks that the given services respond, and sends the verdict."""
 
 _DEPLOY_PATIENCE = timedelta(minutes=10)
-"""After this time, an unfinished deploy is taken to have lost its client."""
+"""After this time, an older manager's unfinished deploy is taken to have lost its client."""
 
 
 class SettingsRollout:
@@ -53,15 +55,19 @@ class SettingsRollout:
         self._app = app
         self._source = source
         self._options = options
-        self._rollout: Rollout | None = None
+        self._rollout: Follower | None = None
         self._is_changed = False
         self._removed_domains: frozenset[str] = frozenset()
+        self._ingress_email: str | None = None
 
     async def begin(
-        self, change: StoreChange, removed_domains: frozenset[str] = frozenset()
+        self,
+        change: StoreChange,
+        removed_domains: frozenset[str] = frozenset(),
+        ingress_email: str | None = None,
     ) -> None:
         """Write the change, in one transaction with the version that it causes."""
-        self._removed_domains = removed_domains
+        self._removed_domains, self._ingress_email = removed_domains, ingress_email
 
         def checked(view: View) -> list[Change]:
             changes = list(change(view))
@@ -85,23 +91,40 @@ class SettingsRollout:
 
         target = settings_target(self._app, self._source, after_deploys)
         target = replace(
-            target, confirmed=self._options.confirmed, removed_domains=self._removed_domains
+            target,
+            confirmed=self._options.confirmed,
+            removed_domains=self._removed_domains,
+            canary=self._options.canary,
+            request_id="" if self._rollout else self._options.request_id,
+            ingress_email=self._ingress_email,
         )
         self._rollout = await self._deployer.begin(target, self._options.timeout)
 
     def _check_no_deploy(self, view: View) -> None:
         """Refuse to supersede a deploy that has services left to write."""
+        rollout = view.keyed(AppRollout, self._app)
         for last in stored_versions(view, self._app)[-1:]:
-            if (
-                not _is_of_settings(last)
-                and settled(view, last).state is VersionState.UNFINISHED
-                and last.services != current_specs(view, self._app)
+            if _is_of_settings(last) or last.services == current_specs(view, self._app):
+                return
+            advice = ""
+            if rollout is not None and rollout.app_version == last.number:
+                if rollout.is_held:
+                    advice = (
+                        f"run `shoal promote {self._app}` or `shoal abort {self._app}` first"
+                    )
+                elif rollout.is_running:
+                    advice = "try again when that has ended"
+            elif (
+                settled(view, last).state is VersionState.UNFINISHED
                 and self._clock.now() < last.updated_at + _DEPLOY_PATIENCE
             ):
+                advice = (
+                    "try again when that has ended. If it was interrupted, add --no-deploy and"
+                    " deploy again"
+                )
+            if advice:
                 raise Conflict(
-                    f"version {last.number} of {self._app} is still being deployed: try again"
-                    " when that has ended. If it was interrupted, add --no-deploy and deploy"
-                    " again"
+                    f"version {last.number} of {self._app} is still being deployed: {advice}"
                 )
 
     async def run(self, send: Send, verify: Verify | None = None, checked: str = "") -> None:
@@ -109,11 +132,11 @@ class SettingsRollout:
 
         The service `checked` is verified even if nothing changes.
         """
-        while (rollout := self._rollout) is not None and rollout.names:
+        while (rollout := self._rollout) is not None and rollout.has_work:
             verdict = await _without_verdict(rollout, send)
             if verdict.succeeded:
                 report = self._reporter(send)
-                if verify is None:
+                if verify is None or verdict.is_held:
                     return await report(DeployEvent(verdict=verdict))
                 return await verify(report, verdict, rollout.names)
             if verdict.failures or not await self._join_newer_change(rollout.version):
@@ -131,6 +154,10 @@ class SettingsRollout:
         newest = stored_versions(self._view, self._app)[-1:]
         if not newest or newest[0].number == number or not _is_of_settings(newest[0]):
             return False
+        rollout = self._view.keyed(AppRollout, self._app)
+        if rollout is not None and rollout.app_version == newest[0].number:
+            self._rollout = self._deployer.follow(self._app)
+            return True
         try:
             await self._begin_rollout(lambda _: ())
         except ClusterError:  # the verdict already says that this rollout has stopped
@@ -173,7 +200,7 @@ def _is_of_settings(version: AppVersion) -> bool:
     return not version.restores and version.source not in (SHOAL_DEPLOY, EDIT, ENGINE_API)
 
 
-async def _without_verdict(rollout: Rollout, send: Send) -> Verdict:
+async def _without_verdict(rollout: Follower, send: Send) -> Verdict:
     """Run a rollout and send its events, except the verdict, which is returned."""
     verdicts: list[Verdict] = []
 

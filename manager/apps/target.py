@@ -16,6 +16,7 @@ from manager.apps.versions import current_specs, stored_versions
 from manager.control.lookup import visible_networks
 from manager.view import View
 from shoal.model.api.apps import DeployRequest
+from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.bind_records import BindVolume
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.names import service_key
@@ -71,6 +72,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         removed_domains: the domains that `change` removes.
         settings_notices: what the app's settings do to this target.
         reseeded: unselected services that only get the new seed of a shared volume.
+        request_id: the same for each repetition of one request; empty if there is none.
+        ingress_email: if not None, the rollout turns the ingress on for a first domain.
     """
 
     app: AppSpec
@@ -95,6 +98,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     removed_domains: frozenset[str] = frozenset()
     settings_notices: tuple[str, ...] = ()
     reseeded: frozenset[str] = frozenset()
+    canary: CanaryOptions = CanaryOptions()
+    request_id: str = ""
+    ingress_email: str | None = None
 
 
 def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
@@ -141,6 +147,9 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
         origin=request.origin or origin_of(request.written),
         commit=request.commit,
         confirmed=request.confirmed,
+        canary=request.canary,
+        request_id=request.request_id,
+        ingress_email=request.email,
     )
 
 

@@ -26,6 +26,7 @@ from shoal.model.defaults import image_of, job_schedule
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
 from shoal.model.shoal_labels import flag_domains
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_fields, differing_services
@@ -43,6 +44,16 @@ def current_specs(view: View, app: str) -> dict[str, ServiceSpec]:
 def stored_versions(view: View, app: str) -> list[AppVersion]:
     """Return the stored versions, oldest first."""
     return sorted(view.all_keyed(AppVersion, app), key=lambda version: version.number)
+
+
+def overruled(view: View, app: str, number: int) -> str:
+    """Return why the deploy of this version must not go on, or ""."""
+    if not (stored := stored_versions(view, app)):
+        return f"app {app} was removed"
+    for other in stored:
+        if other.number > number and other.source != ENGINE_API:
+            return f"superseded by version {other.number} ({other.source})"
+    return ""
 
 
 def next_version(view: View, app: str, source: str, now: datetime) -> AppVersion:
@@ -133,10 +144,18 @@ def current_number(view: View, app: str) -> int:
 def settled(view: View, version: AppVersion) -> AppVersion:
     """Infer the outcome of an unfinished version from its services, if possible.
 
-    Updates continue after the client disconnects, but their result is not stored.
+    No result is stored if a rollout was stopped, or if an older manager lost its client.
     """
-    if version.state is not VersionState.UNFINISHED:
+    rollout = view.keyed(AppRollout, version.app)
+    if version.state is not VersionState.UNFINISHED or (
+        rollout is not None and rollout.is_running and rollout.app_version == version.number
+    ):
         return version
+    return inferred(view, version)
+
+
+def inferred(view: View, version: AppVersion) -> AppVersion:
+    """Return an unfinished version with the outcome that its services show, if any."""
     services = view.services_of_app(version.app)
     if any(_has_failed(view, service, version) for service in services):
         return replace(version, state=VersionState.FAILED)

@@ -30,7 +30,6 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.autoscaling.records import ServiceScale
@@ -53,6 +52,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.rollouts import AppRollout
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord

@@ -7,11 +7,11 @@ from manager.autoscaling.policy import Sample
 from manager.orchestration.orchestrator.slots import by_slot
 from manager.serving import gets_requests
 from manager.view import View
-from shoal.model.apps.rollouts import AppRollout, Phase
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import ScaleSettings, cpu_allowance
 from shoal.model.canary.records import Canary
 from shoal.model.objects import Service, Task
+from shoal.model.rollouts import AppRollout, Phase
 from shoal.model.states import UpdateState
 from shoal.model.traffic import TaskLoad, Traffic
 

@@ -26,6 +26,7 @@ from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
+from shoal.model.rollouts import AppRollout
 from shoal.model.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
 
 _log = structlog.get_logger(__name__)
@@ -57,8 +58,8 @@ _KINDS: dict[type[StoredObject], str] = {
     Secret: "secret",
     Config: "config",
 }
-_ALWAYS_ALLOWED = (LastBackup, VolumeHold, EndedSession)
-"""Record types exempt from the quota: they are small, and backups and sign-out need them."""
+_ALWAYS_ALLOWED = (LastBackup, VolumeHold, EndedSession, AppRollout)
+"""Records exempt from the quota: small ones that backups, sign-out and deploys need."""
 
 
 class Growth(Struct, frozen=True):

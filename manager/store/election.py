@@ -28,10 +28,14 @@ _log = structlog.get_logger(__name__)
 
 
 class Candidate(Struct, frozen=True):
-    """The leader key's value: a manager's node ID and gRPC address."""
+    """The leader key's value: a manager's node ID and gRPC address.
+
+    Managers before 0.3 do not set `runs_rollouts`.
+    """
 
     id: str
     address: str
+    runs_rollouts: bool = False
 
 
 class Leader(Struct, frozen=True):

@@ -24,7 +24,6 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
@@ -46,6 +45,7 @@ from shoal.model.releases import ClusterFormat
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.rollouts import AppRollout
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import (

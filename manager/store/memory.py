@@ -103,6 +103,8 @@ class Memory(Tables):
         ] = {}
         self._epoch = 0
         self._leader: NodeID | None = None
+        self.has_old_leader = False
+        """Whether the leader is of a version that ignores stored rollouts."""
         self._usages: dict[NodeID, StoreUsage] = {}
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         self.audit_revision = 0
@@ -215,6 +217,7 @@ class Memory(Tables):
     def set_leader(self, leader: Leader | None) -> None:
         """Set the leader. Call this before applying the revision that changed it."""
         self._leader = None if leader is None else NodeID(leader.candidate.id)
+        self.has_old_leader = leader is not None and not leader.candidate.runs_rollouts
         self._epoch = max(self._epoch, 0 if leader is None else leader.epoch)
 
     def set_usage(self, manager: NodeID, usage: StoreUsage | None) -> None:

@@ -12,7 +12,7 @@ from manager.api.backend import Backend
 from manager.api.editor.verdicts import VerdictHandlers, check_email
 from manager.apps.deployer import Deployer, UnconfirmedRisks
 from manager.apps.editing.domain_edit import domain_change
-from manager.apps.rollout import Send
+from manager.apps.rollouts.progress import Send
 from manager.apps.settings_rollout import SettingsRollout
 from manager.apps.target import StoreChange
 from shoal.common.engine_http.call import Call
@@ -62,10 +62,17 @@ class SettingsRollouts:
         """Like `apply`. Added domains are verified, which turns the ingress on if need be."""
         check_email(request.email)
         edit = await domain_change(self._backend.operations, self._backend.clock, app, request)
-        options = SettingsChange(timeout=request.timeout, confirmed=request.confirmed)
+        options = SettingsChange(
+            timeout=request.timeout,
+            confirmed=request.confirmed,
+            canary=request.canary,
+            request_id=request.request_id,
+        )
         rollout = self._rollout(app, SHOAL_DOMAIN, options)
         try:
-            await rollout.begin(edit.change, edit.removed)
+            await rollout.begin(
+                edit.change, edit.removed, request.email if edit.service else None
+            )
         except UnconfirmedRisks as error:
             return await _ask_to_confirm(call, error)
         response, send = await lasting_stream(call)

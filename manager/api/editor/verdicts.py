@@ -14,7 +14,7 @@ from manager.api.backend import Backend
 from manager.api.editor.local_cluster import LocalCluster
 from manager.apps.deployer import MAX_TIMEOUT, Deployer
 from manager.apps.readiness import readiness_of, update_state
-from manager.apps.rollout import Send
+from manager.apps.rollouts.progress import Send
 from manager.apps.service_watch import ServiceWatch
 from manager.apps.status import service_status
 from manager.control.lookup import find_service

@@ -24,7 +24,6 @@ from manager.orchestration.judge.readings import ProbeRound, Reading
 from manager.orchestration.judge.rulings import Notes, Outcome, first_share, judge, longest
 from manager.orchestration.orchestrator.canary_ends import in_phase
 from shoal.common.clock import Clock, monotonic
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, is_candidate
 from shoal.model.canary.settings import Judged
 from shoal.model.changes import Group, Update
@@ -32,6 +31,7 @@ from shoal.model.defaults import update_rule
 from shoal.model.errors import Unavailable
 from shoal.model.ingress.probes import NO_RESPONSE, ProbeStatuses
 from shoal.model.objects import Service, Task
+from shoal.model.rollouts import AppRollout
 from shoal.model.states import FailureAction
 from shoal.model.traffic import Traffic, Watched
 

@@ -11,11 +11,11 @@ from manager.control.operations import Operations
 from manager.orchestration.orchestrator.canary_ends import in_phase
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.access.privileges import refuse
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, CanaryResult
 from shoal.model.changes import Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition
+from shoal.model.rollouts import AppRollout
 from shoal.model.traffic import Traffic
 
 

@@ -20,7 +20,6 @@ from manager.orchestration.orchestrator.canary_ends import in_phase
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.api.apps import ServiceFailure
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, FailedTask
 from shoal.model.canary.settings import Judged, canary_settings
@@ -34,6 +33,7 @@ from shoal.model.errors import (
 )
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
 from shoal.model.validate.spec_errors import plain_sentence
 
 _NO_CANARY = CanaryStanding(stage=CanaryStage.PASSED)

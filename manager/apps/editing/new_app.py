@@ -35,6 +35,7 @@ def deploy_request(app: str, project: PastedProject, request: NewApp) -> DeployR
         variables=ProjectVariables(stored=project.written.variables),
         credentials=_credentials(specs.values(), request),
         timeout=request.timeout,
+        email=request.email,
     )
 
 

@@ -42,4 +42,5 @@ def scale_target(view: View, app: str, request: ScaleRequest) -> Target:
         keeps_order=True,
         source="shoal scale",
         confirmed=request.confirmed,
+        request_id=request.request_id,
     )

@@ -7,23 +7,22 @@ from datetime import timedelta
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.apps.address_budget import AddressBudget
 from manager.apps.app_writer import ServiceWriter
 from manager.apps.lifecycle.selection import dependencies, named_services
 from manager.apps.planner import Action, ServiceStep
-from manager.apps.rollout import Send
-from manager.apps.service_rollout import Phase, ServiceRollout
+from manager.apps.rollouts.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
+from manager.apps.rollouts.service_group import ServiceGroup
+from manager.apps.service_rollout import ServiceRollout
 from manager.apps.service_specs import with_force_update
 from manager.apps.service_stops import starting
-from manager.apps.service_watch import Trouble
 from manager.apps.status import app_status
 from manager.apps.versions import current_number
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
 from manager.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
-from shoal.common.clock import Clock, monotonic
-from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
+from shoal.common.clock import Clock
+from shoal.model.api.apps import DeployEvent, Progress, Verdict
 from shoal.model.apps.versions import AppVersion, short_name
 from shoal.model.changes import Change, Group, Update
 from shoal.model.defaults import is_job
@@ -33,8 +32,6 @@ from shoal.model.objects import Service, Task
 from shoal.model.sidecars import owner_names
 
 _NAMED = 5
-_POLL_SECONDS = 0.5
-_REST_SECONDS = 0.05
 
 
 class Start:
@@ -53,15 +50,14 @@ class Start:
         self._operations = operations
         self._memory = view = operations.memory
         self._app = app
-        self._writer = writer = _StartWriter(operations, clock, app)
-        self._services = {
-            step.spec.name: ServiceRollout(step, view, writer, clock, timeout)
-            for step in _steps(view, app, names, restarts=restarts)
-        }
+        writer = _StartWriter(operations, clock, app)
+        steps = _steps(view, app, names, restarts=restarts)
+        self._group = ServiceGroup(
+            view, writer, (ServiceRollout(step, view, writer, clock, timeout) for step in steps)
+        )
+        self._services = self._group.services
         self._verb = "restart" if restarts else "start"
         self._subject = ", ".join(f"{app}/{name}" for name in names) or app
-        self._shown: dict[str, Progress] = {}
-        self._sent_at = monotonic()
 
     async def check(self) -> None:
         """Raise unless the caller may change all of the services."""
@@ -72,12 +68,12 @@ class Start:
 
     async def run(self, send: Send) -> None:
         """Start the services, sending progress events and then the result."""
-        error = ""
+        error, lines = "", ProgressLines(send)
         try:
             with self._memory.woken_by(Service, Task) as changed:
-                while not await self._advance(send):
-                    await asyncio.sleep(_REST_SECONDS)
-                    await wait_for_event(changed, _POLL_SECONDS)
+                while not await self._advance(lines):
+                    await asyncio.sleep(REST_SECONDS)
+                    await wait_for_event(changed, POLL_SECONDS)
                     changed.clear()
         except Conflict as conflict:
             error = str(conflict)
@@ -85,29 +81,12 @@ class Start:
             error = f"{failure}; run the command again to continue"
         await send(DeployEvent(verdict=self._verdict(error)))
 
-    async def _advance(self, send: Send) -> bool:
+    async def _advance(self, lines: ProgressLines) -> bool:
         """Advance each service by one step. Return whether all have succeeded or failed."""
         await self._operations.barrier.wait()
-        self._writer.check_current()
-        services = self._services.values()
-        watched = (service.step for service in services if service.phase is Phase.WATCHING)
-        budget = AddressBudget(self._memory, watched)
-        for service in services:
-            await service.advance(self._services, budget)
-            if service.refusal:
-                service.fail(Trouble(service.refusal))
-                service.refusal = ""
-            progress = service.progress
-            if service.step.action is Action.UPDATE:
-                words = {"Updating": "Restarting", "Updated": "Restarted"}
-                progress = replace(progress, state=words.get(progress.state, progress.state))
-            if self._shown.get(progress.name) != progress:
-                self._shown[progress.name], self._sent_at = progress, monotonic()
-                await send(DeployEvent(progress=progress))
-        if monotonic() > self._sent_at + KEEP_ALIVE_SECONDS / 2:
-            self._sent_at = monotonic()
-            await send(DeployEvent())
-        return all(service.progress.done for service in services)
+        await self._group.advance()
+        await lines.show(map(_progress, self._services.values()))
+        return self._group.is_done
 
     def _verdict(self, error: str) -> Verdict:
         services = self._services.values()
@@ -130,6 +109,13 @@ class Start:
             status=app_status(self._memory, self._app, self._operations.me),
             failures=failures,
         )
+
+
+def _progress(service: ServiceRollout) -> Progress:
+    progress, words = service.progress, {"Updating": "Restarting", "Updated": "Restarted"}
+    if service.step.action is not Action.UPDATE:
+        return progress
+    return replace(progress, state=words.get(progress.state, progress.state))
 
 
 def _steps(
@@ -179,7 +165,7 @@ class _StartWriter(ServiceWriter):
             return starting(view, service, now) if is_stopped(view, service) else ()
 
         if step.action is not Action.KEEP:
-            await self._commit(lambda: Group(decide(), "started"))
+            await self.commit(lambda: Group(decide(), "started"))
             self._stopped.discard(step.spec.name)
 
     def _amended_version(self, service: Service) -> Iterator[Change]:

@@ -5,7 +5,7 @@ from datetime import timedelta
 from functools import partial
 
 from manager.apps.lifecycle.selection import dependencies, named_services
-from manager.apps.rollout import Send
+from manager.apps.rollouts.progress import Send
 from manager.apps.service_stops import stopping
 from manager.apps.status import app_status
 from manager.control.operations import Operations

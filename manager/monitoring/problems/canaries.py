@@ -10,9 +10,9 @@ from manager.monitoring.problems.services import ROLLBACK_SHOWN
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
 
 LONG_HOLD = timedelta(days=1)
 

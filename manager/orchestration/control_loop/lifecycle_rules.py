@@ -9,12 +9,12 @@ from collections.abc import Iterable
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
 from shoal.model.objects import KeyedObject, Node, Service, Task
+from shoal.model.rollouts import AppRollout
 
 
 def stopped_services(view: View) -> Iterable[str]:

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.view import View, is_stopped
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, CanaryResult
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

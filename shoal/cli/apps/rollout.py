@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import math
+import os
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import aclosing
 from functools import partial
@@ -86,6 +87,8 @@ class RolloutClient:
         The services in `names` (default: all) must respond.
         """
         route = APP_DEPLOY if isinstance(request, DeployRequest) else APP_ROLLBACK
+        if isinstance(request, DeployRequest):
+            request = replace(request, email=email)
         verdict = await self.follow(route, request, display)
         if not verdict.succeeded:
             return verdict
@@ -96,6 +99,10 @@ class RolloutClient:
 
     async def follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
         """Send a request that answers with `DeployEvent`s, and return its verdict."""
+        if (
+            "request_id" in request.__struct_fields__
+        ):  # so that a retry only follows the rollout
+            request = replace(request, request_id=os.urandom(12).hex())
         return await self._retrying(partial(self._follow, route, request, display), display)
 
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:

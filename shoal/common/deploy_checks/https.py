@@ -2,13 +2,13 @@
 
 import asyncio
 import shlex
-from collections.abc import Collection, Container
+from collections.abc import Awaitable, Collection, Container
 
 from msgspec.structs import replace
 
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.dns_advice import await_address_checks, dns_advice
-from shoal.common.deploy_checks.ingress_switch import switch_on
+from shoal.common.deploy_checks.ingress_switch import await_traefik, switch_on
 from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import Progress
 from shoal.model.errors import FailedPrecondition
@@ -22,9 +22,14 @@ _CERTIFICATE_SECONDS = 60
 
 
 async def ensure_ingress(
-    cluster: Cluster, specs: Collection[ServiceSpec], email: str, display: Display
+    cluster: Cluster,
+    specs: Collection[ServiceSpec],
+    email: str,
+    display: Display,
+    *,
+    is_new: bool = False,
 ) -> IngressStatus | None:
-    """Turn the ingress on if it was never configured.
+    """Turn the ingress on if it was never configured; `is_new` if the rollout has done so.
 
     Returns the ingress status, or None if the ingress serves none of `specs`.
 
@@ -34,6 +39,8 @@ async def ensure_ingress(
         if email:
             display.note("--email is not used: no service has a domain (see --domain)")
         return None
+    if is_new:
+        return await _await_new_ingress(cluster, cluster.ingress(), display)
     status = await cluster.ingress()
     if status.on:
         if status.has_mesh:  # no Docker command shows the addresses for the DNS there
@@ -53,9 +60,18 @@ async def ensure_ingress(
         raise FailedPrecondition(
             "the ingress was turned off, so domains are unreachable: run shoal ingress on"
         )
+    return await _await_new_ingress(
+        cluster, cluster.turn_on_ingress(IngressSpec(email=email)), display
+    )
+
+
+async def _await_new_ingress(
+    cluster: Cluster, turned_on: Awaitable[IngressStatus], display: Display
+) -> IngressStatus:
+    """Show how the ingress starts for the first time, and the DNS records that it needs."""
     display.note("Enabling the ingress: it uses ports 80 and 443 on every node.")
     display.update(Progress(kind="ingress", name="", state="Starting"))
-    status = await switch_on(cluster, IngressSpec(email=email))
+    status = await await_traefik(cluster, await turned_on)
     display.update(Progress(kind="ingress", name="", state="Running", done=True))
     await _advise_on_dns(cluster, status, display)
     return status

@@ -29,7 +29,13 @@ async def verify(
         service for service in verdict.status.services if not wanted or service.name in wanted
     ]
     failures = await unanswered_services(
-        cluster, services, display, timeout, email, known=() if email else verdict.known_domains
+        cluster,
+        services,
+        display,
+        timeout,
+        email,
+        known=() if email else verdict.known_domains,
+        is_ingress_new=verdict.enabled_ingress,
     )
     verdict = replace(verdict, status=await cluster.app_status(app))
     if not failures:
@@ -50,11 +56,14 @@ async def unanswered_services(
     email: str = "",
     *,
     known: Container[str] = (),
+    is_ingress_new: bool = False,
 ) -> tuple[ServiceFailure, ...]:
     """Prepare the ingress, and return failures of services that do not respond."""
     specs = {service.name: await cluster.service_spec(service) for service in services}
     problems = {}
-    if ingress := await ensure_ingress(cluster, specs.values(), email, display):
+    if ingress := await ensure_ingress(
+        cluster, specs.values(), email, display, is_new=is_ingress_new
+    ):
         for name, spec in specs.items():
             if found := [
                 problem.message for problem in ingress.problems if problem.service == spec.name

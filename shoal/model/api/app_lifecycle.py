@@ -37,6 +37,7 @@ class ScaleRequest(FullJSON, frozen=True, kw_only=True):
     auto: tuple[str, ...] = ()
     timeout: int = 0
     confirmed: tuple[str, ...] | None = None
+    request_id: str = ""
 
 
 class RunRequest(FullJSON, frozen=True, kw_only=True):

@@ -59,6 +59,7 @@ class SettingsChange(SwarmJSON, frozen=True, kw_only=True):
     timeout: int = 0
     confirmed: tuple[str, ...] | None = None
     canary: CanaryOptions = CanaryOptions()
+    request_id: str = ""
 
 
 class VariablesChange(SettingsChange, frozen=True, kw_only=True):

@@ -68,6 +68,10 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
             change blocks the deploy. If this field is absent, risky changes are only warnings.
         binds: the local contents of each bind source in the project folder, by path.
         commit: the checked-out commit, for the history.
+        request_id: chosen by the client. A request with the ID of an earlier one only follows
+            that one's rollout, so it is safe to send again after a lost connection.
+        email: for certificates. If it is given, even empty, an admin's rollout turns the
+            ingress on for the cluster's first domain.
     """
 
     document: Mapping[str, Any]
@@ -88,18 +92,21 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     binds: Mapping[str, LocalBind] = field(default_factory=dict)
     commit: Commit | None = None
     canary: CanaryOptions = CanaryOptions()
+    request_id: str = ""
+    email: str | None = None
 
 
 class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
     """Roll back to `version`; 0 means the last working version before the newest.
 
-    `confirmed` is as in `DeployRequest`.
+    `confirmed` and `request_id` are as in `DeployRequest`.
     """
 
     version: int = 0
     timeout: int = 0
     credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
     confirmed: tuple[str, ...] | None = None
+    request_id: str = ""
 
 
 class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
@@ -238,6 +245,7 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
         known_domains: the app's domains that had a certificate before.
         canaries: those of this deploy, with their results or preview URLs.
         is_held: the deploy has succeeded so far, and waits for a promotion or an abort.
+        enabled_ingress: the rollout has turned the ingress on; Traefik may still be starting.
     """
 
     succeeded: bool
@@ -248,20 +256,23 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
     known_domains: tuple[str, ...] = ()
     canaries: tuple[CanaryStatus, ...] = ()
     is_held: bool = False
+    enabled_ingress: bool = False
 
 
 class DeployEvent(SwarmJSON, frozen=True, kw_only=True):
     """One line of a deploy's event stream, with at most one field set; the verdict is last.
 
-    If the stream ends without a verdict, the manager was lost; repeating the request resumes
-    the deploy. A request with `confirmed` may instead get one line listing `unconfirmed` risky
-    changes, in which case nothing was changed.
+    If the stream ends without a verdict, the manager was lost; repeating the request follows
+    the rollout again. `is_stored` says that the rollout goes on without the client. A request
+    with `confirmed` may instead get one line listing `unconfirmed` risky changes, in which case
+    nothing was changed.
     """
 
     progress: Progress | None = None
     notice: str = ""
     verdict: Verdict | None = None
     unconfirmed: tuple[RiskyChange, ...] = ()
+    is_stored: bool = False
 
 
 class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):

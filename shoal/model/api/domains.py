@@ -93,6 +93,7 @@ class DomainChange(FullJSON, frozen=True, kw_only=True):
     timeout: int = 0
     confirmed: tuple[str, ...] | None = None
     canary: CanaryOptions = CanaryOptions()
+    request_id: str = ""
 
 
 class DashboardDomainRequest(FullJSON, frozen=True, kw_only=True):

@@ -1,24 +1,29 @@
-"""A manager's REST API on a simulated store, without control loop and agents."""
+"""A manager's REST API on a simulated store, with rollouts but no control loop or agents."""
 
 import asyncio
 import io
 import random
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 from aiohttp import ClientSession, UnixConnector
 
+from manager.agents import agent_http
 from manager.agents.connector import AgentConnection
+from manager.agents.node_queries import AskAgent
 from manager.api.app import cluster_api
 from manager.api.backend import Backend
+from manager.apps.rollouts.controller import Rollouts
 from manager.ca.authority import ClusterAuthority
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.tokens import new_tokens
 from manager.control.networks import ingress_network
 from manager.control.operations import Operations, RandomSources
+from manager.controller_runner import Context, Reconcile
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.commit import Commit
@@ -48,6 +53,7 @@ from shoal.model.objects import (
 from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.task import Platform, Resources
 from shoal.model.states import NodeRole, NodeState
+from tests.controllers import run_controller
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 
 ME = NodeID("m1" + "0" * 23)
@@ -104,11 +110,23 @@ class Manager:
         self.backend = Backend(
             self.operations, lambda: ME, self.agents, self.membership, self.clock
         )
+        self.ask_agent: AskAgent = partial(agent_http.get, self.agents)
+        self.leading: asyncio.Task[None] | None = None
         self.dns: dict[str, set[str]] = {}
         self.backend.resolve = self._resolve
 
     async def _resolve(self, name: str) -> set[str]:
         return self.dns.get(name, set())
+
+    async def run_rollouts(self) -> None:
+        """Carry rollouts out as the leader does; `leading` is the task that runs this."""
+
+        def build(context: Context) -> Reconcile:
+            return Rollouts(
+                self.operations, self.clock, context, lambda *given: self.ask_agent(*given)
+            ).reconcile
+
+        await run_controller("rollouts", self.kv, self.memory, build)
 
     def router(self) -> Router:
         return cluster_api(self.backend)
@@ -133,7 +151,9 @@ async def running_manager(
     async with asyncio.TaskGroup() as group:
         feeding = group.create_task(made.feed.run())
         await made.feed.ready()
+        made.leading = group.create_task(made.run_rollouts())
         yield made
+        made.leading.cancel()
         feeding.cancel()
 
 

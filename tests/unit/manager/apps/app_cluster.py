@@ -93,6 +93,7 @@ class AppCluster:
         self.node_files = NodeFiles(manager.memory)
         self.registry_headers: list[str] = []
         self._deployer = Deployer(manager.operations, manager.clock, self.answer)
+        manager.ask_agent = self.answer
         self.remover = AppRemover(manager.operations, manager.clock, APP)
         self._agents = agents
         self._started: set[TaskID] = set()

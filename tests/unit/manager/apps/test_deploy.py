@@ -9,6 +9,7 @@ from manager.control.credentials import registry_auth_of
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 from shoal.model.formats.registry_auth import RegistryAuth, encode_auth
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.rollouts import AppRollout
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from tests.builders import make_spec
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
@@ -17,7 +18,7 @@ PORT = {"ports": [{"target": 80, "published": "8080"}]}
 
 
 @simulated
-async def test_repeated_deploy_writes_nothing(shop: AppCluster) -> None:
+async def test_repeated_deploy_writes_only_its_rollout(shop: AppCluster) -> None:
     document = project(
         web=after("web", "migrate", "completed_successfully") | PORT, migrate="job"
     )
@@ -30,10 +31,12 @@ async def test_repeated_deploy_writes_nothing(shop: AppCluster) -> None:
         ("web", "running", ("10.0.0.1:8080/tcp",)),
     ]
     revision = shop.memory.revision
+    written = set[type]()
+    shop.memory.listen(lambda events: written.update(type(event.after) for event in events))
     again = await shop.deploy(document)
     assert (again.succeeded, again.changed) == (True, False)
     assert again.summary == "No changes: shop is at version 1"
-    assert shop.memory.revision == revision
+    assert (written, shop.memory.revision) == ({AppRollout}, revision + 2)
 
 
 @simulated

@@ -127,7 +127,7 @@ async def test_deploy_survives_short_store_outage_and_resumes_after_long(
             await asyncio.sleep(seconds)
             shop.manager.kv.reachable = True
         assert deploy.result().succeeded == succeeds
-        assert ("run the command again to continue" in deploy.result().summary) != succeeds
+        assert ("run the command again to follow" in deploy.result().summary) != succeeds
         await asyncio.sleep(30)
         assert (await shop.deploy(document)).succeeded
     assert shop.versions() == {1: "deployed", 2: "deployed"}

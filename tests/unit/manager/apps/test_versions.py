@@ -140,7 +140,7 @@ async def test_history_shows_the_outcome_of_an_abandoned_deploy(shop: AppCluster
     await abandon(shop, project(web="crash"))
     assert shop.versions() == {1: "deployed", 2: "failed"}
     await abandon(shop, project(db="slow", web=after("web", "db")))
-    assert shop.versions() == {1: "deployed", 2: "failed", 3: "unfinished"}
+    assert shop.versions() == {1: "deployed", 2: "failed", 3: "deployed"}
 
 
 @simulated

@@ -6,12 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.observability.metrics import service_samples
-from shoal.model.apps.rollouts import AppRollout
 from shoal.model.audit import SHOAL
 from shoal.model.autoscaling.records import ScaleChange, ServiceScale
 from shoal.model.autoscaling.settings import MANUAL_LABEL, SCALE_LABEL
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, CanaryResult
 from shoal.model.objects import StoredObject
+from shoal.model.rollouts import AppRollout
 from tests.builders import at, make_service, make_spec, make_task, tables
 from tests.unit.manager.monitoring.problems.test_diagnosis import (
     DAY,

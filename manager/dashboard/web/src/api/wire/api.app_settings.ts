@@ -5,6 +5,7 @@ export interface SecretsChange {
   Timeout?: number;
   Confirmed?: string[] | null;
   Canary?: CanaryOptions;
+  RequestID?: string;
   Set?: Record<string, string>;
   Remove?: string[];
   Services?: string[];
@@ -37,6 +38,7 @@ export interface VariablesChange {
   Timeout?: number;
   Confirmed?: string[] | null;
   Canary?: CanaryOptions;
+  RequestID?: string;
   Set?: Record<string, string>;
   Unset?: string[];
   Dotenv?: string;

@@ -17,6 +17,7 @@ export interface DeployEvent {
   Notice?: string;
   Verdict?: Verdict | null;
   Unconfirmed?: RiskyChange[];
+  IsStored?: boolean;
 }
 
 export interface Progress {
@@ -37,6 +38,7 @@ export interface Verdict {
   KnownDomains?: string[];
   Canaries?: CanaryStatus[];
   IsHeld?: boolean;
+  EnabledIngress?: boolean;
 }
 
 export interface AppStatus {

@@ -8,6 +8,7 @@ export interface DomainChange {
   Timeout: number;
   Confirmed: string[] | null;
   Canary: CanaryOptions;
+  RequestID: string;
 }
 
 export interface CanaryOptions {

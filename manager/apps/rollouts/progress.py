@@ -1,0 +1,30 @@
+"""Sends the progress of services to a client."""
+
+from collections.abc import Awaitable, Callable, Iterable
+
+from shoal.common.clock import monotonic
+from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress
+
+Send = Callable[[DeployEvent], Awaitable[None]]
+
+POLL_SECONDS = 0.5
+REST_SECONDS = 0.05
+"""The minimum polling interval: a busy cluster changes constantly."""
+
+
+class ProgressLines:
+    """Sends the lines that have changed, and keeps a quiet connection alive."""
+
+    def __init__(self, send: Send) -> None:
+        self._send = send
+        self._shown: dict[str, Progress] = {}
+        self._sent_at = monotonic()
+
+    async def show(self, lines: Iterable[Progress]) -> None:
+        for line in lines:
+            if self._shown.get(line.name) != line:
+                self._shown[line.name], self._sent_at = line, monotonic()
+                await self._send(DeployEvent(progress=line))
+        if monotonic() > self._sent_at + KEEP_ALIVE_SECONDS / 2:
+            self._sent_at = monotonic()
+            await self._send(DeployEvent())
