@@ -97,6 +97,9 @@ services:
     image: example/web:1
     volumes: [data:/data]
     x-shoal-overlap: true
+  autoscaled:
+    image: example/web:1
+    x-shoal-scale: {min: 2, max: 8, cpu: 70%}
 networks:
   front:
     driver: bridge
