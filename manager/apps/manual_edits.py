@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from manager.apps.service_specs import without_platforms
 from manager.view import View
+from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.records import AppEdits, ManualEdit
 from shoal.model.audit import Caller
@@ -122,7 +123,7 @@ def _digests(spec: ServiceSpec | None) -> dict[str, str]:
 
 def _settings(spec: ServiceSpec) -> Iterator[tuple[str, object]]:
     yield EXISTENCE, spec.name
-    if mode_of(spec) is Mode.REPLICATED:
+    if mode_of(spec) is Mode.REPLICATED and active_scale_settings(spec) is None:
         yield REPLICAS, replicas_of(spec)
     for name, text in spec.labels.items():
         if name == DOMAIN_LABEL and ADDED_DOMAINS in spec.labels:

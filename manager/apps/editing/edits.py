@@ -28,6 +28,8 @@ from manager.apps.spec_entries import with_current_payloads
 from manager.apps.target import Target, references_of, with_services
 from manager.control.spec_defaults import canonical_service
 from manager.view import View
+from shoal.model.autoscaling.manual import with_open_replicas
+from shoal.model.autoscaling.settings import scale_settings
 from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.project_binds import bind_path
@@ -210,6 +212,8 @@ def edited_spec(view: View, key: str, before: Converted, after: Converted) -> Se
     if IMAGE_LABEL not in stored.labels:
         new = replace(new, labels={**new.labels, IMAGE_LABEL: old.labels[IMAGE_LABEL]})
     spec: ServiceSpec = merged(stored, old, new)
+    if scale_settings(spec) != scale_settings(stored) and old.mode == new.mode:
+        return with_open_replicas(spec)
     return spec
 
 

@@ -23,5 +23,10 @@ def with_autoscaling_resumed(spec: ServiceSpec) -> ServiceSpec:
     """Return the spec without a user's override; autoscaling continues from its number."""
     if (settings := scale_settings(spec)) is None:
         return spec
+    return with_replicas(with_open_replicas(spec), settings.awake(replicas_of(spec)))
+
+
+def with_open_replicas(spec: ServiceSpec) -> ServiceSpec:
+    """Return the spec without a number and without an override; a deploy then chooses them."""
     labels = {name: value for name, value in spec.labels.items() if name != MANUAL_LABEL}
-    return with_replicas(replace(spec, labels=labels), settings.awake(replicas_of(spec)))
+    return replace(spec, labels=labels, mode=ServiceMode(replicated=Replicated()))

@@ -1,0 +1,55 @@
+"""`x-shoal-scale` in files and in the dashboard's editor."""
+
+from msgspec.structs import replace
+
+from manager.apps.editing.editor import Editor
+from manager.apps.scaling_status import scaling_status
+from manager.replicas import rescaling
+from shoal.model.changes import Group
+from tests.integration.compose.test_domain_key import compose, load
+from tests.unit.manager.apps.app_cluster import APP, simulated
+from tests.unit.manager.apps.test_stop_and_start import scale
+
+TEXT = compose("x-shoal-scale: {min: 2, max: 8, cpu: 70%}")
+
+
+async def deployed(shop):
+    """Deploy `TEXT`; return a function that edits it and checks that nothing has drifted."""
+    project = load({"compose.yaml": TEXT})
+    assert (await shop.deploy(project.document)).succeeded
+
+    async def edit(text):
+        editor = Editor(shop.memory, [shop.service("web")], APP, project.written)
+        source = editor.source()
+        assert (source.text, source.notices) == (TEXT, ())
+        assert (await shop.roll_out(editor.edit(replace(source, text=text)).target, 0)).succeeded
+
+    return edit
+
+
+@simulated
+async def test_editor_keeps_a_manual_number_until_the_settings_change(shop):
+    edit = await deployed(shop)
+    assert len(shop.running("web")) == 2
+    await scale(shop, web=12)
+    await edit(TEXT + "\n    x-note: unrelated")
+    assert scaling_status(shop.memory, shop.service("web")).replicas == 12
+    await edit(TEXT.replace("max: 8", "max: 4"))
+    status = scaling_status(shop.memory, shop.service("web"))
+    assert (status.replicas, status.manual) == (4, False)
+
+
+@simulated
+async def test_removing_the_key_in_the_editor_keeps_the_present_number(shop):
+    edit = await deployed(shop)
+    changes = rescaling(shop.memory, shop.service("web"), 5, "load", shop.manager.clock.now())
+    await shop.manager.operations.writer.write(lambda: (Group(changes), None))
+    await edit(compose())
+    assert scaling_status(shop.memory, shop.service("web")) is None
+    assert len(shop.running("web")) == 5
+
+
+def test_override_file_changes_single_settings():
+    files = {"compose.yaml": TEXT, "compose.override.yaml": compose("x-shoal-scale: {max: 3}")}
+    settings = load(files).document["services"]["web"]["x-shoal-scale"]
+    assert settings == {"min": 2, "max": 3, "cpu": "70%"}
