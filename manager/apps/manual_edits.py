@@ -12,11 +12,10 @@ from msgspec.structs import replace
 
 from manager.apps.service_specs import without_platforms
 from manager.view import View
-from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.records import AppEdits, ManualEdit
 from shoal.model.audit import Caller
-from shoal.model.autoscaling.settings import MANUAL_LABEL
+from shoal.model.autoscaling.settings import MANUAL_LABEL, active_scale_settings
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.shoal_labels import ADDED_DOMAINS, DOMAIN_FROM_FLAG

@@ -28,12 +28,12 @@ from manager.apps.spec_entries import with_current_payloads
 from manager.apps.target import Target, references_of, with_services
 from manager.control.spec_defaults import canonical_service
 from manager.view import View
-from shoal.model.autoscaling.manual import with_open_replicas
-from shoal.model.autoscaling.settings import scale_settings
 from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.project_binds import bind_path
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.autoscaling.manual import with_open_replicas
+from shoal.model.autoscaling.settings import scale_settings
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.defaults import image_of, mounts_in
 from shoal.model.errors import InvalidArgument

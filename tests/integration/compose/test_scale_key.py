@@ -22,7 +22,9 @@ async def deployed(shop):
         editor = Editor(shop.memory, [shop.service("web")], APP, project.written)
         source = editor.source()
         assert (source.text, source.notices) == (TEXT, ())
-        assert (await shop.roll_out(editor.edit(replace(source, text=text)).target, 0)).succeeded
+        assert (
+            await shop.roll_out(editor.edit(replace(source, text=text)).target, 0)
+        ).succeeded
 
     return edit
 
