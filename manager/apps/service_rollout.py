@@ -19,11 +19,13 @@ from manager.apps.compose.app_spec import Condition
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.readiness import Readiness, trouble_of, update_state
 from manager.apps.service_watch import ServiceWatch, Trouble, is_lack_of_room
+from manager.apps.sleeping_services import OldVersionWake
 from manager.control.list_filters import count_tasks
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import compare_specs, name_of, unreachable
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
+from manager.replicas import is_asleep
 from manager.sidecars import is_healthy
 from manager.view import View, is_stopped
 from shoal.common.clock import Clock
@@ -77,6 +79,7 @@ class ServiceRollout:
         self._writer = writer
         self._clock = clock
         self._timeout = timeout
+        self._wake = OldVersionWake(view, writer, clock)
         self._watch: ServiceWatch | None = None
         self._rolls_back_for: Trouble | None = None
         self._removed_at = clock.now()
@@ -145,6 +148,9 @@ class ServiceRollout:
     async def _advance(
         self, others: Mapping[str, "ServiceRollout"], budget: AddressBudget
     ) -> None:
+        if self.phase is Phase.WAITING and await self._wake.is_pending(self.step):
+            self.show("Waking", "the old version first")
+            return
         if self._gate is not None and self._is_canary_due(others):
             await self._advance_canary(self._gate)
         if self.phase is Phase.WAITING and not self.awaits_canary and self._may_begin(others):
@@ -324,6 +330,8 @@ class ServiceRollout:
         if not watch.is_settled:
             return "Updating" if action is Action.UPDATE else "Starting"
         service = self._view.service_named(self.step.spec.name)
+        if service is not None and is_asleep(self._view, service):
+            return "Asleep"
         if service is not None and is_stopped(self._view, service):
             return "Stopped"
         if job_schedule(self.step.spec):

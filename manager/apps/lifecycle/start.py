@@ -19,6 +19,8 @@ from manager.apps.status import app_status
 from manager.apps.versions import current_number
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
+from manager.control.waking import waking
+from manager.replicas import is_asleep
 from manager.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
@@ -123,7 +125,8 @@ def _steps(
 ) -> Iterator[ServiceStep]:
     """Yield a step for each named service, and for the stopped ones that they depend on.
 
-    A restart skips jobs, and sidecars that get new tasks with their owners anyway.
+    Sleeping services are woken. A restart skips jobs, and sidecars that get new tasks with
+    their owners anyway.
     """
     named, waits = named_services(view, app, names), dependencies(view, app)
     services, needed = named_services(view, app, ()), set(named)
@@ -133,7 +136,7 @@ def _steps(
     actions = {}
     for name in filter(needed.__contains__, waits):
         spec = services[name].spec
-        if is_stopped(view, services[name]):
+        if is_stopped(view, services[name]) or is_asleep(view, services[name]):
             actions[name] = Action.CREATE
         elif name in named and not is_job(spec):
             follows = any(owner in named for owner in owner_names(spec))
@@ -162,6 +165,8 @@ class _StartWriter(ServiceWriter):
                 request = ServiceUpdate(spec=step.spec, version=service.version)
                 changed = changed_service(view, service, request, now)
                 return Update(changed), *self._amended_version(changed)
+            if is_asleep(view, service):
+                return waking(view, service.id, "it was started", now).changes
             return starting(view, service, now) if is_stopped(view, service) else ()
 
         if step.action is not Action.KEEP:
