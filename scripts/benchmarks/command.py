@@ -23,6 +23,7 @@ from scripts.benchmarks import (
     names,
     network,
     redeploys,
+    release,
     run,
     schedule,
     services,
@@ -80,6 +81,7 @@ def main() -> int:
         ("backups", _add_backups_flags),
         ("dashboard", _add_dashboard_flags),
         ("ingress", _add_ingress_flags),
+        ("release", _add_release_flags),
         ("mesh", _add_mesh_flags),
         ("volume", _add_volume_flags),
     ):
@@ -104,6 +106,15 @@ def _add_mesh_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--loss-seconds", type=partial(_number_in, range(1, 86_401)), default=600
     )
+
+
+def _add_release_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = release.__doc__, argparse.RawTextHelpFormatter
+    parser.add_argument(
+        "--parts", nargs="+", choices=release.PARTS, default=list(release.PARTS)
+    )
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=1)
+    parser.add_argument("--runs", type=partial(_number_in, range(1000, 100_001)), default=2000)
 
 
 def _add_volume_flags(parser: argparse.ArgumentParser) -> None:
@@ -177,6 +188,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.deploys, arguments.routes, arguments.websockets, arguments.rate
     ),
     "redeploys": lambda arguments: redeploys.redeploys(arguments.rounds),
+    "release": lambda arguments: release.release(
+        arguments.parts, arguments.rounds, arguments.runs
+    ),
     "dashboard": lambda arguments: dashboard.dashboard(
         arguments.replicas, arguments.tasks, arguments.pages, arguments.seconds
     ),

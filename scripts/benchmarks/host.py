@@ -1,5 +1,6 @@
 """Create a sandbox for benchmarks, and call the Engine API of its hosts."""
 
+import asyncio
 import itertools
 import json
 import os
@@ -72,6 +73,25 @@ class Host:
         connection = _Unix(self.socket)
         connection.request("GET", path, headers={"Connection": "close"})
         return connection.getresponse()
+
+    async def shoal(self, command: str, *words: str) -> tuple[int, str]:
+        """Run a `shoal` command; return its status and output, with errors if it failed."""
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "shoal.cli", command, *words),
+            env={"PATH": os.environ["PATH"], "DOCKER_HOST": f"unix://{self.socket}"},
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+        )
+        output, errors = await process.communicate()
+        status = await process.wait()
+        return status, (output + errors if status else output).decode()
+
+    async def checked_shoal(self, command: str, *words: str) -> str:
+        """Return the output of a `shoal` command that must succeed."""
+        status, output = await self.shoal(command, *words)
+        if status:
+            raise SystemExit(f"shoal {command}: {output}")
+        return output
 
     def serves(self) -> bool:
         """Whether this host answers requests about the cluster."""

@@ -6,7 +6,6 @@ HTTPS on both hosts of a 1+1 sandbox.
 
 import asyncio
 import json
-import sys
 from collections import Counter
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -46,8 +45,8 @@ def redeploys(rounds: int) -> dict[str, Any]:
 
 
 async def _measure(hosts: list[Host], folder: Path, rounds: int) -> dict[str, Any]:
-    await _shoal(hosts[0], "ingress", "on", "--traefik", "host")
-    (folder / "ca.pem").write_text(await _shoal(hosts[0], "ingress", "ca"))
+    await hosts[0].checked_shoal("ingress", "on", "--traefik", "host")
+    (folder / "ca.pem").write_text(await hosts[0].checked_shoal("ingress", "ca"))
     load = Load(public_tls_context(str(folder / "ca.pem")))
     return {app: await _redeploy(hosts, folder, load, app, rounds) for app in _APPS}
 
@@ -59,7 +58,9 @@ async def _redeploy(
 
     async def deploy(version: int) -> None:
         (folder / "compose.yaml").write_text(json.dumps(_project(app, version)))
-        await _shoal(hosts[0], "deploy", "--name", app, "-f", str(folder / "compose.yaml"))
+        await hosts[0].checked_shoal(
+            "deploy", "--name", app, "-f", str(folder / "compose.yaml")
+        )
 
     async def deploy_again() -> None:
         for version in range(1, rounds + 1):
@@ -96,15 +97,3 @@ def _project(app: str, version: int) -> dict[str, Any]:
     next(iter(services.values()))["x-shoal-domain"] = f"{app}.test:80"
     services["web"]["environment"] = {"VERSION": str(version)}
     return {"services": services, "volumes": {"uploads": {}}}
-
-
-async def _shoal(host: Host, command: str, *words: str) -> str:
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "shoal.cli", command, "-H", f"unix://{host.socket}", *words),
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    output, errors = await process.communicate()
-    if process.returncode:
-        raise SystemExit(f"shoal {command}: {output.decode()}{errors.decode()}")
-    return output.decode()
