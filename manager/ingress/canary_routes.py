@@ -145,14 +145,14 @@ def _visitor_choices(split: Split, neighbours: Sequence[Split]) -> Iterator[_Cho
         return
     if split.share == 100:
         yield _READ, split.new_reader()
-        yield _ANY, split.counted("new")
+        yield _ANY, split.new_writer()
         return
     own = [other for other in neighbours if other.service is split.service]
     on_new = _has_cookie(
         split.cookie, (n for s in own for n in (s.new_reader(), s.new_writer()))
     )
     yield f"{on_new} && {_READ}", split.new_reader()
-    yield on_new, split.counted("new")
+    yield on_new, split.new_writer()
     yield _has_cookie(split.cookie, (s.old_visitor() for s in own)), split.counted("old")
     yield _READ, split.weighted("reads", split.new_reader())
     yield _ANY, split.weighted("writes", split.new_writer())

@@ -17,6 +17,7 @@ from manager.ingress.middlewares_and_services import Definitions, qualified
 from manager.view import View
 from shoal.model.canary.records import PREVIEW_PARAMETER, Canary, CanaryPhase
 from shoal.model.ingress.probes import Version
+from shoal.model.ingress.routes import NO_SERVICE
 from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service, Task
 from shoal.model.traffic import SideName, side_backend
@@ -91,16 +92,23 @@ class Split:
         return self._alias(f"old-visitor-{self._deal}-{self._step}", self.counted("old"))
 
     def new_writer(self) -> str:
-        return self._alias(f"new-writer-{self._deal}", self.counted("new"))
+        """Return the child for new whose requests are never repeated."""
+        role, new = f"new-writer-{self._deal}", self.counted("new")
+        if not self.has_old or "healthCheck" not in self._http.services[new]["loadBalancer"]:
+            return self._alias(role, new)
+        # Old gets the request only while Traefik's health check has taken new out.
+        return self._add(
+            role, {"failover": {"service": new, "fallback": self.counted("again")}}
+        )
 
     def new_reader(self) -> str:
         """Return the child for new whose failures the old version answers, if it runs."""
         role, new = f"new-reader-{self._deal}", self.counted("new")
         if not self.has_old:
             return self._alias(role, new)
-        guard = self._add("guard", _failover(new, self.counted("again"), "500-599"))
+        guard = self._failover("guard", new, self.counted("again"), "500-599")
         # A page of the old version may ask for files that the new one no longer has.
-        return self._add(role, _failover(guard, self.uncounted("old"), "404"))
+        return self._failover(role, guard, self.uncounted("old"), "404")
 
     def weighted(self, role: str, new: str) -> str:
         """Return a service that assigns a visitor to old or to the child `new`."""
@@ -122,6 +130,23 @@ class Split:
     def preview_end(self, usual: str) -> str:
         """Return a service that overwrites the preview cookie."""
         return self._add("preview-end", _sticky(PREVIEW_PARAMETER, {usual: 1}))
+
+    def _failover(self, role: str, first: str, fallback: str, status: str) -> str:
+        """Return a service that repeats a request on `fallback` if `first` answers `status`.
+
+        Traefik 3.7.1 flushes a chunked response even if it discards it, and so sends status 200
+        without the fallback's headers. The middleware `errors` first makes that response empty.
+        """
+        emptied = f"canary-discard-{status}"
+        self._http.middlewares[emptied] = {
+            "errors": {"status": [status], "service": NO_SERVICE}
+        }
+        quiet = self._alias(f"first-{status}", first)
+        self._http.services[quiet]["middlewares"] = [emptied]
+        errors = {"status": [status], "maxRequestBodyBytes": _MAX_REPEATED_BODY}
+        return self._add(
+            role, {"failover": {"service": quiet, "fallback": fallback, "errors": errors}}
+        )
 
     def _alias(self, role: str, target: str) -> str:
         return self._add(role, {"weighted": {"services": [{"name": target}]}})
@@ -162,11 +187,6 @@ def _default_cookie(backend: str) -> str:
     """Return the name that Traefik gives a load balancer's sticky cookie."""
     text = f"_TRAEFIK_BACKEND_{backend}@file"
     return f"_{hashlib.sha1(text.encode(), usedforsecurity=False).hexdigest()[:5]}"
-
-
-def _failover(service: str, fallback: str, status: str) -> Options:
-    errors = {"status": [status], "maxRequestBodyBytes": _MAX_REPEATED_BODY}
-    return {"failover": {"service": service, "fallback": fallback, "errors": errors}}
 
 
 def _sticky(cookie: str, weights: Mapping[str, int]) -> Options:

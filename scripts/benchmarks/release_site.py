@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import json
 import sys
-import sysconfig
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
@@ -103,7 +102,7 @@ class Site:
     async def deploy(self, *flags: str, **variables: object) -> tuple[int, str]:
         """Deploy another version; return the exit status and the output."""
         self._deploys += 1
-        libraries = sysconfig.get_path("purelib")
+        libraries = str(Path(aiohttp.__file__).parents[1])
         binds = [path for path in ("/usr", "/lib", "/lib64", libraries) if Path(path).exists()]  # noqa: ASYNC240
         variables |= {"PYTHONPATH": libraries, "VERSION": self._deploys}
         # The demo images have no Python.

@@ -17,6 +17,7 @@ from agent.metrics.ingress_requests import parse_requests
 from shoal.model.errors import Unavailable
 from shoal.model.ingress.probes import NO_RESPONSE, ProbeStatuses
 from shoal.model.ingress.routes import NO_SERVICE
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.traffic import Sides
 from tests.integration.ingress.test_traefik import LOGIN, USERS, Traefik, started
 from tests.loopback import free_port
@@ -25,6 +26,11 @@ from tests.unit.manager.ingress.canaries import KEY, NEW, OLD, CanaryApps
 
 OLD_2 = "127.0.0.3"
 _LOADS = itertools.count()
+
+
+def routed(name: str, domains: str, labels: Mapping[str, str] = {}) -> ServiceSpec:
+    """The spec of a service that also serves plain HTTP, which costs the tests less."""
+    return labelled(name, domains, {"routers.web.entrypoints": "web,websecure", **labels})
 
 
 class Site:
@@ -58,10 +64,18 @@ class Site:
             await response.write(b"first\n")
             await self.proceed.wait()
             return response
+        if action == "hints":
+            request.transport.write(b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n")
+            action = "500"
         if action == "hang":
             await self.proceed.wait()
         if action == "crash":
             request.transport.abort()
+        if action.startswith("chunked"):
+            response = web.StreamResponse(status=int(action[-3:]), headers=headers)
+            await response.prepare(request)
+            await asyncio.sleep(0.02)  # Traefik flushes the headers meanwhile
+            return response
         status = int(action) if action.isdigit() else 200
         headers[f"Only-{version}"] = "1"
         return web.Response(status=status, body=body, headers=headers)
@@ -69,21 +83,21 @@ class Site:
     async def serve(
         self, labels: Mapping[str, str] = {}, path: str = "", **canary: Any
     ) -> None:
-        spec = labelled("shop_web", f"a.test{path}:{self.port}", labels)
+        spec = routed("shop_web", f"a.test{path}:{self.port}", labels)
         self.apps.add_canary(self.apps.add(spec, (OLD, OLD_2)), **canary)
         await self.load()
 
     async def load(self) -> None:
-        """Wait for HTTPS too, which can keep the last routes longer than the loopback."""
+        """Wait for port 80 too, which can keep the last routes longer than the loopback."""
         routing, path = self.apps.table().routing, f"/{next(_LOADS)}"
-        mark = {"rule": f"Path(`{path}`)", "tls": {}, "service": NO_SERVICE}
-        routing.http["routers"]["mark"] = mark | {"entryPoints": ["https"]}
+        mark = {"rule": f"Path(`{path}`)", "service": NO_SERVICE}
+        routing.http["routers"]["mark"] = mark | {"entryPoints": ["http"]}
         await self.traefik.load_routing(routing)
         for _ in range(6000):
-            if await self.traefik.status(f"https://mark.test{path}") == 418:
+            if await self.traefik.status(f"http://mark.test{path}") == 418:
                 return
             await asyncio.sleep(0.01)
-        raise AssertionError("Traefik has not loaded its routes for HTTPS")
+        raise AssertionError("Traefik has not loaded its routes for port 80")
 
     async def change(self, **fields: Any) -> None:
         self.apps.change(**fields)
@@ -92,9 +106,9 @@ class Site:
     async def send(
         self, method: str = "GET", path: str = "/", data: Any = None, **headers: str
     ) -> aiohttp.ClientResponse:
-        url = f"https://127.0.0.1:{self.traefik.ports['https']}{path}"
+        url = f"http://127.0.0.1:{self.traefik.ports['http']}{path}"
         async with aiohttp.ClientSession(headers={"Host": "a.test", **headers}) as session:
-            response = await session.request(method, url, data=data, ssl=False)
+            response = await session.request(method, url, data=data)
             await response.read()
             return response
 
@@ -174,7 +188,9 @@ async def test_cookie_survives_a_new_share_but_not_a_pause_or_a_new_deal(site: S
     assert await site.versions(Cookie=cookies) == {"old", "new"}
 
 
-@pytest.mark.parametrize("failure", ["500", "crash", "404"])
+@pytest.mark.parametrize(
+    "failure", ["500", "crash", "404", "hints", "chunked500", "chunked404"]
+)
 async def test_old_version_answers_a_failed_get_but_no_post(site: Site, failure: str) -> None:
     await site.serve(share=50)
     cookies = await site.visitor_of("new")
@@ -185,7 +201,9 @@ async def test_old_version_answers_a_failed_get_but_no_post(site: Site, failure:
     site.received.clear()
     for method in ("POST", "PUT", "PATCH", "DELETE"):
         response = await site.send(method, f"/new/{failure}", Cookie=cookies)
-        assert response.status == (502 if failure == "crash" else int(failure))
+        assert response.status == {"crash": 502, "404": 404, "chunked404": 404}.get(
+            failure, 500
+        )
     assert site.received == [("new", m) for m in ("POST", "PUT", "PATCH", "DELETE")]
 
 
@@ -235,12 +253,12 @@ async def test_get_with_a_body_arrives_whole(site: Site) -> None:
 
 async def test_websockets_and_event_streams_pass_unbuffered(site: Site) -> None:
     await site.serve(share=100)
-    url = f"https://127.0.0.1:{site.traefik.ports['https']}"
+    url = f"http://127.0.0.1:{site.traefik.ports['http']}"
     async with aiohttp.ClientSession(headers={"Host": "a.test"}) as session:
-        async with session.ws_connect(url, ssl=False) as socket:
+        async with session.ws_connect(url) as socket:
             await socket.send_str("hello")
             assert await socket.receive_str() == "new hello"
-        async with asyncio.timeout(60), session.get(f"{url}/new/stream", ssl=False) as stream:
+        async with asyncio.timeout(60), session.get(f"{url}/new/stream") as stream:
             assert await stream.content.readline() == b"first\n"
 
 
@@ -264,7 +282,7 @@ async def test_preview_needs_the_key_and_the_routes_login(site: Site) -> None:
 
 
 async def test_preview_cookie_opens_the_apps_other_preview_on_the_domain(site: Site) -> None:
-    api = site.apps.add(labelled("shop_api", f"a.test/api:{site.port}"), (OLD,))
+    api = site.apps.add(routed("shop_api", f"a.test/api:{site.port}"), (OLD,))
     site.apps.add_canary(api, share=0, preview_key="other")
     await site.serve(share=0, preview_key=KEY)
     cookies = cookies_of(await site.send(path=f"/?shoal-preview={KEY}"))
@@ -273,7 +291,7 @@ async def test_preview_cookie_opens_the_apps_other_preview_on_the_domain(site: S
 
 
 async def test_visitor_has_one_version_on_all_routes_of_a_service(site: Site) -> None:
-    spec = labelled("shop_web", f"a.test:{site.port},a.test/static:{site.port}")
+    spec = routed("shop_web", f"a.test:{site.port},a.test/static:{site.port}")
     site.apps.add_canary(site.apps.add(spec, (OLD,)), share=50)
     await site.load()
     for version in ("old", "new"):
@@ -324,7 +342,7 @@ async def test_probes_get_the_services_url_without_its_login(site: Site) -> None
     assert await site.probe(3, 2) == ProbeStatuses(new=(500,) * 3, old=(200,) * 2)
     assert site.last is not None
     assert (site.last.host, site.last.headers["X-Forwarded-Proto"]) == ("a.test", "https")
-    assert await site.traefik.status("https://a.test/probe/shop_web/new") == 404
+    assert await site.traefik.status("http://a.test/probe/shop_web/new") == 404
 
 
 async def test_probe_tells_a_hang_from_a_missing_route(
@@ -338,3 +356,32 @@ async def test_probe_tells_a_hang_from_a_missing_route(
     monkeypatch.setattr(side_probes, "_SECONDS", 0.2)
     with pytest.raises(Unavailable, match="no route to the canary"):
         await site.probe(1, 1)
+
+
+async def test_cookie_covers_the_whole_domain(site: Site) -> None:
+    await site.serve(share=50)
+    cookies = (await site.send(path="/deep/page")).cookies
+    assert [c["path"] for name, c in cookies.items() if name != "own"] == ["/"]
+
+
+async def test_post_of_a_new_visitor_avoids_a_candidate_that_refuses(site: Site) -> None:
+    await site.serve(share=50, addresses=("127.0.0.9",))
+    for _ in range(2):
+        response = await site.send("POST", data=b"order")
+        assert (response.status, await response.text()) == (200, "order")
+        assert await site.versions("POST", Cookie=cookies_of(response)) == {"old"}
+
+
+async def test_candidate_that_fails_traefiks_health_check_gets_no_request(site: Site) -> None:
+    await site.serve(share=50)
+    cookies = await site.visitor_of("new")
+    options = {"path": "/new/500", "interval": "200ms", "timeout": "60s"}
+    check = {f"services.web.loadbalancer.healthcheck.{k}": v for k, v in options.items()}
+    site.apps.add(routed("shop_web", f"a.test:{site.port}", check), ())
+    await site.load()
+    for _ in range(600):
+        if (await site.send("POST", Cookie=cookies)).headers.get("Version") != "new":
+            break
+        await asyncio.sleep(0.1)
+    for method in ("GET", "POST"):
+        assert await site.versions(method, Cookie=cookies) == {"old"}

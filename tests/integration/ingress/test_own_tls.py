@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from agent.ingress.default_certificate import self_signed
 from shoal.model.ingress.domain_label import TLS_PORT_LABEL
 from tests.integration.ingress.test_traefik import backend, started
-from tests.unit.manager.ingress.apps import Apps, labelled
+from tests.unit.manager.ingress.apps import labelled
+from tests.unit.manager.ingress.canaries import CanaryApps
 
 
 async def test_only_tls_port_gets_tls_with_domain_as_sni(
@@ -34,9 +35,14 @@ async def test_only_tls_port_gets_tls_with_domain_as_sni(
             spec = labelled("x_a", f"a.test:{port},b.test:{plain}")
             spec = replace(spec, labels={**spec.labels, TLS_PORT_LABEL: str(port)})
             with contextmanager(started)(tmp_path) as traefik:
-                await traefik.load(Apps(spec))
+                apps = CanaryApps()
+                service = apps.add(spec)
+                await traefik.load(apps)
                 assert (await traefik.seen("https://a.test"))["name"] == "https"
                 assert (await traefik.seen("https://b.test"))["name"] == "plain"
+                apps.add_canary(service, ("127.0.0.1",), share=100)
+                await traefik.load(apps)
+                assert (await traefik.seen("https://a.test"))["name"] == "https"
     finally:
         await runner.cleanup()
-    assert names == ["a.test"]
+    assert set(names) == {"a.test"}
