@@ -154,6 +154,7 @@ class ManagerParts:
         self.image_hosts = ImageHosts(memory, env.agents, env.agent_port)
         self.problems = ProblemWatch(self.operations, env.agents, clock)
         self.traffic = TrafficWatch(memory, env.follow_traffic)
+        self.operations.read_traffic = self.traffic.read
         self.lease = lease = ManagerLease(kv, rng)
         self.sessions = blueprint.sessions(kv, memory, barrier, lease, node, clock, ids)
         self._statuses = StatusWriter(kv, memory)

@@ -100,11 +100,12 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
 
 
 async def load_lifecycle(backend: Backend) -> tuple[object, ...]:
-    """Import the handlers that stop, start and scale apps; they need the deployer."""
-    await import_in_thread("manager.api.app_lifecycle")
+    """Import the handlers that stop, start and scale apps, and those of canaries."""
+    await import_in_thread("manager.api.app_lifecycle", "manager.api.canaries")
     from manager.api.app_lifecycle import LifecycleHandlers
+    from manager.api.canaries import CanaryHandlers
 
-    return (LifecycleHandlers(backend),)
+    return LifecycleHandlers(backend), CanaryHandlers(backend)
 
 
 async def load_volume_backups(backend: Backend) -> tuple[object, ...]:

@@ -203,8 +203,9 @@ async def roll_out(
     stream = await call.stream("application/json")
 
     async def send(event: DeployEvent) -> None:
-        if verify is not None and event.verdict is not None and event.verdict.succeeded:
-            await verify(stream.json, event.verdict)
+        verdict = event.verdict
+        if verify is not None and verdict and verdict.succeeded and not verdict.is_held:
+            await verify(stream.json, verdict)
         else:
             await stream.json(event)
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.app_records import AppRecords
+from manager.apps.canary.planning import with_canaries
 from manager.apps.dry_run import forecast
 from manager.apps.external_volumes import missing_volumes
 from manager.apps.host_path_query import survey_paths
@@ -301,7 +302,8 @@ class Deployer:
             await settings.check_privileges(planned)
             await settings.check_borders(planned)
         await check_node_versions(self._memory, planned, self._ask_agent)
-        return before, await self._placed(copy, target, planned)
+        planned = await self._placed(copy, target, planned)
+        return before, await with_canaries(copy, target, planned, self._ask_agent, now, ids)
 
     async def _placed(self, copy: Tables, target: Target, plan: DeployPlan) -> DeployPlan:
         """Add host path placement to the plan.

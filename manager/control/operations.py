@@ -1,6 +1,7 @@
 """All operations on one cluster's objects, for the API. Built by `manager.__main__`."""
 
 import random
+from collections.abc import Callable
 
 from manager.audit.stored_log import StoredLog
 from manager.ca.tokens import RandomBytes
@@ -19,6 +20,7 @@ from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from shoal.common.clock import Clock
 from shoal.model.ids import IdSource, NodeID
+from shoal.model.traffic import Traffic, Watched
 
 
 class RandomSources:
@@ -57,6 +59,8 @@ class Operations:
         self.store_usage = store.usage
         self.sealer = sealer
         self.ids = random_sources.ids
+        self.read_traffic: Callable[[Watched], Traffic] | None = None
+        """Returns the load on a service; set by the wiring."""
         self.audit = StoredLog(store, me, clock)
         self.writer = writer = StoreWriter(store, memory, barrier, self.ids, self.audit)
         self.services = Services(

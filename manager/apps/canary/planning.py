@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
+from msgspec.structs import replace
+
 from manager.agents.node_queries import AskAgent
 from manager.apps.canary.candidate import candidate_spec
 from manager.apps.canary.eligibility import obstacle, why_not_meant
@@ -11,6 +13,7 @@ from manager.apps.dry_run import Simulation
 from manager.apps.node_versions import require_new_nodes
 from manager.apps.planner import Action, DeployPlan, ServiceStep
 from manager.apps.readiness import readiness_of
+from manager.apps.target import Target
 from manager.ingress.traefik_service import ingress_nodes
 from manager.store.tables import Tables
 from manager.view import View
@@ -27,31 +30,28 @@ from shoal.model.states import NodeState, TaskState
 _ADVICE = "deploy without --canary and --preview"
 
 
-async def plan_canaries(
-    view: Tables,
-    plan: DeployPlan,
-    options: CanaryOptions,
-    is_rollback: bool,
-    ask_agent: AskAgent,
-    now: datetime,
-    ids: IdSource,
-) -> tuple[frozenset[str], tuple[str, ...]]:
-    """Return the full names of the services that hold, and the notices for a dry run."""
-    check_options(options)
-    if is_rollback or options.skip:
-        return frozenset(), ()
+async def with_canaries(
+    view: Tables, target: Target, plan: DeployPlan, ask: AskAgent, now: datetime, ids: IdSource
+) -> DeployPlan:
+    """Return the plan with the services that hold, and with details for a dry run."""
+    options = target.canary
+    _check_options(options)
+    if target.restores or options.skip:
+        return plan
     if not options.holds:
-        return frozenset(), tuple(_automatic_notices(view, plan.services))
+        return replace(plan, details=(*plan.details, *_automatic_notices(view, plan.services)))
+    if target.is_unbuilt:  # which services change is known only after the build
+        return plan
     held = _held_steps(view, plan.services)
-    await require_canary_nodes(view, ask_agent)
+    await require_canary_nodes(view, ask)
     await asyncio.to_thread(_check_room, view, plan, held, options, now, ids)
-    names = [step.spec.name for step, _ in held]
     what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
-    notices = (f"service {short_name(step.spec)} gets {what}" for step, _ in held)
-    return frozenset(names), tuple(notices)
+    details = (f"service {short_name(step.spec)} gets {what}" for step, _ in held)
+    names = frozenset(step.spec.name for step, _ in held)
+    return replace(plan, held=names, details=(*plan.details, *details))
 
 
-def check_options(options: CanaryOptions) -> None:
+def _check_options(options: CanaryOptions) -> None:
     """Refuse options that contradict each other, and a share out of range."""
     if options.skip + options.preview + (options.share is not None) > 1:
         raise InvalidArgument("Canary: set only one of Skip, Share and Preview", field="Canary")

@@ -1,5 +1,7 @@
 """Builds the API's view of canaries. Pure."""
 
+from urllib.parse import urlsplit
+
 from msgspec.structs import replace
 
 from manager.apps.readiness import readiness_of
@@ -7,7 +9,9 @@ from manager.orchestration.judge.harms import first_slow_bucket, slow_requests
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.canaries import CanaryStatus
+from shoal.model.api.route import VIEWER
 from shoal.model.apps.versions import short_name
+from shoal.model.audit import Caller
 from shoal.model.canary.records import (
     PREVIEW_PARAMETER,
     Canary,
@@ -66,8 +70,13 @@ def canary_status(
         image=image_of(candidate.spec),
         running=len(tasks.running),
         desired=tasks.desired,
-        preview_urls=tuple(url + "/" * (url.count("/") == 2) + query for url in urls),
+        preview_urls=tuple(url + ("" if urlsplit(url).path else "/") + query for url in urls),
     )
+
+
+def may_preview(caller: Caller) -> bool:
+    """Whether the caller may have preview keys: all but viewers, of all apps or of some."""
+    return not caller.role.startswith(VIEWER)
 
 
 def watched_of(canary: Canary, service_name: str) -> Watched:

@@ -41,11 +41,12 @@ async def failed_task(view: View, ask_agent: AskAgent, task: Task) -> FailedTask
     is_placed = task.node_id is not None and task.status.state > TaskState.PENDING
     node = view.node(task.node_id) if task.node_id and is_placed else None
     lines: list[str] = []
-    if node is not None and (container := task.status.container) and container.container_id:
+    if node is not None:
         queries = NodeQueries(ask_agent, _SECONDS)
         try:
             lines += await _log(queries, node.id, task)
-            lines += await _failed_check(queries, node.id, container.container_id)
+            if container := task.status.container:
+                lines += await _failed_check(queries, node.id, container.container_id)
         except ClusterError as error:
             lines.append(f"(cannot read the output of its task: {error})")
     return FailedTask(

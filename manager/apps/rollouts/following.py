@@ -6,6 +6,13 @@ from collections.abc import Iterable, Iterator
 from manager.agents.node_queries import AskAgent
 from manager.apps.bind_notices import left_out_notices
 from manager.apps.bind_volumes import bind_volumes
+from manager.apps.canary.status import (
+    canaries_of,
+    canary_status,
+    may_preview,
+    progress_detail,
+    watched_of,
+)
 from manager.apps.image_volumes import image_volume_notices
 from manager.apps.planner import Action
 from manager.apps.readiness import readiness_of
@@ -18,9 +25,10 @@ from manager.apps.versions import overruled
 from manager.control.operations import Operations
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
+from shoal.common.engine_http.callers import current_caller
 from shoal.model.api.apps import DeployEvent, Progress, Verdict
 from shoal.model.apps.versions import AppVersion
-from shoal.model.canary.records import Canary
+from shoal.model.canary.records import Canary, CanaryMode
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StoredStep
@@ -140,10 +148,21 @@ class Follower:
             detail, service = step.now.detail, self._memory.service_named(name)
             if service and step.now.phase is Phase.WATCHING and not step.now.rolls_back_for:
                 detail = task_detail(readiness_of(self._memory, service), service)
+            elif service and step.now.phase is Phase.CANARY:
+                detail = self._canary_detail(service) or detail
             yield progress_of(step.key, step.now.phase, step.now.state, detail)
 
+    def _canary_detail(self, service: Service) -> str:
+        canary, read = self._memory.keyed(Canary, service.id), self._operations.read_traffic
+        if canary is None or canary.has_ended:
+            return ""
+        if read is None or canary.mode is not CanaryMode.AUTOMATIC:
+            return progress_detail(canary)
+        return progress_detail(canary, read(watched_of(canary, service.spec.name)))
+
     def _verdict(self, result: RolloutResult) -> Verdict:
-        seen = self._seen
+        seen, view = self._seen, self._memory
+        canaries = canaries_of(view, self._app, seen.uid) if seen is not None else ()
         return Verdict(
             succeeded=result.succeeded,
             changed=seen is None or seen.changed,
@@ -151,6 +170,10 @@ class Follower:
             status=app_status(self._memory, self._app, self._operations.me),
             failures=tuple(s.now.failure for s in self._steps().values() if s.now.failure),
             known_domains=seen.known_domains if seen is not None else (),
+            canaries=tuple(
+                canary_status(view, canary, service, with_key=may_preview(current_caller()))
+                for canary, service in canaries
+            ),
             is_held=result.succeeded and seen is not None and seen.is_running,
             enabled_ingress=result.enabled_ingress,
         )

@@ -8,6 +8,8 @@ import zlib
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.log_reader import LogLine, read_kept_logs, read_log
 from shoal.cli.apps.targets import (
@@ -65,7 +67,7 @@ async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
         client, arguments, arguments.target, may_be_gone=True
     )
     try:
-        target = await find_target(client, arguments.target)
+        target = _with_candidates(await find_target(client, arguments.target))
         replicas = await list_replicas(client, target)
     except NotFound:
         if not await _show_removed(client, arguments):
@@ -83,6 +85,16 @@ async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
             for service in target.services
         ]
     return max(reader.result() for reader in readers)
+
+
+def _with_candidates(target: Target) -> Target:
+    """Add the new version of each service that has a canary, as `web-canary`."""
+    candidates = (
+        replace(service, name=f"{service.name}-canary", id=service.canary.candidate_id)
+        for service in target.services
+        if service.canary is not None and service.canary.candidate_id
+    )
+    return target if target.replica else Target([*target.services, *candidates])
 
 
 async def _show_removed(client: Client, arguments: argparse.Namespace) -> bool:

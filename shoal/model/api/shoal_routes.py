@@ -40,6 +40,13 @@ SERVICE_PROBE = Route(
     "POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True, scope=Scope.SERVICE
 )
 
+# Canary releases
+CANARY_LIST = Route(
+    "GET", "/shoal/v1/apps/{app}/canaries", VIEWER, stream=True, feature="lifecycle"
+)
+CANARY_PROMOTE = Route("POST", "/shoal/v1/apps/{app}/promote", DEPLOYER, feature="lifecycle")
+CANARY_ABORT = Route("POST", "/shoal/v1/apps/{app}/abort", DEPLOYER, feature="lifecycle")
+
 # Variables and secrets of apps
 SETTINGS_LIST = Route("GET", "/shoal/v1/apps/{app}/settings", VIEWER, unmasked_for=VIEWER)
 SETTINGS_REVEAL = Route("GET", "/shoal/v1/apps/{app}/settings/values", DEPLOYER)
