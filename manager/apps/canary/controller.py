@@ -23,6 +23,7 @@ from manager.controller_runner import Jobs
 from manager.orchestration.judge.readings import ProbeRound, Reading
 from manager.orchestration.judge.rulings import Notes, Outcome, first_share, judge, longest
 from manager.orchestration.orchestrator.canary_ends import in_phase
+from manager.serving import is_wanted_and_running
 from shoal.common.clock import Clock, monotonic
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, is_candidate
 from shoal.model.canary.settings import Judged
@@ -183,10 +184,16 @@ class _CanaryRun:
         if not running:  # its node has failed; time without a candidate proves nothing
             self._notes, self._probes = Notes(), ()
             return
+        updated = (
+            task
+            for task in self._view.tasks_of_service(service.id)
+            if task.spec_version > canary.spec_version and is_wanted_and_running(task)
+        )
         reading = Reading(
             at=monotonic(),
             sides=traffic.sides,
             probes=self._probes,
+            new_tasks=frozenset(task.id for task in (*running, *updated)),
             silent_nodes=uncounted_nodes(self._view, traffic),
         )
         ruling, now = judge(canary, self._notes, reading), self._tools.clock.now()

@@ -50,9 +50,9 @@ class Pause:
     def is_over(self, now: Mark) -> bool:
         seconds = _EXPECTED_EVENTS * self.took / self.finding.new_harmed
         if self.finding.harm is Harm.SLOWNESS:
-            seconds += self.finding.slow_seconds  # A request is counted at its end.
-        # Half a second of tolerance, because readings are a second apart.
-        return now.at - self.calm.at + 0.5 >= min(_LONGEST_PAUSE, max(_SHORTEST_PAUSE, seconds))
+            # Slow requests are counted late, and the old version has some of its own.
+            seconds += _SHORTEST_PAUSE + self.finding.slow_seconds
+        return now.at - self.calm.at >= min(_LONGEST_PAUSE, max(_SHORTEST_PAUSE, seconds))
 
     def has_harm_moved(self, now: Mark) -> bool:
         """Whether the old version has taken on at least half of the new one's harm."""

@@ -10,6 +10,7 @@ from shoal.model.traffic import BUCKETS, Side, Sides, Totals, bucket_of
 
 _FIRST_SLOW_BUCKET = bucket_of(0.1) + 1
 _FEWEST_TIMED = 15
+_SLOW_PART = 0.4
 _HIGHEST_SHARE = 0.999
 
 
@@ -91,13 +92,13 @@ def failed_probes(probes: ProbeRound) -> Finding:
 
 
 def slowness(period: Sides, share: float) -> Finding:
-    """Count slow requests. They are no evidence unless half of the new version's are slow."""
+    """Count slow requests. They are no evidence unless many of the new version's are slow."""
     bucket = first_slow_bucket(period.old.total)
     new, old = (
         (slow_requests(side, bucket), sum(side.durations) + side.abandoned)
         for side in (period.new.total, period.old.total)
     )
-    is_measured = min(new[1], old[1]) >= _FEWEST_TIMED and 2 * new[0] >= new[1]
+    is_measured = min(new[1], old[1]) >= _FEWEST_TIMED and new[0] >= _SLOW_PART * new[1]
     return Finding(
         harm=Harm.SLOWNESS,
         new_harmed=new[0],

@@ -22,12 +22,14 @@ class Reading:
         at: seconds on a monotonic clock.
         probes: all finished rounds that the judge has asked for, in order.
         silent_nodes: names of the nodes that are silent, or whose Traefik counts no sides.
+        new_tasks: the IDs of the running tasks of the new version.
     """
 
     at: float
     sides: Sides
     probes: tuple[ProbeRound, ...] = ()
     silent_nodes: tuple[str, ...] = ()
+    new_tasks: frozenset[str] = frozenset()
 
     @property
     def has_counters(self) -> bool:

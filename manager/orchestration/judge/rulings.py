@@ -1,5 +1,6 @@
 """Decides, reading by reading, whether a canary goes on, has passed or is rolled back."""
 
+import math
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
@@ -59,9 +60,10 @@ class Notes:
         began: the time of the first reading.
         share: the share outside of pauses.
         first: the first counters.
+        tasks: of the new version; `cold` has the counters when the last one came.
         routed: the counters when the first probes were answered, so the split was in effect.
         midway: the counters after half of the duration.
-        served_at: when the new version's first request was counted.
+        served_at: when the new version's first request since `cold` was counted.
         periods: for each harm, where its counting begins; missing during its warm-up.
         pauses: when each recent pause ended.
         suspected: for each harm that stopped during a pause, when that pause ended.
@@ -71,6 +73,8 @@ class Notes:
     began: float | None = None
     share: int = 0
     first: Mark | None = None
+    tasks: frozenset[str] = frozenset()
+    cold: Mark | None = None
     routed: Mark | None = None
     midway: Mark | None = None
     served_at: float | None = None
@@ -111,7 +115,7 @@ def longest(settings: CanarySettings) -> float:
 
 
 def judge(canary: Canary, notes: Notes, reading: Reading) -> Ruling:
-    """Rule on a canary that serves a share. Call it about once a second.
+    """Rule on a canary that serves a share. Call it at least once a second.
 
     A held or promoting canary is only ever rolled back. A hold's share is `settings.share`.
     """
@@ -137,6 +141,7 @@ class _Hearing:
 
     def rule(self) -> Ruling:
         if self._reading.has_counters:
+            self._note_new_tasks()
             self._mark_periods()
             self._go_on_with_pause()
             self._choose_share()
@@ -162,15 +167,21 @@ class _Hearing:
         period = self._since(mark)
         return (period.old + period.new).total.requests
 
+    def _note_new_tasks(self) -> None:
+        """Begin the warm-up again for each task, as during the update of the service."""
+        notes, tasks = self._notes, self._reading.new_tasks
+        if notes.cold is None or not tasks <= notes.tasks:
+            notes = replace(notes, cold=self._now, served_at=None, periods={}, suspected={})
+        self._notes = replace(notes, tasks=tasks)
+
     def _mark_periods(self) -> None:
         """Begin to count each harm when its warm-up is over."""
         notes, now = self._notes, self._now
-        first = notes.first or now
-        served = self._since(first)
+        served = self._since(notes.cold)
         requests = max(served.new.total.requests, served.again.total.requests)
         served_at = now.at if notes.served_at is None and requests else notes.served_at
-        periods = {Harm.FAILED_WRITES: first, Harm.UNREPEATED_READS: first}
-        if served_at is not None and requests >= _WARM_UP_REQUESTS:
+        periods = {Harm.FAILED_WRITES: now, Harm.UNREPEATED_READS: now}
+        if served_at is not None and requests >= _WARM_UP_REQUESTS * max(1, len(notes.tasks)):
             if now.at - served_at >= _WARM_UP:
                 periods[Harm.FAILED_READS] = now
             if (
@@ -182,7 +193,7 @@ class _Hearing:
         is_routed = bool(self._reading.probes) or self._elapsed >= _PROBE_WAIT
         self._notes = replace(
             notes,
-            first=first,
+            first=notes.first or now,
             routed=notes.routed or (now if is_routed else None),
             midway=notes.midway or (now if is_midway else None),
             served_at=served_at,
@@ -215,9 +226,9 @@ class _Hearing:
         if self._generation or self._notes.pause or not self._is_serving:
             return
         seconds, requests = self._now.at - first.at, self._requests_since(first)
-        if seconds < 0.5 or self._elapsed > _CACHE_WARM_UP or not requests:
+        if self._elapsed > _CACHE_WARM_UP or not requests:
             return
-        wanted = round(100 * _WANTED_RATE * seconds / requests)
+        wanted = round(100 * _WANTED_RATE * math.ceil(seconds) / requests)
         wanted = max(_SHARES[0], min(_SHARES[-1], wanted))
         # The first readings may be from before the split, so a higher share has to wait.
         routed = self._notes.routed
@@ -282,7 +293,7 @@ class _Hearing:
         warm = self._notes.periods.get(Harm.FAILED_READS)
         if warm is not None and self._now.at - warm.at >= _WARM_UP:
             return False
-        period = self._since(self._notes.first)
+        period = self._since(self._notes.cold)
         return 2 * harms.failed_reads(period, 0.5).new_harmed >= max(
             1, period.new.writes.failed
         )

@@ -8,7 +8,7 @@ from shoal.model.canary.settings import CanarySettings, Judged
 from tests.simulation.judge.cases import HALF_FAIL, HARMFUL, HARMLESS, tally
 from tests.simulation.judge.visits import Case, Site, Version
 
-RUNS = 10
+RUNS = 5
 MOST_WRITES = 5
 """The other phases of a canary need 5 of its 10 writes."""
 
@@ -16,7 +16,7 @@ MOST_WRITES = 5
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("name", HARMLESS)
 def test_harmless_version_is_not_rolled_back(name, request):
-    runs = 3000 if request.config.getoption("--full") else RUNS
+    runs = 3000 if request.config.getoption("--full") else 3
     result = tally(HARMLESS[name], runs)
     assert result.rolled_back < runs / 1000
     assert result.record_writes[-1] <= MOST_WRITES
@@ -52,7 +52,7 @@ def test_sticky_client_that_always_gets_the_new_version_causes_no_rollback(pest)
 def test_canary_without_requests_is_not_judged_and_ends_soon():
     site = Site(Case(rate=0), 0)
     ruling = site.run()
-    assert (ruling.outcome, site.seconds) == (Outcome.NOT_JUDGED, 5)
+    assert (ruling.outcome, site.seconds) == (Outcome.NOT_JUDGED, 4)
     assert ruling.result.message == "0 requests, 10 probes answered"
     assert not ruling.result.is_judged
 

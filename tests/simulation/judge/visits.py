@@ -96,6 +96,7 @@ class Site:
         self._case = case
         self._random = random.Random(seed)
         self._routed = self.canary
+        self._notes, self._probes = Notes(), ()
         self._cookies = {}
         self._new_requests = 0
         self._weights = list(accumulate(1 / n for n in range(1, case.visitors + 1)))
@@ -108,32 +109,31 @@ class Site:
 
     def run(self, limit: int = 200) -> Ruling:
         """Return the ruling that ends the canary, or the one after `limit` seconds."""
-        notes, probes = Notes(), ()
         readings = deque([Sides()] * (self._case.late + 1))
         while True:
             if self.seconds == self._leader_change:
-                notes, probes = Notes(), ()
-            silent = ("n1",) if self.seconds < self._case.late else ()
-            reading = Reading(
-                at=self.seconds, sides=readings.popleft(), probes=probes, silent_nodes=silent
-            )
-            ruling = judge(self.canary, notes, reading)
-            if ruling.outcome is not Outcome.GO_ON or self.seconds == limit:
-                break
-            notes = ruling.notes
-            if (ruling.share, ruling.generation) != (self.canary.share, self.canary.generation):
-                self.canary = replace(
-                    self.canary, share=ruling.share, generation=ruling.generation
-                )
-                self.record_writes += 1
-            if ruling.probe:
-                probes = (*probes, self._probe(ruling.probe))
+                self._notes, self._probes = Notes(), ()
+            sides = readings.popleft()
+            for at in (self.seconds, self.seconds + 0.5):  # as often as the leader
+                ruling = self._ask_judge(at, sides)
+                if ruling.outcome is not Outcome.GO_ON or at == limit:
+                    self._serve_a_second()  # until Traefik has the verdict
+                    self.seconds -= 1
+                    return ruling
             self._serve_a_second()
             readings.append(self._read_counters())
             self._routed = self.canary
-        seconds = self.seconds
-        self._serve_a_second()  # until Traefik has the verdict
-        self.seconds = seconds
+
+    def _ask_judge(self, at: float, sides: Sides) -> Ruling:
+        silent = ("n1",) if at < self._case.late else ()
+        reading = Reading(at=at, sides=sides, probes=self._probes, silent_nodes=silent)
+        ruling = judge(self.canary, self._notes, reading)
+        self._notes = ruling.notes
+        if (ruling.share, ruling.generation) != (self.canary.share, self.canary.generation):
+            self.canary = replace(self.canary, share=ruling.share, generation=ruling.generation)
+            self.record_writes += 1
+        if ruling.probe:
+            self._probes += (self._probe(ruling.probe),)
         return ruling
 
     def _probe(self, count: int) -> ProbeRound:

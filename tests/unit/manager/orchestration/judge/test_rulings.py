@@ -102,6 +102,21 @@ def test_promoting_canary_is_neither_paused_nor_ended():
 
 
 @pytest.mark.parametrize(
+    ("tasks", "outcome"),
+    [({"candidate", "web.1"}, Outcome.GO_ON), ({"candidate"}, Outcome.ROLL_BACK)],
+)
+def test_first_failures_of_each_task_of_the_update_are_forgiven(tasks, outcome):
+    promoting, notes, sides = replace(CANARY, phase=CanaryPhase.PROMOTING), Notes(), Sides()
+    for second in range(40):
+        failed = 5 * (second == 31)
+        sides += Sides(old=reads(45), new=reads(5, failed), again=reads(failed))
+        running = frozenset(tasks if second >= 30 else {"candidate"})
+        ruling = judge(promoting, notes, Reading(at=second, sides=sides, new_tasks=running))
+        notes = ruling.notes
+    assert ruling.outcome is outcome
+
+
+@pytest.mark.parametrize(
     ("old", "new", "is_slower"),
     [
         (0.05, 0.25, True),
