@@ -15,6 +15,8 @@ from manager.orchestration.judge.harms import Finding, Harm
 
 _EXPECTED_EVENTS = 6
 """A pause is long enough for this many harmed requests, if they go on."""
+_NOISE = 10
+"""And for this many more, times the ratio of the old version's own harm to the new one's."""
 _SHORTEST_PAUSE = 2.0
 _LONGEST_PAUSE = 15.0
 _LONGEST_WAIT = 10.0
@@ -48,15 +50,16 @@ class Pause:
         return replace(self, calm=now) if is_growing and is_waiting else self
 
     def is_over(self, now: Mark) -> bool:
-        seconds = _EXPECTED_EVENTS * self.took / self.finding.new_harmed
+        new, old = self.finding.new_harmed, self.finding.old_harmed
+        seconds = (_EXPECTED_EVENTS + _NOISE * old / new) * self.took / new
         if self.finding.harm is Harm.SLOWNESS:
-            # Slow requests are counted late, and the old version has some of its own.
+            # Slow requests are counted late.
             seconds += _SHORTEST_PAUSE + self.finding.slow_seconds
         return now.at - self.calm.at >= min(_LONGEST_PAUSE, max(_SHORTEST_PAUSE, seconds))
 
     def has_harm_moved(self, now: Mark) -> bool:
         """Whether the old version has taken on at least half of the new one's harm."""
         finding = self.finding
-        harmed = finding.harmed_in(now.sides.old - self.calm.sides.old)
-        rate = (finding.old_harmed + finding.new_harmed / 2) / self.took
-        return harmed >= rate * (now.at - self.calm.at)
+        harmed, requests = finding.counts_in(now.sides.old - self.calm.sides.old)
+        usual = requests * finding.old_harmed / max(1, finding.old_requests)
+        return harmed >= usual + finding.new_harmed / 2 * (now.at - self.calm.at) / self.took

@@ -54,11 +54,12 @@ class Finding:
     def slow_seconds(self) -> float:
         return BUCKETS[self.slow_bucket - 1]
 
-    def harmed_in(self, side: Side) -> int:
-        """Count the same harm in other counters."""
+    def counts_in(self, side: Side) -> tuple[int, int]:
+        """Return the harmed requests in other counters, and all that could have been."""
         if self.harm is Harm.SLOWNESS:
-            return slow_requests(side.total, self.slow_bucket)
-        return (side.writes if self.harm is Harm.FAILED_WRITES else side.reads).failed
+            return slow_requests(side.total, self.slow_bucket), side.total.requests
+        totals = side.writes if self.harm is Harm.FAILED_WRITES else side.reads
+        return totals.failed, totals.requests
 
 
 def failed_reads(period: Sides, share: float) -> Finding:

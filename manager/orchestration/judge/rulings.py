@@ -334,7 +334,7 @@ class _Hearing:
         if not finding.is_suspicious:
             return False
         midway = self._notes.midway
-        return midway is None or finding.harmed_in(self._since(midway).new) > 0
+        return midway is None or finding.counts_in(self._since(midway).new)[0] > 0
 
     def _is_quiet(self) -> bool:
         """Whether nothing fails and the whole duration would bring too few requests."""
