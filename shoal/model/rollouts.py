@@ -93,6 +93,7 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
         ingress_email: if not None, it turns the ingress on for a first domain, with this email.
         known_domains: the app's domains that had a certificate before.
         is_held: nothing is left to do until a canary is promoted or aborted.
+        earlier: the version and the result of the rollout before it, for a late follower.
     """
 
     table = "rollout"
@@ -118,6 +119,7 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
     notices: tuple[str, ...] = ()
     is_held: bool = False
     result: RolloutResult | None = None
+    earlier: tuple[int, RolloutResult] | None = None
 
     @property
     def is_running(self) -> bool:

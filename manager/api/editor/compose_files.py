@@ -142,7 +142,7 @@ class SourceHandlers:
     async def edit(self, call: Call) -> web.StreamResponse:
         editor, edit = await self._edited(call, await call.body(Source))
         timeout = timeout_of(call)
-        rollout = await self._deployer.begin(edit.target, timeout)
+        rollout = await self._deployer.begin(replace(edit.target, ingress_email=""), timeout)
         if edit.to_keep:
             await self._files.keep(app_owner(editor.app), edit.to_keep)
         names = [short_name(spec) for spec in _specs(edit.target)]

@@ -122,8 +122,7 @@ class Follower:
     async def _look(self, lines: ProgressLines, send: Send) -> RolloutResult | None:
         """Send what is new; return the result, if there is one."""
         if (rollout := self._stored()) is None:
-            reason = overruled(self._memory, self._app, self.version)
-            return stopped(self._app, reason or f"app {self._app} was removed")
+            return self._result_of_replaced()
         self._seen, is_held = rollout, self._is_held(rollout)
         await lines.show(list(self._lines(rollout)))
         for notice in rollout.notices:
@@ -134,6 +133,13 @@ class Follower:
             summary = f"Version {self.version} of {self._app} waits to be promoted or aborted"
             return RolloutResult(succeeded=True, summary=summary)
         return rollout.result
+
+    def _result_of_replaced(self) -> RolloutResult:
+        newer = self._memory.keyed(AppRollout, self._app)
+        if newer is not None and newer.earlier and newer.earlier[0] == self.version:
+            return newer.earlier[1]
+        reason = overruled(self._memory, self._app, self.version)
+        return stopped(self._app, reason or f"app {self._app} was removed")
 
     def _is_held(self, rollout: AppRollout) -> bool:
         """The canaries decide: after a promotion, the rollout's record lags behind them."""
@@ -174,7 +180,10 @@ class Follower:
                 canary_status(view, canary, service, with_key=may_preview(current_caller()))
                 for canary, service in canaries
             ),
-            is_held=result.succeeded and seen is not None and seen.is_running,
+            is_held=result.succeeded
+            and seen is not None
+            and seen.is_held
+            and self._stored() is not None,
             enabled_ingress=result.enabled_ingress,
         )
 

@@ -60,7 +60,8 @@ def new_rollout(
         is_rollback=bool(target.restores),
         is_of_settings=target.change is not None,
         changed=plan.version.state is VersionState.UNFINISHED
-        or any(step.action is not Action.KEEP for step in (*plan.objects, *plan.services)),
+        or any(step.changes for step in plan.objects)
+        or any(step.action is not Action.KEEP for step in plan.services),
         ingress_email=None if caller.is_limited else target.ingress_email,
         known_domains=tuple(sorted({n for s in served for n in certificate_names(s.spec)})),
     )
@@ -87,11 +88,12 @@ def recording(operations: Operations, wanted: AppRollout, *, is_new_version: boo
         return Create(wanted)
     requests = (*stored.requests, *wanted.requests)[-_KEPT_REQUESTS:]
     if is_new_version or not _includes(operations, stored, wanted):
-        return Update(
-            replace(wanted, version=stored.version, guard=stored.guard, requests=requests)
-        )
-    email = wanted.ingress_email or stored.ingress_email
-    email = wanted.ingress_email if email is None else email
+        earlier = (stored.app_version, stored.result) if stored.result else None
+        wanted = replace(wanted, requests=requests, earlier=earlier)
+        return Update(replace(wanted, version=stored.version, guard=stored.guard))
+    email = stored.ingress_email
+    if not email and wanted.ingress_email is not None and not stored.caller.is_limited:
+        email = wanted.ingress_email
     return Update(
         replace(stored, requests=requests, manager=wanted.manager, ingress_email=email)
     )
