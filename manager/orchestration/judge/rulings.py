@@ -233,6 +233,8 @@ class _Hearing:
         # The first readings may be from before the split, so a higher share has to wait.
         routed = self._notes.routed
         may_rise = routed is not None and self._now.at - routed.at >= 2.5
+        for measure in (harms.failed_reads, harms.failed_writes):
+            may_rise &= not measure(self._since(first), self._notes.share / 100).is_suspicious
         if wanted * 2.5 <= self._notes.share or (
             may_rise and wanted >= self._notes.share * 2.5
         ):

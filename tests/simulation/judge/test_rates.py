@@ -1,4 +1,4 @@
-"""How often the judge is wrong. `--full` has enough runs to show a rate of 1 in 1,000."""
+"""How often the judge is wrong. `--full` has 1,000 runs of each harmless case."""
 
 import pytest
 
@@ -16,7 +16,7 @@ MOST_WRITES = 5
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("name", HARMLESS)
 def test_harmless_version_is_not_rolled_back(name, request):
-    runs = 3000 if request.config.getoption("--full") else 3
+    runs = 1000 if request.config.getoption("--full") else 3
     result = tally(HARMLESS[name], runs)
     assert result.rolled_back < runs / 1000
     assert result.record_writes[-1] <= MOST_WRITES

@@ -71,6 +71,12 @@ def test_reads_that_fail_on_both_versions_pass_and_are_named():
     )
 
 
+@pytest.mark.parametrize(("failed", "share"), [(0, 50), (1, 10)])
+def test_share_of_a_version_that_fails_is_not_raised(failed, share):
+    found = rulings(Sides(old=reads(9), new=reads(1, failed), again=reads(failed)))
+    assert max(ruling.share for ruling in found) == share
+
+
 def test_silent_nodes_are_named():
     last = rulings(Sides(old=reads(45), new=reads(5)), silent=("n2", "n3"))[-1]
     assert last.result.message == "no harm seen in 150 requests (no counters from n2, n3)"
