@@ -43,6 +43,12 @@ GROUPS = {
         Verb("open", "shoal.cli.apps.open_app", "open an app in the browser"),
         Verb("history", "shoal.cli.apps.history", "list the recent versions of an app"),
         Verb("rollback", "shoal.cli.apps.rollback", "roll an app back to an earlier version"),
+        Verb(
+            "promote", "shoal.cli.apps.promote", "release a canary or preview to all visitors"
+        ),
+        Verb(
+            "abort", "shoal.cli.apps.abort", "remove a canary or preview; keep the old version"
+        ),
         Verb("app", "shoal.cli.app_command", "stop, start, back up or remove an app"),
         Verb("rm", "shoal.cli.apps.remove", "remove an app; short for `shoal app rm`"),
     ),

@@ -15,6 +15,7 @@ from manager.apps.compose.element import Element
 from manager.apps.compose.mounts import mounts_of
 from manager.apps.compose.networks import attachments_of, binding_address, isolated_network
 from manager.apps.compose.ports import domain_ports, ingress_labels, ports_of
+from manager.apps.compose.release import release_labels
 from manager.apps.compose.run_labels import run_labels
 from manager.apps.compose.security_options import security_options
 from manager.apps.compose.sidecars import sidecar_labels
@@ -89,6 +90,7 @@ def convert_service(
         KEY_LABEL: service_key(key) if is_shortened else "",
         **ingress_labels(service, ports),
         SCALE_LABEL: scale_label(service),
+        **release_labels(service),
     }
     spec = ServiceSpec(
         name=name,

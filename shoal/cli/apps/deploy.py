@@ -14,6 +14,8 @@ from shoal.cli.apps.app_selection import APP_VARIABLE, app_variable
 from shoal.cli.apps.bind_files import BindFiles
 from shoal.cli.apps.bind_notices import code_notices
 from shoal.cli.apps.builds import build_images
+from shoal.cli.apps.canaries import require_canaries
+from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.deploy_options import DeployOptions
 from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, services_to_deploy
 from shoal.cli.apps.display import open_display, say
@@ -93,11 +95,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     for flag, meaning in _SWITCHES.items():
         add(flag, action="store_true", help=meaning)
+    add_canary_arguments(parser, can_hold=True)
     add_rollout_arguments(parser)
     add_connection_arguments(parser)
 
 
 def run(arguments: argparse.Namespace) -> int:
+    if arguments.watch and arguments.canary.holds:
+        say("shoal deploy: error: --watch cannot be combined with --canary or --preview")
+        return 2
     folder = ProjectFolder(
         ProjectOptions(
             directory=Path.cwd(),
@@ -120,6 +126,8 @@ async def _main(folder: ProjectFolder, client: Client, options: DeployOptions) -
     for warning in project.warnings:
         say(f"warning: {warning}")
     await check_manager_replicates(client, project)
+    if feature := _release_feature(project, options):
+        await require_canaries(client, project.name, feature)
     domains = parse_domain_flags(project, options.domain, options.services)
     for service, domain in (await remembered_domains(client, project)).items():
         if service not in domains:
@@ -137,6 +145,14 @@ async def _main(folder: ProjectFolder, client: Client, options: DeployOptions) -
     if options.watch:
         return await _deploy_and_watch(client, project, options)
     return await _deploy(client, project, options)
+
+
+def _release_feature(project: Project, options: DeployOptions) -> str:
+    """Return a flag that an older manager would ignore, or a key that it would call unknown."""
+    if options.canary.holds:
+        return "--preview" if options.canary.preview else "--canary"
+    used = (key for service in project.services.values() for key in service)
+    return next((key for key in used if key in ("x-shoal-release", "x-shoal-scale")), "")
 
 
 async def _deploy(client: Client, project: Project, options: DeployOptions) -> int:

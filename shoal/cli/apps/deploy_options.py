@@ -4,6 +4,8 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from shoal.model.api.canaries import CanaryOptions
+
 
 class DeployOptions(Struct, frozen=True, kw_only=True):
     """Each field has the name and meaning of its command-line argument."""
@@ -18,6 +20,7 @@ class DeployOptions(Struct, frozen=True, kw_only=True):
     force_recreate: bool
     no_cache: bool
     pull: bool
+    canary: CanaryOptions
     yes: bool
     timeout: int
     progress: str

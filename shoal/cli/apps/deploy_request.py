@@ -49,6 +49,7 @@ async def deploy_request(
         remove_orphans=options.remove_orphans,
         force_recreate=options.force_recreate,
         timeout=options.timeout,
+        canary=options.canary,
         origin=await asyncio.to_thread(project_origin, project.directory),
         commit=await asyncio.to_thread(project_commit, project.directory),
     )

@@ -13,6 +13,7 @@ from shoal.common.clock import SystemClock
 from shoal.model.api.apps import HistoryEntry
 from shoal.model.api.shoal_routes import APP_HISTORY
 from shoal.model.apps.records import Commit
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.formats.wording import ago
 
 
@@ -23,6 +24,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--json", action="store_true", help="print JSON, with times and images")
     add_app_argument(parser)
     add_connection_arguments(parser)
+
+
+def version_number(text: str) -> int:
+    """Validate a version argument: `7` or `v7`."""
+    number = parse_integer(text.lower().removeprefix("v"))
+    if number is None or number < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a version number: see shoal history")
+    return number
 
 
 def run(arguments: argparse.Namespace) -> int:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from shoal.cli.apps.canaries import state_text
 from shoal.cli.tables import print_table
 from shoal.model.api.apps import PlannedChange, ServiceStatus
 from shoal.model.formats.wording import counted
@@ -20,7 +21,7 @@ def print_services(services: Iterable[ServiceStatus]) -> None:
             (
                 service.name,
                 f"{service.running}/{service.desired}",
-                service.state,
+                state_text(service),
                 service.image.partition("@")[0],
                 addresses([service]),
             )

@@ -5,6 +5,7 @@ import argparse
 import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
+from shoal.cli.apps.canaries import print_running_canaries, state_text
 from shoal.cli.apps.listings import addresses, print_services
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
@@ -54,14 +55,15 @@ async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
 def _app_row(app: AppStatus) -> tuple[str, ...]:
     running = sum(service.running for service in app.services)
     desired = sum(service.desired for service in app.services)
-    states = ", ".join(sorted({service.state for service in app.services})) or "no services"
+    states = (
+        ", ".join(sorted({state_text(service) for service in app.services})) or "no services"
+    )
     return app.name, str(app.version), f"{running}/{desired}", states, addresses(app.services)
 
 
 async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
-    target = await find_target(
-        client, await qualified_name(client, arguments, arguments.target)
-    )
+    name = await qualified_name(client, arguments, arguments.target)
+    target = await find_target(client, name)
     if arguments.json:
         print(msgspec.json.encode(target.services).decode())
         return 0
@@ -71,6 +73,7 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
         if service.message:
             print(printable(f"{service.name}: {service.message}"))
     print_scaling(target.services, changes=KEPT_CHANGES)
+    await print_running_canaries(client, name.partition("/")[0], target.services)
     print()
     print_table(
         ("TASK", "NODE", "STATE", "SINCE", "ERROR"),

@@ -5,6 +5,7 @@ import sys
 from collections.abc import Awaitable, Iterable
 from typing import Any
 
+from shoal.cli.apps.canaries import FAILED_PHASES, print_hold
 from shoal.cli.apps.display import say
 from shoal.cli.apps.listings import print_services
 from shoal.cli.apps.log_reader import read_log
@@ -28,7 +29,9 @@ async def report(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
             verdict = await work
     except asyncio.CancelledError:
         say("\nInterrupted.")
-        if rollout.has_begun:
+        if rollout.is_stored:
+            say(f"The rollout continues in the cluster: see `shoal ps {rollout.app}`.")
+        elif rollout.has_begun:
             say("Updates in progress continue; run the command again to finish.")
         await _print_current_state(rollout)
         raise
@@ -41,9 +44,10 @@ async def report(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
     if verdict.succeeded:
         print(printable(verdict.summary))
         _print_addresses(verdict.status)
+        print_hold(verdict.status.name, verdict.canaries)
         return 0
     for failure in verdict.failures:
-        await _print_failure(rollout.client, failure, verdict.status)
+        await _print_failure(rollout.client, failure, verdict)
     say(f"\n{verdict.summary}")
     _print_status(verdict.status)
     return 1
@@ -65,6 +69,8 @@ def _print_addresses(status: AppStatus) -> None:
 def _print_status(status: AppStatus) -> None:
     if status.services:
         print_services(status.services)
+        if any(service.canary for service in status.services):
+            print(f"`shoal abort {status.name}` removes the canary.")
         sys.stdout.flush()
 
 
@@ -81,13 +87,21 @@ async def _print_current_state(rollout: RolloutClient) -> None:
         say(f"The current state is unknown: see shoal ps {rollout.app}")
 
 
-async def _print_failure(client: Client, failure: ServiceFailure, status: AppStatus) -> None:
+async def _print_failure(client: Client, failure: ServiceFailure, verdict: Verdict) -> None:
+    """Print a failure with its log. The service's own log is not that of a failed canary."""
+    status = verdict.status
+    is_canary = any(
+        canary.service == failure.service and canary.phase in FAILED_PHASES
+        for canary in verdict.canaries
+    )
     place = f" on {failure.node}" if failure.node else ""
     say(f"\n{failure.service}{place}: {failure.message}")
     service = next(
         (candidate for candidate in status.services if candidate.name == failure.service), None
     )
-    if service is not None:
+    if failure.log_lines or is_canary:
+        _quote(failure.log_lines)
+    elif service is not None:
         try:
             async with asyncio.timeout(_QUERY_SECONDS):
                 await _print_last_output(client, service, failure.task_id)

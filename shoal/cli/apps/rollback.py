@@ -12,6 +12,7 @@ from shoal.cli.apps.app_selection import (
 )
 from shoal.cli.apps.deploy_request import credentials_for
 from shoal.cli.apps.display import open_display, say
+from shoal.cli.apps.history import version_number
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import named_app
@@ -19,7 +20,6 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.model.api.apps import HistoryEntry, RollbackRequest, Verdict
 from shoal.model.api.shoal_routes import APP_HISTORY
-from shoal.model.formats.numbers import parse_integer
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -29,7 +29,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "version",
         nargs="?",
-        type=_version,
+        type=version_number,
         default=0,
         metavar="VERSION",
         help="a version from `shoal history` (default: the last working one that differs)",
@@ -39,20 +39,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
 
 
-def _version(text: str) -> int:
-    number = parse_integer(text.lower().removeprefix("v"))
-    if number is None or number < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a version number: see shoal history")
-    return number
-
-
 def run(arguments: argparse.Namespace) -> int:
     return run_with_client(arguments, _main)
 
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:
     if await _is_version(client, arguments):
-        arguments.app, arguments.version = None, _version(arguments.app)
+        arguments.app, arguments.version = None, version_number(arguments.app)
     app = await named_app(client, arguments, arguments.app)
     rollout = RolloutClient(client, app, yes=arguments.yes)
     return await report(rollout, _roll_back(rollout, arguments))

@@ -27,7 +27,10 @@ from shoal.model.api.apps import (
     Verdict,
 )
 from shoal.model.api.route import Route
-from shoal.model.api.shoal_routes import APP_DEPLOY, APP_ROLLBACK
+from shoal.model.api.shoal_routes import (
+    APP_DEPLOY,
+    APP_ROLLBACK,
+)
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.errors import Unavailable
 from shoal.model.formats.units import parse_duration
@@ -48,6 +51,10 @@ def add_progress_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="DURATION",
         help="how long to wait for a service to make progress or respond, such as 90s or 10m",
     )
+    add_progress_mode_argument(parser)
+
+
+def add_progress_mode_argument(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--progress",
         choices=("auto", "plain"),
@@ -64,12 +71,16 @@ def _seconds(text: str) -> int:
 
 
 class RolloutClient:
-    """Runs one deploy or rollback; `has_begun` is set once changes may have been made."""
+    """Runs one deploy or rollback; `has_begun` is set once changes may have been made.
+
+    `is_stored` is set once the manager has said that it finishes without the client.
+    """
 
     def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
         self.client = client
         self.app = app
         self.has_begun = False
+        self.is_stored = False
         self._confirmed: tuple[str, ...] | None = None if yes or not has_terminal() else ()
         self._seen: set[Progress] = set()
         self._give_up_at = math.inf
@@ -90,18 +101,26 @@ class RolloutClient:
         if isinstance(request, DeployRequest):
             request = replace(request, email=email)
         verdict = await self.follow(route, request, display)
-        if not verdict.succeeded:
+        return await self.verified(verdict, display, request.timeout, names, email)
+
+    async def verified(
+        self,
+        verdict: Verdict,
+        display: Display,
+        timeout: int = 0,
+        names: Collection[str] = (),
+        email: str = "",
+    ) -> Verdict:
+        """Check that the services respond. A held deploy is checked when it is promoted."""
+        if not verdict.succeeded or verdict.is_held:
             return verdict
-        step = partial(
-            verify, RemoteCluster(self.client), verdict, display, request.timeout, names, email
-        )
+        cluster = RemoteCluster(self.client)
+        step = partial(verify, cluster, verdict, display, timeout, names, email)
         return await self._retrying(step, display)
 
     async def follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
         """Send a request that answers with `DeployEvent`s, and return its verdict."""
-        if (
-            "request_id" in request.__struct_fields__
-        ):  # so that a retry only follows the rollout
+        if "request_id" in request.__struct_fields__:  # a retry then only follows the rollout
             request = replace(request, request_id=os.urandom(12).hex())
         return await self._retrying(partial(self._follow, route, request, display), display)
 
@@ -159,6 +178,7 @@ class RolloutClient:
                 if event.unconfirmed:
                     return event
                 self.has_begun = True
+                self.is_stored |= event.is_stored
                 if event.verdict is not None:
                     return event
                 if event.progress is not None:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app
+from shoal.cli.apps.canaries import canary_text, print_running_canaries
 from shoal.cli.apps.listings import addresses, print_services
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import app_status, qualified_name, target_name
@@ -66,7 +67,9 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
         return int(status.down)
     _print_problems(problems)
     if has_quorum:
-        _print_apps(apps, apps[0].name if is_named else _app_of_directory(arguments))
+        await _print_apps(
+            client, apps, apps[0].name if is_named else _app_of_directory(arguments)
+        )
     else:
         print(
             "\nWithout a quorum the state of the apps is unknown. Running tasks keep running."
@@ -100,7 +103,8 @@ def app_state(app: AppStatus) -> str:
         return f"down: {', '.join(down)}"
     names: dict[str, list[str]] = {}
     for service in app.services:
-        names.setdefault(service.state, []).append(service.name)
+        state = canary_text(service.canary) if service.canary else service.state
+        names.setdefault(state, []).append(service.name)
     if len(names) == 1:
         return next(iter(names))
     unusual = (
@@ -127,7 +131,7 @@ def _print_problems(problems: Sequence[Problem]) -> None:
                 print(f"  {printable(action.label)}: {printable(action.command)}")
 
 
-def _print_apps(apps: Sequence[AppStatus], selected: str) -> None:
+async def _print_apps(client: Client, apps: Sequence[AppStatus], selected: str) -> None:
     print()
     if not apps:
         print("No apps. Deploy one with `shoal deploy`.")
@@ -138,6 +142,7 @@ def _print_apps(apps: Sequence[AppStatus], selected: str) -> None:
             print()
             print_services(app.services)
             print_scaling(app.services, changes=1)
+            await print_running_canaries(client, app.name, app.services)
 
 
 def _row(app: AppStatus) -> tuple[str, ...]:

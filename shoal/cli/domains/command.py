@@ -5,6 +5,7 @@ import argparse
 import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, selected_app
+from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
@@ -37,6 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     listing.set_defaults(action=_list)
     listing.add_argument("--json", action="store_true", help="print JSON")
     for command in (add, remove):
+        add_canary_arguments(command)
         add_rollout_arguments(command)
     for command in (parser, add, remove, listing):
         add_app_argument(command)
@@ -69,6 +71,7 @@ async def _add(client: Client, arguments: argparse.Namespace) -> int:
         service=service,
         email=arguments.email,
         timeout=arguments.timeout,
+        canary=arguments.canary,
     )
     if status := await _send(client, app, change, arguments):
         return status
@@ -79,7 +82,9 @@ async def _add(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
-    change = DomainChange(remove=tuple(arguments.domains), timeout=arguments.timeout)
+    change = DomainChange(
+        remove=tuple(arguments.domains), timeout=arguments.timeout, canary=arguments.canary
+    )
     return await _send(client, await selected_app(client, arguments), change, arguments)
 
 

@@ -4,6 +4,8 @@ EXAMPLES = """
 shoal deploy
 shoal deploy --domain shop.example.com
 shoal deploy --dry-run
+shoal deploy --canary 10
+shoal deploy --preview
 shoal status
 shoal status --app shop --json
 shoal ps
@@ -19,6 +21,9 @@ shoal open
 shoal history shop
 shoal rollback shop
 shoal rollback shop 7
+shoal promote
+shoal promote shop --version 7
+shoal abort shop
 shoal app stop
 shoal app start shop
 shoal app restart shop/web

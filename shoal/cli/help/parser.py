@@ -16,7 +16,7 @@ Groups = Mapping[str, Sequence[str]]
 _RELEASED_FIRST = {
     "shoal access add": {"--address"},
     "shoal access update": {"--address"},
-    "shoal deploy": {"--dry-run"},
+    "shoal deploy": {"--context", "--dry-run", "--no-cache"},
     "shoal host": {"--labels", "--metrics-address", "--no-tlsverify"},
     "shoal logs": {"--all"},
     "shoal ps": {"--all"},

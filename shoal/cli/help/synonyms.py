@@ -2,6 +2,8 @@
 
 SYNONYMS = {
     "apps": "ps",
+    "canary": "deploy --canary PERCENT",
+    "cancel": "abort",
     "certs": "ingress certificates",
     "config": "env",
     "destroy": "app rm",
@@ -11,6 +13,7 @@ SYNONYMS = {
     "list": "ps",
     "ls": "ps",
     "nodes": "node ls",
+    "preview": "deploy --preview",
     "releases": "history",
     "shell": "exec",
     "ssh": "exec",
@@ -19,9 +22,11 @@ SYNONYMS = {
     "up": "deploy",
     "user": "access",
     "users": "access ls",
+    "app abort": "abort",
     "app list": "ps",
     "app logs": "logs",
     "app ls": "ps",
+    "app promote": "promote",
     "app status": "status",
     "restart word": "app restart",
 }

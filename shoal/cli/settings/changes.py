@@ -6,6 +6,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import add_app_argument, selected_app
+from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.display import open_display
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
@@ -39,6 +40,7 @@ def add_change_arguments(parser: argparse.ArgumentParser, service_help: str) -> 
     parser.add_argument(
         "--no-deploy", action="store_true", help="only store the change; restart nothing"
     )
+    add_canary_arguments(parser)
     add_rollout_arguments(parser)
 
 
@@ -53,6 +55,7 @@ async def send_change(
         services=tuple(service_of(app, text) for text in arguments.service),
         no_deploy=arguments.no_deploy,
         timeout=arguments.timeout,
+        canary=arguments.canary,
     )
     route = VARIABLES_CHANGE if isinstance(change, VariablesChange) else SECRETS_CHANGE
     rollout = RolloutClient(client, app, yes=arguments.yes)

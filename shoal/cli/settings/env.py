@@ -7,6 +7,7 @@ from functools import partial
 import msgspec
 
 from shoal.cli.apps.app_selection import selected_app
+from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.display import say
 from shoal.cli.apps.rollout import add_rollout_arguments
 from shoal.cli.client.api import Client
@@ -63,6 +64,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_change_arguments(importing, _TO_SERVICE)
     applying = add_command(commands, "apply", "roll out pending variables and secrets", _apply)
     applying.set_defaults(service=[], no_deploy=False)
+    add_canary_arguments(applying)
     add_rollout_arguments(applying)
 
 

@@ -100,6 +100,9 @@ services:
   autoscaled:
     image: example/web:1
     x-shoal-scale: {min: 2, max: 8, cpu: 70%}
+  judged:
+    image: example/web:1
+    x-shoal-release: {share: 5%, duration: 2m, judge: errors}
 networks:
   front:
     driver: bridge

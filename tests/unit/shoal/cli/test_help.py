@@ -70,6 +70,15 @@ def test_example_is_a_valid_command_line(parser, line):
         ("deploy --domian=a.example", "unrecognized option --domian; did you mean --domain?"),
         ("node ls --jsno", "did you mean --json?\nSee 'shoal node ls --help'."),
         ("alerts add slak URL", "invalid choice: 'slak'; did you mean slack?"),
+        (
+            "deploy --canary 0",
+            "from 1 to 99, such as 10%, not '0'; for no visitors, use --preview",
+        ),
+        ("deploy --canary web", "from 1 to 99, such as 10%, not 'web'"),
+        ("deploy --canary 100%", "from 1 to 99"),
+        ("deploy --canary 5 --preview", "not allowed with argument --canary"),
+        ("deploy --no-canary --preview", "not allowed with argument --no-canary"),
+        ("promote --version latest", "'latest' is not a version number"),
         ("restart shop", "did you mean 'shoal app restart'?"),
     ],
 )
@@ -85,6 +94,7 @@ def test_wrong_command_line_gets_a_short_suggestion(shoal, line, expected):
         ("access add bob --a m1", "access add bob --address m1"),
         ("access update bob --a=m1", "access update bob --address m1"),
         ("deploy --d", "deploy --dry-run"),
+        ("deploy --c prod --no-ca", "deploy --context prod --no-cache"),
         ("host --l a=b --no", "host --labels a=b --no-tlsverify"),
         ("logs shop --a", "logs shop --all"),
         ("ps --a", "ps --all"),

@@ -1,0 +1,65 @@
+"""What `shoal promote` and `shoal abort` share: their arguments and their request."""
+
+import argparse
+
+from msgspec.structs import replace
+
+from shoal.cli.apps.app_selection import add_app_argument, app_name
+from shoal.cli.apps.canaries import FAILED_PHASES, require_canaries
+from shoal.cli.apps.display import open_display
+from shoal.cli.apps.history import version_number
+from shoal.cli.apps.report import report
+from shoal.cli.apps.rollout import RolloutClient, add_progress_mode_argument
+from shoal.cli.apps.targets import app_status, named_app
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments
+from shoal.model.api.apps import Verdict
+from shoal.model.api.canaries import CanaryDecision
+from shoal.model.api.route import Route
+from shoal.model.api.shoal_routes import CANARY_PROMOTE
+
+
+def add_decision_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "app", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
+    )
+    parser.add_argument(
+        "--version",
+        type=version_number,
+        default=0,
+        help="fail if the canary runs another version, as after someone else's deploy",
+    )
+    add_progress_mode_argument(parser)
+    add_app_argument(parser)
+    add_connection_arguments(parser)
+
+
+async def decide(route: Route, client: Client, arguments: argparse.Namespace) -> int:
+    """Promote or abort the app's canaries, show the rollout, and return the exit status."""
+    app, promotes = await named_app(client, arguments, arguments.app), route is CANARY_PROMOTE
+    await require_canaries(client, app, "shoal promote" if promotes else "shoal abort")
+    # With the version, a request that is repeated after a reconnect cannot decide a newer one.
+    running = (service.canary for service in (await app_status(client, app)).services)
+    latest = max((canary.version for canary in running if canary), default=0)
+    decision = CanaryDecision(version=arguments.version or latest)
+    rollout = RolloutClient(client, app)
+
+    async def work() -> Verdict:
+        title = f"Promoting {app}" if promotes else f"Aborting the canary of {app}"
+        with open_display(title, arguments.progress) as display:
+            verdict = await rollout.follow(route, decision, display)
+            return await rollout.verified(verdict, display) if promotes else aborted(verdict)
+
+    return await report(rollout, work())
+
+
+def aborted(verdict: Verdict) -> Verdict:
+    """Turn the deploy's failure into the abort's success, unless a service was not restored."""
+    canaries = [c for c in verdict.canaries if c.phase in FAILED_PHASES]
+    failures = {failure.service: failure for failure in verdict.failures}
+    own = [failures[canary.service] for canary in canaries if canary.service in failures]
+    if not own or not all(failure.rolled_back for failure in own):
+        return verdict
+    app, current = verdict.status.name, verdict.status.version
+    summary = f"Aborted version {canaries[0].version}; {app} is at version {current}"
+    return replace(verdict, succeeded=True, summary=summary)

@@ -1,0 +1,20 @@
+"""Requests to routes that a manager before 0.3 does not have."""
+
+from typing import TypeVar
+
+from shoal.cli.client.api import Client
+from shoal.model.errors import NotFound, PermissionDenied
+
+T = TypeVar("T")
+
+
+async def get_if_served(client: Client, path: str, kind: type[T]) -> T | None:
+    """Return None on an older manager. The route must not answer 404 for another reason."""
+    try:
+        return await client.get(path, kind)
+    except NotFound:
+        return None
+    except PermissionDenied as error:
+        if "needs the role admin" in str(error):  # its user API port says so of unknown routes
+            return None
+        raise

@@ -1,0 +1,85 @@
+"""`x-shoal-release`, from a Compose file to a service's settings, and in the editor."""
+
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.compose.conversion import convert
+from manager.apps.editing.editor import Editor
+from shoal.model.canary.settings import CanarySettings, Judged, canary_settings
+from shoal.model.errors import InvalidArgument
+from tests.integration.compose.test_domain_key import compose, load
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
+
+
+def release(value):
+    return compose(f"x-shoal-release: {value}")
+
+
+def settings(*values):
+    files = dict(
+        zip(("compose.yaml", "compose.override.yaml"), map(release, values), strict=False)
+    )
+    return canary_settings(
+        convert(APP, load(files).document, {}, {}).services["web"].spec.labels
+    )
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        (
+            "{share: 5%, duration: 2m, judge: errors}",
+            CanarySettings(share=5, seconds=120, judge=Judged.ERRORS),
+        ),
+        ("{share: 20}", CanarySettings(share=20)),
+        ("{judge: off}", CanarySettings(judge=Judged.OFF)),
+        ("{judge: ' OFF '}", CanarySettings(judge=Judged.OFF)),
+        ("{share: '${SHARE:-}'}", CanarySettings()),
+        ("{}", CanarySettings()),
+    ],
+)
+def test_key_sets_the_canary_settings(value, expected):
+    assert settings(value) == expected
+
+
+def test_override_file_changes_single_settings():
+    merged = settings("{share: 5%, duration: 1m}", "{share: 30%}")
+    assert merged == CanarySettings(share=30, seconds=60)
+
+
+@pytest.mark.parametrize(
+    ("value", "message"),
+    [
+        ("off", r": expected a mapping, such as .*\{judge: off\}"),
+        ("[10]", ": expected a mapping"),
+        ("{share: 0.1}", ".share: expected a whole percentage from 1 to 99"),
+        ("{share: 100%}", ".share: expected a whole percentage"),
+        ("{share: [1, 2]}", ".share: expected a single value, not a list"),
+        ("{duration: 30}", ".duration: expected a duration from 5s to 1h"),
+        ("{judge: false}", ".judge: expected all .*, errors or off"),
+        ("{duraton: 1m}", ".duraton: unknown key: did you mean duration"),
+    ],
+)
+def test_invalid_setting_is_rejected_with_its_path(value, message):
+    with pytest.raises(InvalidArgument, match=f"services.web.x-shoal-release{message}"):
+        settings(value)
+
+
+@simulated
+async def test_changed_settings_restart_no_task_and_survive_the_editor(shop: AppCluster):
+    await shop.deploy(load({"compose.yaml": compose()}).document)
+    tasks, text = shop.running("web"), release("{share: 5%}")
+    project = load({"compose.yaml": text})
+    assert (await shop.deploy(project.document)).changed
+    assert shop.running("web") == tasks
+
+    def edited(written, old, new):
+        editor = Editor(shop.memory, [shop.service("web")], APP, written)
+        source = editor.source()
+        assert old in source.text
+        target = editor.edit(replace(source, text=source.text.replace(old, new))).target
+        return canary_settings(target.app.services[f"{APP}_web"].spec.labels)
+
+    assert edited(project.written, "5%", "7%").share == 7
+    assert edited(project.written, "{share: 5%}", "{}").share is None
+    assert edited(None, "5%", "7%").share == 7  # the file that is generated from the service
