@@ -1,6 +1,7 @@
 """`shoal exec`: runs a command in a task of a service, on any node."""
 
 import argparse
+import asyncio
 import contextlib
 import shlex
 import sys
@@ -9,7 +10,13 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from shoal.cli.apps.app_selection import add_app_argument
-from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
+from shoal.cli.apps.targets import (
+    Target,
+    find_target,
+    list_replicas,
+    qualified_name,
+    target_name,
+)
 from shoal.cli.apps.terminal import (
     add_process_arguments,
     choose_tty,
@@ -19,11 +26,13 @@ from shoal.cli.apps.terminal import (
     window,
 )
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.command import add_connection_arguments, first_error, run_with_client
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.app_lifecycle import LifecycleRequest
 from shoal.model.api.shoal_routes import APP_START
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
+
+_WAKE_POLL_SECONDS = 0.25
 
 
 class _Created(Struct, frozen=True, rename="pascal"):
@@ -88,14 +97,22 @@ async def _exit_code(client: Client, path: str) -> int:
     return code
 
 
-async def _wake(client: Client, app: str, service: str) -> None:
+async def _wake(client: Client, app: str, target: Target) -> None:
+    """Start a sleeping service; return once a task runs, without waiting for it to settle."""
     from shoal.cli.apps.display import open_display
     from shoal.cli.apps.rollout import RolloutClient
 
-    request = LifecycleRequest(services=(service,))
-    with open_display(f"Waking {app}/{service}", "auto") as display:
-        verdict = await RolloutClient(client, app).follow(APP_START, request, display)
-    if not verdict.succeeded:
+    name = target.services[0].name
+    request = LifecycleRequest(services=(name,))
+    with open_display(f"Waking {app}/{name}", "auto") as display, first_error():
+        async with asyncio.TaskGroup() as group:
+            follow = RolloutClient(client, app).follow(APP_START, request, display)
+            start = group.create_task(follow, name="start")
+            while not (await asyncio.wait([start], timeout=_WAKE_POLL_SECONDS))[0]:
+                replicas = await list_replicas(client, Target(target.services))
+                if any(one.is_wanted and one.state == "running" for one in replicas):
+                    start.cancel()
+    if not start.cancelled() and not (verdict := start.result()).succeeded:
         causes = (failure.message for failure in verdict.failures)
         raise FailedPrecondition(": ".join((verdict.summary, *causes)))
 
@@ -106,7 +123,7 @@ async def _find_container(client: Client, name: str) -> str:
         choices = ", ".join(f"{name.rstrip('/')}/{service.name}" for service in target.services)
         raise InvalidArgument(f"specify which service: {choices}")
     if target.services and target.services[0].state == "asleep":
-        await _wake(client, name.partition("/")[0], target.services[0].name)
+        await _wake(client, name.partition("/")[0], target)
     live = [replica for replica in await list_replicas(client, target) if replica.is_live]
     if not live:
         raise FailedPrecondition(
