@@ -187,13 +187,14 @@ def _has_failed(view: View, service: Service, version: AppVersion) -> bool:
 def history(view: View, app: str) -> list[HistoryEntry]:
     """Return the versions as the API shows them."""
     versions = [settled(view, version) for version in _existing(view, app)]
-    current = current_number(view, app)
+    current, rollout = current_number(view, app), view.keyed(AppRollout, app)
+    held = rollout.app_version if rollout and rollout.is_running and rollout.is_held else None
     return [
         HistoryEntry(
             version=version.number,
             created_at=version.created_at,
             source=version.source,
-            state=version.state,
+            state="held" if version.number == held else version.state,
             failed=version.state is VersionState.FAILED,
             current=version.number == current,
             changes=version.changes,

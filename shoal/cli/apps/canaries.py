@@ -64,6 +64,14 @@ def _rows(canary: CanaryStatus, service: ServiceStatus) -> Iterable[tuple[str, .
     yield row("new", canary.share, canary, canary.new)
 
 
+def print_results(canaries: Iterable[CanaryStatus]) -> None:
+    """Print what the judge has found of the automatic canaries that were promoted."""
+    for canary in canaries:
+        if canary.mode == CanaryMode.AUTOMATIC and canary.phase == CanaryPhase.PROMOTED:
+            prefix = "" if canary.is_judged else "not judged: "
+            print(printable(f"Canary of {canary.service}: {prefix}{canary.message}"))
+
+
 def print_hold(app: str, canaries: Sequence[CanaryStatus]) -> None:
     """Print the preview URLs of held canaries, and the commands that end the hold."""
     held = [canary for canary in canaries if canary.is_held]

@@ -1,6 +1,7 @@
 """Shows progress on stderr: redrawn in place on a terminal, otherwise line by line."""
 
 import os
+import re
 import sys
 from collections import deque
 from collections.abc import Iterator
@@ -19,6 +20,7 @@ _SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
 _OUTPUT_LINES = 5
 _MAX_WIDTH = 120
 _STATE_WIDTH = 9
+_COUNTS_SECONDS = 5
 
 
 class Display(Protocol):
@@ -71,15 +73,19 @@ def open_display(title: str, mode: str) -> Iterator[Display]:
 
 
 class PlainDisplay:
-    """Line-by-line progress, for CI logs and pipes."""
+    """Line-by-line progress, for CI logs and pipes. A canary's counts are thinned out."""
 
     def __init__(self) -> None:
-        self._last: dict[tuple[str, str], Progress] = {}
+        self._last: dict[tuple[str, str], tuple[Progress, float]] = {}
 
     def update(self, progress: Progress) -> None:
-        if self._last.get((progress.kind, progress.name)) != progress:
-            self._last[progress.kind, progress.name] = progress
-            say(f" {_subject(progress)}  {progress.state}  {progress.detail}")
+        key, now = (progress.kind, progress.name), monotonic()
+        last, shown_at = self._last.get(key, (None, now))
+        is_recent = now - shown_at < _COUNTS_SECONDS
+        if last == progress or (last and is_recent and _only_counts_differ(last, progress)):
+            return
+        self._last[key] = progress, now
+        say(f" {_subject(progress)}  {progress.state}  {progress.detail}")
 
     def output(self, name: str, line: str) -> None:
         say(f"   {name} | {line}")
@@ -89,6 +95,11 @@ class PlainDisplay:
 
     def paused(self) -> AbstractContextManager[None]:
         return nullcontext()
+
+
+def _only_counts_differ(one: Progress, other: Progress) -> bool:
+    before, after = (re.sub(r"\d+ of \d+", "", row.detail) for row in (one, other))
+    return one.state == other.state == "Canary" and before == after
 
 
 class _Row(NamedTuple):

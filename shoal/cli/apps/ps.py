@@ -6,6 +6,7 @@ import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.canaries import print_running_canaries, state_text
+from shoal.cli.apps.last_rollout import print_last_rollout
 from shoal.cli.apps.listings import addresses, print_services
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
@@ -73,7 +74,9 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
         if service.message:
             print(printable(f"{service.name}: {service.message}"))
     print_scaling(target.services, changes=KEPT_CHANGES)
-    await print_running_canaries(client, name.partition("/")[0], target.services)
+    app = name.partition("/")[0]
+    await print_last_rollout(client, app, target.services)
+    await print_running_canaries(client, app, target.services)
     print()
     print_table(
         ("TASK", "NODE", "STATE", "SINCE", "ERROR"),

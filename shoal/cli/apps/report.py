@@ -5,7 +5,7 @@ import sys
 from collections.abc import Awaitable, Iterable
 from typing import Any
 
-from shoal.cli.apps.canaries import FAILED_PHASES, print_hold
+from shoal.cli.apps.canaries import FAILED_PHASES, print_hold, print_results
 from shoal.cli.apps.display import say
 from shoal.cli.apps.listings import print_services
 from shoal.cli.apps.log_reader import read_log
@@ -42,6 +42,7 @@ async def report(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
         await _print_current_state(rollout)
         return 1
     if verdict.succeeded:
+        print_results(verdict.canaries)
         print(printable(verdict.summary))
         _print_addresses(verdict.status)
         print_hold(verdict.status.name, verdict.canaries)

@@ -7,6 +7,7 @@ import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app
 from shoal.cli.apps.canaries import canary_text, print_running_canaries
+from shoal.cli.apps.last_rollout import print_last_rollout
 from shoal.cli.apps.listings import addresses, print_services
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import app_status, qualified_name, target_name
@@ -142,6 +143,7 @@ async def _print_apps(client: Client, apps: Sequence[AppStatus], selected: str) 
             print()
             print_services(app.services)
             print_scaling(app.services, changes=1)
+            await print_last_rollout(client, app.name, app.services)
             await print_running_canaries(client, app.name, app.services)
 
 

@@ -280,7 +280,7 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         source: `shoal deploy`, `edit`, `rollback to N`, or `docker` for the Engine API.
-        state: `deployed`, `unfinished`, `failed` or `superseded`.
+        state: `deployed`, `unfinished`, `held`, `failed` or `superseded`.
         current: it matches the app's current services.
         changes: how it differs from what ran before, such as `web: image, env`.
         images: by service.

@@ -1,0 +1,33 @@
+"""Prints an app's newest rollout, whose result the user who started it may not have seen."""
+
+from collections.abc import Sequence
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.newer_routes import get_if_served
+from shoal.common.clock import SystemClock
+from shoal.common.error_text import printable
+from shoal.model.api.apps import ServiceStatus
+from shoal.model.api.rollouts import RolloutStatus
+from shoal.model.api.shoal_routes import APP_ROLLOUT
+from shoal.model.formats.wording import ago
+
+
+async def print_last_rollout(
+    client: Client, app: str, services: Sequence[ServiceStatus]
+) -> None:
+    """Say if it is running or has failed, and which of these services wait or have failed."""
+    rollout = await get_if_served(client, APP_ROLLOUT.path(app=app), RolloutStatus)
+    if rollout is None:
+        return
+    names = {service.name for service in services}
+    steps = [step for step in rollout.steps if step.service in names]
+    if rollout.state == "running":
+        print(f"Version {rollout.version} is being deployed.")
+    elif rollout.state == "held":
+        if waiting := [step.service for step in steps if step.phase == "waiting"]:
+            print(printable(f"Waiting for the promotion: {', '.join(waiting)}"))
+    elif rollout.state == "failed" and rollout.updated_at is not None:
+        ended = ago(rollout.updated_at, SystemClock().now())
+        reasons = [f"{step.service}: {step.message}" for step in steps if step.message]
+        reason = "; ".join(reasons) or rollout.summary
+        print(printable(f"The deploy of version {rollout.version} failed {ended}: {reason}"))
