@@ -113,7 +113,9 @@ class SettingsRollout:
                         f"run `shoal promote {self._app}` or `shoal abort {self._app}` first"
                     )
                 elif rollout.is_running:
-                    advice = "try again when that has ended"
+                    advice = (
+                        "try again when that has ended, or add --no-deploy and deploy again"
+                    )
             elif (
                 settled(view, last).state is VersionState.UNFINISHED
                 and self._clock.now() < last.updated_at + _DEPLOY_PATIENCE
