@@ -122,7 +122,9 @@ async def _harmless(site: Site) -> Result:
     visitor, crawler = Visitor(site, _RATE), Visitor(site, 5, "/broken")
 
     async def outage() -> None:
-        await site.until(lambda: (site.status().get("Canary") or {}).get("Phase") == "serving")
+        await site.until(
+            lambda web: (web.get("Canary") or {}).get("Phase") == "serving", "a canary serves"
+        )
         await asyncio.sleep(10)
         visitor.path = "/outage"
         await asyncio.sleep(5)
@@ -174,12 +176,12 @@ async def _tripled(site: Site, visitor: Visitor) -> Result:
             await asyncio.sleep(_STEADY_SECONDS)
         before = site.status()["Running"]
         visitor.rate *= 3
-        seconds = await site.until(lambda: site.status()["Running"] >= 3)
+        seconds = await site.until(lambda web: web["Running"] >= 3, "3 replicas run")
     is_silent = not writes.keys() & {"scale", "service", "task", "audit"}
     return {
         "replicas_before": before,
         "seconds_until_3_run": round(seconds, 1),
-        "reason": site.status()["Scaling"]["Summary"],
+        "reason": site.status()["Scaling"]["Events"][-1]["Reason"],
         "writes_under_steady_load": dict(writes),
         "failures": dict(visitor.failures),
         "met": before == 1 and seconds <= 30 and is_silent,
@@ -206,7 +208,7 @@ async def _wake(site: Site) -> Result:
     visitor, seconds, answers = Visitor(site, 0), [], []
     for count in (1, 200):
         await site.until(
-            lambda: site.status()["Scaling"]["Asleep"] and not site.running_tasks()
+            lambda web: web["Scaling"]["Asleep"] and not site.running_tasks(), "it sleeps"
         )
         began = time.monotonic()
         async with asyncio.TaskGroup() as group:

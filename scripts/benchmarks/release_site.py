@@ -136,12 +136,13 @@ class Site:
             if (task["ServiceID"], task["Status"]["State"]) == (service, "running")
         }
 
-    async def until(self, condition: Callable[[], bool]) -> float:
-        """Return the seconds until a condition is true."""
+    async def until(self, condition: Callable[[Any], bool], what: str) -> float:
+        """Return the seconds until a condition is true for the status of `web`."""
         began = time.monotonic()
-        async with asyncio.timeout(TIMEOUT):
-            while not await asyncio.to_thread(condition):  # noqa: ASYNC110
-                await asyncio.sleep(_POLL_SECONDS)
+        while not condition(status := self.status()):
+            if time.monotonic() - began > TIMEOUT:
+                raise SystemExit(f"timed out waiting until {what}: {json.dumps(status)}")
+            await asyncio.sleep(_POLL_SECONDS)
         return time.monotonic() - began
 
     @contextlib.asynccontextmanager
