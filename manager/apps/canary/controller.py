@@ -23,7 +23,7 @@ from manager.controller_runner import Jobs
 from manager.orchestration.judge.readings import ProbeRound, Reading
 from manager.orchestration.judge.rulings import Notes, Outcome, first_share, judge, longest
 from manager.orchestration.orchestrator.canary_ends import in_phase
-from manager.serving import is_wanted_and_running
+from manager.serving import is_down, is_wanted_and_running
 from shoal.common.clock import Clock, monotonic
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, is_candidate
 from shoal.model.canary.settings import Judged
@@ -142,7 +142,7 @@ class _CanaryRun:
         is_freeing = any(
             not task.wanted and not task.ended
             for node in self._view.nodes()
-            if node.is_connected
+            if not is_down(node)
             for task in self._view.tasks_of_node(node.id)
             if is_candidate(task.service_spec.labels)
         )

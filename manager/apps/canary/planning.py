@@ -66,7 +66,7 @@ async def require_canary_nodes(view: View, ask_agent: AskAgent) -> None:
     """Raise `FailedPrecondition` if a manager or an ingress node is too old for canaries."""
     managers = (node for node in view.nodes() if node.manager is not None)
     nodes = {node.id: node for node in (*managers, *ingress_nodes(view))}
-    ready = (n for n in nodes.values() if n.state is NodeState.READY and n.is_connected)
+    ready = (node for node in nodes.values() if node.state is NodeState.READY)
     await require_new_nodes(ask_agent, ready, "a canary")
 
 

@@ -160,8 +160,10 @@ class Follower:
 
     def _canary_detail(self, service: Service) -> str:
         canary, read = self._memory.keyed(Canary, service.id), self._operations.read_traffic
-        if canary is None or canary.has_ended:
+        if canary is None:
             return ""
+        if canary.result is not None:
+            return canary.result.message
         if read is None or canary.mode is not CanaryMode.AUTOMATIC:
             return progress_detail(canary)
         return progress_detail(canary, read(watched_of(canary, service.spec.name)))
