@@ -303,7 +303,8 @@ class Deployer:
             await settings.check_borders(planned)
         await check_node_versions(self._memory, planned, self._ask_agent)
         planned = await self._placed(copy, target, planned)
-        return before, await with_canaries(copy, target, planned, self._ask_agent, now, ids)
+        operations, ask = self._operations, self._ask_agent
+        return before, await with_canaries(copy, target, planned, operations, ask, now)
 
     async def _placed(self, copy: Tables, target: Target, plan: DeployPlan) -> DeployPlan:
         """Add host path placement to the plan.

@@ -26,8 +26,9 @@ from manager.orchestration.orchestrator.slots import (
 )
 from manager.orchestration.scheduler.volume_holds import HELD
 from manager.view import View
+from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, longest_stop_time, update_rule
-from shoal.model.ids import TaskID
+from shoal.model.ids import NetworkID, TaskID
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.lifecycle_hooks import POST_START
 from shoal.model.objects import Service, Task
@@ -99,7 +100,12 @@ class ServiceWatch:
         if not states <= self._seen:
             self._seen |= states
             self._progress_at = now
-        if room_is_coming and tasks.blocked is not None and lacks_room(tasks.blocked):
+        blocked = tasks.blocked
+        if (
+            blocked
+            and lacks_room(blocked)
+            and (room_is_coming or awaits_candidate(view, blocked))
+        ):
             self._progress_at = now
         for task in tasks.running:  # its host's clock may be ahead or behind
             reported = max(task.status.timestamp, task.created_at)
@@ -180,6 +186,17 @@ class ServiceWatch:
 def lacks_room(task: Task) -> bool:
     """Whether the task waits for resources or an IP address that other tasks use."""
     return task.status.state <= TaskState.PENDING and is_lack_of_room(task.status.err)
+
+
+def awaits_candidate(view: View, task: Task) -> bool:
+    """Whether a canary's task on one of this task's networks is stopping, which frees room."""
+    return bool(view.all_keyed(Canary)) and any(
+        is_candidate(other.service_spec.labels)
+        and stopping(other)
+        and not unreachable(view, other)
+        for attachment in task.spec.networks
+        for other in view.tasks_on_network(NetworkID(attachment.target))
+    )
 
 
 def is_lack_of_room(error: str) -> bool:

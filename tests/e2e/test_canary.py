@@ -4,7 +4,6 @@ import json
 import re
 import ssl
 import time
-from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -21,14 +20,14 @@ from tests.tools import tool
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 EDGE = "w1"
-# Version `bad` is healthy, and answers 500 to every GET of /buy.
+# Version `bad` starts and listens, and answers 500 to every request.
 SERVER = r"""
-mkdir -p /tmp/www/cgi-bin; cd /tmp/www; echo $$VERSION >index.html
-echo '#!/bin/sh' >cgi-bin/buy; chmod +x cgi-bin/buy
+mkdir -p /tmp/www/cgi-bin; cd /tmp/www/cgi-bin
+echo '#!/bin/sh' >index.cgi; chmod +x index.cgi
 if [ $$VERSION = bad ]; then
-    printf '%s\n' 'echo no such table >&2' 'printf "Status: 500 Error\r\n\r\n"' >>cgi-bin/buy
+    printf '%s\n' 'echo no such table >&2' 'printf "Status: 500 Error\r\n\r\n"' >>index.cgi
 else
-    printf '%s\n' 'printf "Content-Type: text/plain\r\n\r\n"' "echo $$VERSION" >>cgi-bin/buy
+    printf '%s\n' 'printf "Content-Type: text/plain\r\n\r\n"' "echo $$VERSION" >>index.cgi
 fi
 echo started; exec httpd -f -p 80 -h /tmp/www
 """
@@ -90,22 +89,20 @@ def test_bad_version_is_rolled_back_and_a_preview_is_promoted(folder: Folder) ->
     with ThreadPoolExecutor(20) as pool:
         deploying, requests = pool.submit(deploy, folder, "bad", status=1), []
         while not deploying.done():
-            requests.append(pool.submit(ask, cluster, "/cgi-bin/buy"))
+            requests.append(pool.submit(ask, cluster))
             time.sleep(0.1)  # the rate of the load
     output = deploying.result()
-    print(output)
-    assert set(Counter(request.result() for request in requests)) == {"200 1"}
-    assert re.search(r"\d+ of \d+ GET requests failed on the new version, 0 of \d+", output)
+    assert {request.result() for request in requests} == {"200 1"}
+    assert re.search(r"\d+ of \d+ (GET requests|probes) failed on the new version", output)
     assert "no such table" in output
     assert tasks(cluster) == old_tasks
     eventually(partial(services, cluster), lambda names: names == ["canary_web"])
 
     output = deploy(folder, "2", "--preview")
-    print(output)
     (query,) = set(re.findall(r"https://canary\.test(/\?shoal-preview=\w+)", output))
     eventually(partial(ask, cluster, query), lambda answer: answer == "200 2")
     assert (ask(cluster), tasks(cluster)) == ("200 1", old_tasks)
     assert "web-canary.1" in folder.shoal("logs", "canary")
-    print(folder.shoal("promote", "canary"))
+    folder.shoal("promote", "canary")
     assert ask(cluster) == "200 2"
     eventually(partial(services, cluster), lambda names: names == ["canary_web"])

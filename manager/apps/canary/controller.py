@@ -3,6 +3,7 @@
 The judge's notes are in memory, so a new leader judges anew from the nodes' totals.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from functools import partial
@@ -17,15 +18,15 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.canary.status import uncounted_nodes, watched_of
 from manager.apps.canary.task_output import failed_task
 from manager.apps.readiness import readiness_of, trouble_of
-from manager.apps.service_watch import ServiceWatch, Trouble, lacks_room
+from manager.apps.service_watch import ServiceWatch, Trouble, awaits_candidate, lacks_room
 from manager.control.operations import Operations
 from manager.controller_runner import Jobs
 from manager.orchestration.judge.readings import ProbeRound, Reading
 from manager.orchestration.judge.rulings import Notes, Outcome, first_share, judge, longest
 from manager.orchestration.orchestrator.canary_ends import in_phase
-from manager.serving import is_down, is_wanted_and_running
+from manager.serving import is_wanted_and_running
 from shoal.common.clock import Clock, monotonic
-from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, is_candidate
+from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.canary.settings import Judged
 from shoal.model.changes import Group, Update
 from shoal.model.defaults import update_rule
@@ -41,6 +42,7 @@ _log = structlog.get_logger(__name__)
 _STARTING_SECONDS = 0.1
 _JUDGING_SECONDS = 0.5
 _UNJUDGED_SECONDS = 2.0
+_OUTPUT_SECONDS = 1.0
 _LEADERS = 3
 """The deadline lets this many leaders judge a canary, one after another."""
 
@@ -136,17 +138,8 @@ class _CanaryRun:
             for service in (*starting, *updating)
             for task in readiness_of(self._view, service).coming
         )
-        if (crowded := next(filter(lacks_room, waiting), None)) is None:
-            return None
-        # A candidate that was just superseded is about to free its room.
-        is_freeing = any(
-            not task.wanted and not task.ended
-            for node in self._view.nodes()
-            if not is_down(node)
-            for task in self._view.tasks_of_node(node.id)
-            if is_candidate(task.service_spec.labels)
-        )
-        return None if is_freeing else crowded
+        crowded = next(filter(lacks_room, waiting), None)
+        return None if crowded is None or awaits_candidate(self._view, crowded) else crowded
 
     async def _give_way(self, canary: Canary, task: Task) -> None:
         now = self._tools.clock.now()
@@ -224,10 +217,19 @@ class _CanaryRun:
         return in_phase(canary, CanaryPhase.ROLLED_BACK, now, trouble.message)
 
     async def _roll_back(self, ended: Canary, task: Task | None) -> None:
+        """Store the verdict with the task's output. Visitors do not wait for a slow node."""
+        output = None
         if task is not None:
-            output = await failed_task(self._view, self._tools.ask_agent, task)
-            ended = replace(ended, failed_task=output)
-        await self._write(ended)
+            read = partial(failed_task, self._view, self._tools.ask_agent, task)
+            try:
+                async with asyncio.timeout(_OUTPUT_SECONDS):
+                    output = await read()
+            except TimeoutError:
+                if (serving := self._canary()) is not None and serving.share:
+                    await self._write(replace(serving, share=0))
+                output = await read()
+        if (present := self._canary()) is not None:
+            await self._write(replace(ended, version=present.version, failed_task=output))
 
     async def _write(self, wanted: Canary) -> None:
         """Store the record unless it has changed since it was read; the next look retries."""

@@ -51,6 +51,7 @@ class StoredCanaryGate:
         self._ask_agent = ask_agent
         self._app = app
         self._uid = uid
+        self._has_new_nodes = False
 
     async def advance(self, step: ServiceStep) -> CanaryStanding:
         """Start or check the canary. The spec is written only after `PASSED`."""
@@ -62,7 +63,9 @@ class StoredCanaryGate:
         if not holds and (rollout.is_rollback or is_off or why_not_meant(self._memory, step)):
             return _NO_CANARY
         try:
-            await require_canary_nodes(self._memory, self._ask_agent)
+            if not self._has_new_nodes:
+                await require_canary_nodes(self._memory, self._ask_agent)
+                self._has_new_nodes = True
             await uninterrupted(self._begin(step))
         except (FailedPrecondition, InvalidArgument, ResourceExhausted) as error:
             why = plain_sentence(error)

@@ -1,22 +1,26 @@
 """Plans a deploy's canaries, and refuses a hold that cannot run before anything is written."""
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
+from functools import partial
 
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.canary.candidate import candidate_spec
 from manager.apps.canary.eligibility import obstacle, why_not_meant
+from manager.apps.canary.status import canaries_of, uncounted_nodes
 from manager.apps.dry_run import Simulation
 from manager.apps.node_versions import require_new_nodes
 from manager.apps.planner import Action, DeployPlan, ServiceStep
 from manager.apps.readiness import readiness_of
 from manager.apps.target import Target
+from manager.control.operations import Operations
 from manager.ingress.traefik_service import ingress_nodes
 from manager.store.tables import Tables
 from manager.view import View
+from shoal.common.clock import monotonic
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
@@ -24,18 +28,28 @@ from shoal.model.canary.settings import MAX_SHARE, Judged, canary_settings
 from shoal.model.changes import Create, Delete
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ids import IdSource, ServiceID
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
 from shoal.model.states import NodeState, TaskState
+from shoal.model.traffic import Traffic, Watched
 
 _ADVICE = "deploy without --canary and --preview"
+_COUNTER_SECONDS = 2.0
 
 
 async def with_canaries(
-    view: Tables, target: Target, plan: DeployPlan, ask: AskAgent, now: datetime, ids: IdSource
+    view: Tables,
+    target: Target,
+    plan: DeployPlan,
+    operations: Operations,
+    ask_agent: AskAgent,
+    now: datetime,
 ) -> DeployPlan:
-    """Return the plan with the services that hold, and with details for a dry run."""
+    """Return the plan with the services that hold, and with what to tell of canaries."""
     options = target.canary
     _check_options(options)
+    plan = replace(plan, notices=(*plan.notices, *_ended_hold(view, plan, options)))
     if target.restores or options.skip:
         return plan
     if not options.holds:
@@ -43,12 +57,47 @@ async def with_canaries(
     if target.is_unbuilt:  # which services change is known only after the build
         return plan
     held = _held_steps(view, plan.services)
-    await require_canary_nodes(view, ask)
-    await asyncio.to_thread(_check_room, view, plan, held, options, now, ids)
+    await require_canary_nodes(view, ask_agent)
+    await asyncio.to_thread(_check_room, view, plan, held, options, now, operations.ids)
+    judged = [step.spec.name for step, _ in held if _is_judged(step)]
+    if judged and not options.preview and operations.read_traffic is not None:
+        await _check_counters(
+            view, partial(operations.read_traffic, Watched(service=judged[0]))
+        )
     what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
     details = (f"service {short_name(step.spec)} gets {what}" for step, _ in held)
     names = frozenset(step.spec.name for step, _ in held)
     return replace(plan, held=names, details=(*plan.details, *details))
+
+
+def _ended_hold(view: View, plan: DeployPlan, options: CanaryOptions) -> Iterator[str]:
+    """Yield a notice if the plan takes the place of a version that waits for its promotion."""
+    hold = view.keyed(AppRollout, plan.version.app)
+    if hold is None or not (hold.is_running and hold.canary.holds and plan.services):
+        return
+    canaries = canaries_of(view, hold.app, hold.uid)
+    is_repeated = (hold.app_version, hold.canary) == (plan.version.number, options)
+    if not is_repeated and any(canary.is_held for canary, _ in canaries):
+        kind = "preview" if hold.canary.preview else "canary"
+        yield f"this ends the {kind} of version {hold.app_version}, which was not promoted"
+
+
+def _is_judged(step: ServiceStep) -> bool:
+    return canary_settings(step.spec.labels).judge is not Judged.OFF
+
+
+async def _check_counters(view: View, read: Callable[[], Traffic]) -> None:
+    """Refuse a share that the judge could not watch. A silent node does not refuse it."""
+    deadline = monotonic() + _COUNTER_SECONDS
+    while read().silent and monotonic() < deadline:  # noqa: ASYNC110 - reports are no events
+        await asyncio.sleep(0.1)
+    if names := uncounted_nodes(view, replace(read(), silent=())):
+        raise FailedPrecondition(
+            f"Traefik on {', '.join(names)} does not count the requests of each version, so"
+            " nothing would roll a bad one back. If it was started before Shoal's upgrade, run"
+            f" `docker service update --force {PROXY_SERVICE}`; if the ingress has its own"
+            " --metrics arguments, remove them, or use x-shoal-release: {judge: off}"
+        )
 
 
 def _check_options(options: CanaryOptions) -> None:
@@ -72,8 +121,7 @@ async def require_canary_nodes(view: View, ask_agent: AskAgent) -> None:
 
 def _automatic_notices(view: View, steps: Sequence[ServiceStep]) -> Iterator[str]:
     for step in steps:
-        is_on = canary_settings(step.spec.labels).judge is not Judged.OFF
-        if is_on and step.before is not None and not why_not_meant(view, step):
+        if _is_judged(step) and step.before is not None and not why_not_meant(view, step):
             why = obstacle(view, step.spec, step.before)
             outcome = f"no canary: {why}" if why else "a canary before its update"
             yield f"service {short_name(step.spec)} gets {outcome}"

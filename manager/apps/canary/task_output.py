@@ -14,7 +14,7 @@ from shoal.model.logs.search import LogPage, LogSearch
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
 
-_SECONDS = 2.0
+_SECONDS = 10.0
 _LINES = 15
 _LINE_LENGTH = 400
 

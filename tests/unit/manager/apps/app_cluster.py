@@ -2,7 +2,8 @@
 
 `slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
 `once` after one, and `third-try` after two crashes. `stuck` stays preparing, and `hung` stays
-starting. `modern` is rejected as if by an older agent. `lingering` takes 500 s to stop.
+starting. `modern` is rejected as if by an older agent. `lingering` takes 500 s to stop,
+and `draining` 25 s.
 `other-port` and the other names of `ClosedPort` report that cause after 30 s. Any other image
 runs.
 """
@@ -56,6 +57,7 @@ _CLOSED_PORTS = {
     for cause in ClosedPort
 }
 _LIVES |= dict.fromkeys(_CLOSED_PORTS, ((0, TaskState.STARTING), (30, TaskState.STARTING)))
+_STOPS = {"lingering": 500, "draining": 25}
 _ERRORS = {
     TaskState.FAILED: "task: non-zero exit (1)",
     TaskState.REJECTED: "there is no shoal.run.publish: blkio-weight, cgroupns",
@@ -194,7 +196,7 @@ class AppCluster:
             ):
                 continue
             if not task.wanted:
-                seconds = 500 if image_of(task.service_spec).startswith("lingering") else 1
+                seconds = _STOPS.get(image_of(task.service_spec).partition(":")[0], 1)
                 self._agents.create_task(self._live(task, ((seconds, TaskState.SHUTDOWN),)))
             elif task.desired_state > TaskState.READY and task.id not in self._started:
                 self._started.add(task.id)

@@ -42,6 +42,7 @@ class CanaryCluster:
         self.shop = shop
         self.memory = shop.memory
         self.rate = 100
+        self.log_seconds = 0
         self.is_bad: Callable[[str], bool] = lambda image: image.startswith("bad")
         self.writes: list[Canary] = []
         self._sides: dict[str, Sides] = {}
@@ -122,6 +123,7 @@ class CanaryCluster:
     ) -> tuple[int, bytes]:
         if not path.startswith("/shoal/v1/host/logs"):
             return await self.shop.answer(node, path, headers)
+        await asyncio.sleep(self.log_seconds)
         line = LogEntry(time="", task="", host="", stream="stderr", level="", text=LOG_LINE)
         return 200, encode(LogPage(lines=(line,)))
 

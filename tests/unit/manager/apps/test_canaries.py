@@ -23,6 +23,7 @@ from shoal.model.errors import (
 )
 from shoal.model.ingress.routes import routes_of
 from shoal.model.rollouts import AppRollout
+from shoal.model.traffic import Traffic
 from tests.builders import make_spec
 from tests.unit.manager.api.manager_api import ME
 from tests.unit.manager.apps.app_cluster import APP, EXIT, after, project
@@ -56,6 +57,15 @@ async def test_bad_version_is_rolled_back_without_touching_the_service(cluster: 
     assert (shop.service("web"), shop.running("web")) == (before, tasks)
     assert cluster.names() == {"web"}
     assert shop.versions() == {1: "deployed", 2: "failed"}
+
+
+@with_canaries
+async def test_slow_log_does_not_keep_visitors_on_a_bad_version(cluster: CanaryCluster):
+    cluster.log_seconds = 8
+    await cluster.shop.deploy(project(web=web("old")))
+    (failure,) = (await cluster.shop.deploy(project(web=web("bad")))).failures
+    assert failure.log_lines == (LOG_LINE,)
+    assert (cluster.writes[-2].phase, cluster.writes[-2].share) == (CanaryPhase.SERVING, 0)
 
 
 @with_canaries
@@ -163,8 +173,16 @@ async def test_candidate_gives_its_room_to_the_update(cluster: CanaryCluster):
     await cluster.shop.deploy(large("old"))
     with pytest.raises(FailedPrecondition, match="web has no room for a new version"):
         await cluster.shop.deploy(large("new"), canary=PREVIEW)
-    verdict = await cluster.shop.deploy(large("new"))
+    verdict = await cluster.shop.deploy(large("draining"))
     assert (verdict.succeeded, verdict.canaries[0].is_judged) == (True, True)
+
+
+@with_canaries
+async def test_share_is_refused_while_traefik_does_not_count_it(cluster: CanaryCluster):
+    cluster.shop.manager.operations.read_traffic = lambda _: Traffic(without_sides=(ME,))
+    with pytest.raises(FailedPrecondition, match=r"Traefik on m1 .* --force shoal-ingress"):
+        await held(cluster)
+    assert (await held(cluster, PREVIEW)).is_held
 
 
 @with_canaries
@@ -241,6 +259,7 @@ def test_superseded_canary_leaves_no_candidate(cause: str):
         services, service = shop.manager.operations.services, shop.service("web")
         if cause == "deploy":
             assert (await shop.deploy(project(web=web("newer")))).succeeded
+            assert "this ends the canary of version 2, which was not promoted" in shop.notices
         elif cause == "update":
             spec = replace(service.spec, labels={**service.spec.labels, "a": "b"})
             await services.update(service.id, ServiceUpdate(spec=spec, version=service.version))
@@ -342,3 +361,15 @@ async def test_hold_survives_the_drain_of_any_node_with_each_side_as_it_was(
     }
     assert (images, cluster.canary().is_held) == ({"old"}, True)
     assert (await cluster.decide("promote")).succeeded
+
+
+@with_canaries
+async def test_audit_log_names_who_started_and_aborted_a_canary(cluster: CanaryCluster):
+    await held(cluster)
+    with acting_as(DEPLOYER):
+        await cluster.decide("abort")
+    entries = await cluster.shop.manager.operations.audit.read(CHANGES, Selection())
+    assert sorted((e.action, e.name, e.caller.name) for e in entries if e.kind == "canary") == [
+        ("abort", "shop_web", "ci"),
+        ("start", "shop_web", SHOAL.name),
+    ]
