@@ -137,13 +137,14 @@ def _has_running_canary(view: View) -> bool:
 
 def _canaries(m: ManagerParts, c: Context) -> Reconcile:
     from manager.apps.canary.controller import Canaries, CanaryTools
-    from manager.ingress.side_probes import probe_sides
+    from manager.ingress.side_probes import await_canary_routes, probe_sides
 
     tools = CanaryTools(
         operations=m.operations,
         clock=m.clock,
         read_traffic=m.traffic.read,
         probe=partial(probe_sides, m.memory, m.env.agents),
+        await_routes=partial(await_canary_routes, m.memory, m.env.agents),
         ask_agent=partial(agent_http.get, m.env.agents),
     )
     return Canaries(tools, c.jobs).reconcile

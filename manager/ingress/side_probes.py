@@ -1,5 +1,6 @@
 """Asks an ingress node to send GETs to the old and the new version of a canary."""
 
+import asyncio
 from functools import partial
 from urllib.parse import urlencode
 
@@ -39,3 +40,19 @@ async def probe_sides(
         except ClusterError as error:
             reason = f"node {name_of(node)}: {error}"
     raise Unavailable(f"cannot probe service {service.spec.name}: {reason}")
+
+
+async def await_canary_routes(
+    view: View, agents: AgentConnector, service: Service
+) -> list[str]:
+    """Wait until each Traefik reaches the new version; return the nodes that did not."""
+    target = f"{CANARY_PROBE.path()}?{urlencode({'service': service.id, 'new': 1, 'old': 0})}"
+    queries = NodeQueries(partial(get, agents), _SECONDS)
+    async with asyncio.TaskGroup() as group:
+        probes = {
+            name_of(node): group.create_task(
+                queries.read_or_none(node.id, target, ProbeStatuses)
+            )
+            for node in ingress_nodes(view)
+        }
+    return sorted(name for name, probe in probes.items() if probe.result() is None)

@@ -100,7 +100,7 @@ def test_bad_version_is_rolled_back_and_a_preview_is_promoted(folder: Folder) ->
 
     output = deploy(folder, "2", "--preview")
     (query,) = set(re.findall(r"https://canary\.test(/\?shoal-preview=\w+)", output))
-    eventually(partial(ask, cluster, query), lambda answer: answer == "200 2")
+    assert ask(cluster, query) == "200 2"
     assert (ask(cluster), tasks(cluster)) == ("200 1", old_tasks)
     assert "web-canary.1" in folder.shoal("logs", "canary")
     folder.shoal("promote", "canary")

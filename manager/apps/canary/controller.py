@@ -60,6 +60,7 @@ class CanaryTools(msgspec.Struct, frozen=True, kw_only=True):
     clock: Clock
     read_traffic: Callable[[Watched], Traffic]
     probe: Probe
+    await_routes: Callable[[Service], Awaitable[list[str]]]
     ask_agent: AskAgent
 
 
@@ -113,6 +114,8 @@ class _CanaryRun:
         # Also while it starts, so that the nodes' streams are open at its first request.
         watched = watched_of(canary, service.spec.name)
         traffic = self._tools.read_traffic(watched) if is_judged else None
+        if canary.awaits_routes:
+            self._jobs.start((canary.candidate, "routes"), partial(self._begin_hold, service))
         if crowded := self._task_without_room(canary, candidate):
             await self._give_way(canary, crowded)
         elif canary.phase is CanaryPhase.STARTING:
@@ -164,11 +167,18 @@ class _CanaryRun:
             await self._roll_back(self._ended(canary, trouble), trouble.task)
         elif watch.tasks.is_ready:
             share = 0 if canary.mode is CanaryMode.PREVIEW else first_share(canary.settings)
-            serving = replace(in_phase(canary, CanaryPhase.SERVING, now), share=share)
-            if canary.mode is CanaryMode.AUTOMATIC:
-                limit = timedelta(seconds=_LEADERS * longest(canary.settings))
-                serving = replace(serving, deadline=now + limit)
-            await self._write(replace(serving, started_at=now))
+            serving = in_phase(canary, CanaryPhase.SERVING, now)
+            deadline = now + timedelta(seconds=_LEADERS * longest(canary.settings))
+            await self._write(replace(serving, share=share, started_at=now, deadline=deadline))
+
+    async def _begin_hold(self, service: Service) -> None:
+        """Hold once the preview URL works; until then the old version would answer it."""
+        if late := await self._tools.await_routes(service):
+            _log.warning("canary not routed", service=service.spec.name, nodes=late)
+        if (canary := self._canary()) is not None and canary.awaits_routes:
+            await self._write(
+                replace(canary, deadline=None, updated_at=self._tools.clock.now())
+            )
 
     async def _judge(
         self, canary: Canary, service: Service, candidate: Service, traffic: Traffic
@@ -229,7 +239,8 @@ class _CanaryRun:
                     await self._write(replace(serving, share=0))
                 output = await read()
         if (present := self._canary()) is not None:
-            await self._write(replace(ended, version=present.version, failed_task=output))
+            ended = replace(ended, version=present.version, guard=present.guard)
+            await self._write(replace(ended, failed_task=output))
 
     async def _write(self, wanted: Canary) -> None:
         """Store the record unless it has changed since it was read; the next look retries."""

@@ -132,6 +132,15 @@ class Canary(KeyedObject, frozen=True, kw_only=True, gc=False):
     @property
     def is_held(self) -> bool:
         """Whether it waits for `shoal promote` or `shoal abort`."""
+        return self._serves_by_hand and self.deadline is None
+
+    @property
+    def awaits_routes(self) -> bool:
+        """Whether its hold begins once the ingress has loaded its routes."""
+        return self._serves_by_hand and self.deadline is not None
+
+    @property
+    def _serves_by_hand(self) -> bool:
         return self.phase is CanaryPhase.SERVING and self.mode is not CanaryMode.AUTOMATIC
 
 

@@ -28,6 +28,7 @@ from tests.controllers import run_controller
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 
 LOG_LINE = "no such table: orders"
+ROUTE_SECONDS = 5
 
 
 def web(image: str, domain: str = "shop.test", **more: Any) -> dict[str, Any]:
@@ -57,6 +58,7 @@ class CanaryCluster:
             clock=manager.clock,
             read_traffic=self._read,
             probe=self._probe,
+            await_routes=lambda _: asyncio.sleep(ROUTE_SECONDS, []),
             ask_agent=self._answer,
         )
 

@@ -7,10 +7,11 @@ from msgspec.structs import replace
 
 from manager.apps.status import app_status
 from manager.control.services import ServiceUpdate
+from manager.store import keys
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.canaries import CanaryOptions
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.audit import SHOAL, Caller, CallerKind, Selection
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary, CanaryPhase
 from shoal.model.canary.settings import DURATION_LABEL, JUDGE_LABEL
 from shoal.model.changes import Update
@@ -27,7 +28,13 @@ from shoal.model.traffic import Traffic
 from tests.builders import make_spec
 from tests.unit.manager.api.manager_api import ME
 from tests.unit.manager.apps.app_cluster import APP, EXIT, after, project
-from tests.unit.manager.apps.canary_cluster import LOG_LINE, CanaryCluster, web, with_canaries
+from tests.unit.manager.apps.canary_cluster import (
+    LOG_LINE,
+    ROUTE_SECONDS,
+    CanaryCluster,
+    web,
+    with_canaries,
+)
 
 HOLD, PREVIEW = CanaryOptions(share=10), CanaryOptions(preview=True)
 DEPLOYER = Caller(kind=CallerKind.PERSON, name="ci", role="deployer")
@@ -223,6 +230,7 @@ async def test_hold_waits_for_promotion_and_keeps_other_services_back(cluster: C
 async def test_preview_has_all_replicas_and_no_share_until_promoted(cluster: CanaryCluster):
     (canary,) = (await held(cluster, PREVIEW)).canaries
     assert (canary.share, canary.running) == (0, 2)
+    assert (cluster.shop.manager.clock.now() - canary.started_at).seconds >= ROUTE_SECONDS
     await cluster.decide("promote")
     assert [(c.phase, c.share) for c in cluster.writes[-2:]] == [
         (CanaryPhase.PROMOTING, 100),
@@ -368,7 +376,7 @@ async def test_audit_log_names_who_started_and_aborted_a_canary(cluster: CanaryC
     await held(cluster)
     with acting_as(DEPLOYER):
         await cluster.decide("abort")
-    entries = await cluster.shop.manager.operations.audit.read(CHANGES, Selection())
+    entries = await cluster.shop.manager.operations.audit.read(keys.AUDIT, Selection())
     assert sorted((e.action, e.name, e.caller.name) for e in entries if e.kind == "canary") == [
         ("abort", "shop_web", "ci"),
         ("start", "shop_web", SHOAL.name),
