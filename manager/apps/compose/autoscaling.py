@@ -9,7 +9,10 @@ from shoal.model.autoscaling.settings import (
     InvalidSetting,
     label_text,
     parse_settings,
+    scale_settings,
 )
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.data_mounts import data_mounts
 
 
 def scale_label(service: Element) -> str:
@@ -34,3 +37,17 @@ def scale_label(service: Element) -> str:
                 f" {replicas}: remove this key"
             )
     return label_text(values)
+
+
+def note_shared_data(service: Element, spec: ServiceSpec) -> None:
+    """Warn of replicas that would share files; the first of them may run alone for months."""
+    if (settings := scale_settings(spec)) is None or settings.max == 1:
+        return
+    shared = (
+        storage for storage in data_mounts(spec).values() if storage.is_shared_by_replicas
+    )
+    if (storage := next(shared, None)) is not None:
+        service[SCALE_KEY].notice(
+            f"up to {settings.max} replicas will write to {storage.description}, which corrupts"
+            " a database: keep this only if the program supports shared files"
+        )

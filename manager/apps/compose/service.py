@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.apps.compose import deploy_section
 from manager.apps.compose.app_spec import ProjectBind
-from manager.apps.compose.autoscaling import scale_label
+from manager.apps.compose.autoscaling import note_shared_data, scale_label
 from manager.apps.compose.container import container_spec
 from manager.apps.compose.document import Document
 from manager.apps.compose.element import Element
@@ -118,6 +118,7 @@ def convert_service(
         ),
     )
     _note_deploy_section(deploy, spec)
+    note_shared_data(service, spec)
     return ConvertedService(
         spec,
         mounts.configs,

@@ -267,3 +267,5 @@ async def test_max_counts_as_replicas_that_share_a_volume(cluster):
     assert (await cluster.deploy(project(web={"image": "web", **data}) | volumes)).succeeded
     [risk] = await cluster.risks(shop(**data) | volumes)
     assert "8 replicas will write to" in risk
+    assert (await cluster.deploy(shop(**data) | volumes, "new")).succeeded
+    assert "x-shoal-scale: up to 8 replicas will write to" in cluster.notices
