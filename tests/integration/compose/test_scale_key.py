@@ -1,5 +1,6 @@
 """`x-shoal-scale` in files and in the dashboard's editor."""
 
+import pytest
 from msgspec.structs import replace
 
 from manager.apps.editing.editor import Editor
@@ -7,6 +8,8 @@ from manager.apps.scaling_status import scaling_status
 from manager.replicas import rescaling
 from shoal.model.changes import Group
 from tests.integration.compose.test_domain_key import compose, load
+from tests.integration.compose.test_stack_deploy import stack_deploy
+from tests.unit.manager.api.manager_api import running_manager
 from tests.unit.manager.apps.app_cluster import APP, simulated
 from tests.unit.manager.apps.test_stop_and_start import scale
 
@@ -55,3 +58,18 @@ def test_override_file_changes_single_settings():
     files = {"compose.yaml": TEXT, "compose.override.yaml": compose("x-shoal-scale: {max: 3}")}
     settings = load(files).document["services"]["web"]["x-shoal-scale"]
     assert settings == {"min": 2, "max": 3, "cpu": "70%"}
+
+
+@pytest.mark.parametrize("replicas", ["", "replicas: 2, "])
+async def test_docker_stack_deploy_neither_resets_nor_pauses_autoscaling(replicas, tmp_path):
+    file = tmp_path / "stack.yaml"
+    deploy = f"{{{replicas}labels: {{io.shoal.scale: max=8}}}}"
+    file.write_text(f"services:\n  web:\n    image: web\n    deploy: {deploy}\n")
+    async with running_manager(timeout=120) as manager:
+        view = manager.memory
+        await stack_deploy(manager, file, tmp_path)
+        changes = rescaling(view, view.service_named("app_web"), 5, "load", manager.clock.now())
+        await manager.operations.writer.write(lambda: (Group(changes), None))
+        await stack_deploy(manager, file, tmp_path)
+        status = scaling_status(view, view.service_named("app_web"))
+    assert (status.replicas, status.manual) == (5, False)
