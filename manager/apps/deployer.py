@@ -85,7 +85,7 @@ class UnconfirmedRisks(Conflict):
 
 
 class Deployer:
-    """Turns a deploy request into a target (the desired app), a plan and a rollout."""
+    """Turns a deploy request into a target (the desired app), a plan and a stored rollout."""
 
     def __init__(self, operations: Operations, clock: Clock, ask_agent: AskAgent) -> None:
         self._operations = operations

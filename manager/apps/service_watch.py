@@ -1,7 +1,7 @@
 """Decides whether a service is running, has failed, or needs more time. Pure.
 
 The orchestrators retry forever, but a deploy must finish. Timeouts are kept only in memory, so
-repeating a deploy resets them.
+a new leader resets them.
 """
 
 from collections import Counter

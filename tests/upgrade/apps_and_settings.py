@@ -103,6 +103,13 @@ class AppsAndSettings:
         del found["alerts"]["Alerts"]  # a restarting host may trigger an alert
         return found
 
+    def check_deploy_through(self, host: str) -> None:
+        """Deploy another app through this manager, and remove it."""
+        compose = "services: {web: {image: 'demo/web:1', stop_grace_period: 1s}}"
+        said = self._shoal("deploy", "--name=brief", "-f", "-", stdin=compose, host=host)
+        assert "Deployed brief version 1" in said
+        self._shoal("app", "rm", "brief", "--yes", host=host)
+
     def check_usable(self) -> None:
         """Check that each kind of data still works."""
         self._await_served("demo/web:2")
@@ -154,9 +161,9 @@ class AppsAndSettings:
         container = container_of(self._cluster, host, f"shop_{service}")
         return self._cluster.docker(host, "exec", container, *command)
 
-    def _shoal(self, *words: str, stdin: str = "") -> str:
+    def _shoal(self, *words: str, stdin: str = "", host: str = "m1") -> str:
         variables = {
-            "DOCKER_HOST": self._cluster.hosts["m1"]["docker_host"],
+            "DOCKER_HOST": self._cluster.hosts[host]["docker_host"],
             "SHOAL_BACKUP_PASSPHRASE": PASSWORD,
         }
         done = subprocess.run(

@@ -171,6 +171,8 @@ def test_rolling_upgrade_loses_no_data_and_no_request(
         change_role(cluster, "w1")  # it joins managers of the release
         take(cluster, "m2", TODAY)
         use(cluster, "m2", "m1")
+        if added_data:
+            added_data.check_deploy_through("m2")  # the leader is still of the release
         begin_slow_update(cluster)
         take(cluster, "m1", TODAY)
         take(cluster, "m3", TODAY)

@@ -21,7 +21,7 @@ EDIT = "edit"
 
 
 class VersionState(StrEnum):
-    """The outcome of a version's deploy. It stays unfinished if its client or manager died."""
+    """The outcome of a version's deploy. It is unfinished until its rollout has a result."""
 
     DEPLOYED = "deployed"
     UNFINISHED = "unfinished"
