@@ -100,7 +100,8 @@ def _try_services(options: argparse.Namespace, records: Path, flags: list[str]) 
             for path in ("/nodes", "/services", "/tasks"):  # recorded in the history file
                 hosts.request("m1", "GET", path)
             raise
-    return f"{sum(map(len, trial.objects.operations.values()))} operations on objects"
+    counts = {"operations on objects": sum(map(len, trial.objects.operations.values()))}
+    return ", ".join(f"{n} {what}" for what, n in (counts | trial.releases.seen).items())
 
 
 def _try_volumes(options: argparse.Namespace, records: Path, flags: list[str]) -> str:

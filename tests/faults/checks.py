@@ -7,24 +7,32 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 from urllib.parse import quote
 
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from tests.e2e.leftovers import store, things
 from tests.faults.faults import Round
 from tests.faults.hosts import HOSTS, MANAGERS, Hosts
+from tests.faults.releases import EDGES, SHOP, STAGING
 from tests.faults.services import PORT
 
 Processes = dict[tuple[str, str], int]
 """Process IDs by host and container name."""
 
 _TASK_ID = "com.docker.swarm.task.id"
-_OF_OBJECTS = re.compile("shoal/(service|spec|task|status|network|config|secret|name|port|ref)")
+_OF_OBJECTS = re.compile(
+    "shoal/(service|spec|task|status|network|config|secret|name|port|ref|canary|scale|rollout)"
+)
+_APPS = (SHOP, STAGING)
 _PORTS = re.compile(rf"\b({PORT}|{PORT + 1})\b")
 _ID = re.compile("[0-9a-z]{25}")
 _MOST_STOPPED = 2
 """One task is being replaced; the previous one may run but not have logged it yet."""
 
 
-def differences_from_specs(hosts: Hosts) -> Iterator[str]:
-    """Compare nodes, tasks, containers and published ports with what is stored."""
+def differences_from_specs(hosts: Hosts, *, with_apps: bool) -> Iterator[str]:
+    """Compare nodes, tasks, containers and published ports with what is stored.
+
+    Apps count only `with_apps`, since their deploy may take longer than the recovery.
+    """
     roles = [(host, "ready", "reachable" if host in MANAGERS else None) for host in HOSTS]
     for manager in MANAGERS:
         nodes = hosts.request(manager, "GET", "/nodes")
@@ -37,15 +45,25 @@ def differences_from_specs(hosts: Hosts) -> Iterator[str]:
     if services is None or tasks is None:
         yield "m1 lists no services or tasks"
         return
-    running = [t for t in tasks if t["Status"]["State"] == t["DesiredState"] == "running"]
+    services = [s for s in services if with_apps or not s["Spec"]["Name"].startswith(_APPS)]
+    running = [
+        t
+        for t in tasks
+        if t["Status"]["State"] == t["DesiredState"] == "running"
+        and (with_apps or t["ServiceID"] in {service["ID"] for service in services})
+    ]
     for service in services:
         spec = service["Spec"]
-        wanted = spec["Mode"].get("Replicated", {}).get("Replicas", len(HOSTS))
+        nodes = EDGES if spec["Name"] == PROXY_SERVICE else HOSTS
+        wanted = spec["Mode"].get("Replicated", {}).get("Replicas", len(nodes))
         found = [t["Spec"]["ForceUpdate"] for t in running if t["ServiceID"] == service["ID"]]
         if found != [spec["TaskTemplate"]["ForceUpdate"]] * wanted:
             yield f"{spec['Name']} wants {wanted} tasks of its last version, and has {found}"
     containers = [
-        container for host in HOSTS for container in hosts.call(host, "/containers/json") or ()
+        container
+        for host in HOSTS
+        for container in hosts.call(host, "/containers/json") or ()
+        if with_apps or not container["Names"][0][1:].startswith(_APPS)
     ]
     present = Counter(container["Labels"].get(_TASK_ID, "plain") for container in containers)
     expected = Counter([task["ID"] for task in running] + ["plain"] * len(HOSTS))
@@ -125,6 +143,8 @@ def inventory(hosts: Hosts) -> Counter[str]:
     for host in HOSTS:
         present = things(hosts, host)
         present["containers"] = hosts.docker(host, "ps", "-a", "--format={{.Names}}").split()
+        # The first task with a secret mounts this for all later ones.
+        present["mounts"] = [mount for mount in present["mounts"] if "/payloads " not in mount]
         for kind in ("containers", "links", "namespaces", "mounts", "cgroups", "processes"):
             found.update(f"{kind} of {host}: {item}" for item in present[kind])
         found.update(f"rules of {host}: {r}" for r in present["rules"] if _PORTS.search(r))

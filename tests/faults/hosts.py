@@ -103,7 +103,9 @@ class Hosts(MeshCluster):
                 headers = {"Content-Type": "application/json"}
                 connection.request(method, f"/v1.50{path}", data, headers)
                 with connection.getresponse() as response:
-                    told, status = json.loads(response.read() or "null"), response.status
+                    # A deploy streams its progress: leave after the first line.
+                    text = response.readline() if path.endswith("/deploy") else response.read()
+                    told, status = json.loads(text or "null"), response.status
             except (OSError, http.client.HTTPException) as error:
                 told = repr(error)
         answer = Answer(status, told, began, time.monotonic())

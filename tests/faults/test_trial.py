@@ -8,7 +8,7 @@ from tests.e2e.cluster import eventually
 from tests.faults.hosts import running_hosts
 from tests.faults.trial import Trial
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 ROUNDS = (("kill", "late-message"), ("partition", "clock-jump"), ("power-cut", "pause"))
 

@@ -12,6 +12,7 @@ from tests.faults import checks, services
 from tests.faults.faults import FAULTS, Round
 from tests.faults.hosts import HOSTS, Hosts
 from tests.faults.objects import Objects
+from tests.faults.releases import Releases
 
 CLIENTS = 4
 CONVERGENCE_SECONDS = 60
@@ -28,7 +29,9 @@ class Trial:
             hosts.docker(host, "run", "--rm", "busybox", "true")
         self._inventory = checks.inventory(hosts)
         services.start(hosts)
+        self.releases = Releases(hosts)
         self._await_convergence()
+        self.releases.check()
 
     def attack(self, names: Sequence[str], seconds: float, say: Callable[[str], None]) -> None:
         """Inject one or two of `FAULTS` for a time, revert them, check the cluster."""
@@ -55,10 +58,13 @@ class Trial:
         if now.can_start_tasks:
             running = checks.running_in_slots(self._hosts)
             _expect_none(checks.hasty_updates(self._witnessed()[known:], running))
+        self.releases.check()
+        self._await_convergence(with_apps=True)
 
     def finish(self) -> None:
         """Check all responses, remove everything, and check for leaks."""
         _expect_none(self.objects.violations())
+        self.releases.finish()
         services.remove(self._hosts)
         eventually(
             lambda: [
@@ -72,9 +78,10 @@ class Trial:
     @contextmanager
     def _workload(self) -> Iterator[None]:
         stop, seed = threading.Event(), self._chance.random
-        with ThreadPoolExecutor(CLIENTS + 1) as pool:
+        with ThreadPoolExecutor(CLIENTS + 2) as pool:
             clients = [pool.submit(self.objects.use, seed(), stop) for _ in range(CLIENTS)]
             clients.append(pool.submit(services.change, self._hosts, seed(), stop))
+            clients.append(pool.submit(self.releases.use, seed(), stop))
             try:
                 yield
             finally:
@@ -82,9 +89,9 @@ class Trial:
         for client in clients:
             client.result()
 
-    def _await_convergence(self) -> None:
+    def _await_convergence(self, *, with_apps: bool = False) -> None:
         eventually(
-            lambda: next(checks.differences_from_specs(self._hosts), ""),
+            lambda: next(checks.differences_from_specs(self._hosts, with_apps=with_apps), ""),
             lambda difference: not difference,
             CONVERGENCE_SECONDS,
             pause=0.5,
