@@ -56,7 +56,10 @@ def _rows(canary: CanaryStatus, service: ServiceStatus) -> Iterable[tuple[str, .
     def row(
         side: str, share: int, tasks: CanaryStatus | ServiceStatus, counts: RequestCounts
     ) -> tuple[str, ...]:
-        numbers = map(str, (counts.requests, counts.failed, counts.slow))
+        is_counted = canary.mode != CanaryMode.PREVIEW
+        numbers = (
+            str(n) if is_counted else "-" for n in (counts.requests, counts.failed, counts.slow)
+        )
         replicas, image = f"{tasks.running}/{tasks.desired}", tasks.image.partition("@")[0]
         return canary.service, side, f"{share}%", replicas, *numbers, image
 
@@ -89,10 +92,15 @@ def state_text(service: ServiceStatus) -> str:
     """Return a service's state, with its canary: `running (canary at 10%)`."""
     if (canary := service.canary) is None:
         return service.state
-    return f"{service.state} ({canary_text(canary)})"
+    return f"{service.state} ({_canary_text(canary)})"
 
 
-def canary_text(canary: CanaryStatus) -> str:
+def short_state(service: ServiceStatus) -> str:
+    """Return the state of a service's canary, or without one its own."""
+    return _canary_text(service.canary) if service.canary else service.state
+
+
+def _canary_text(canary: CanaryStatus) -> str:
     if canary.phase != CanaryPhase.SERVING:
         return f"canary {canary.phase}"
     if canary.mode == CanaryMode.PREVIEW:

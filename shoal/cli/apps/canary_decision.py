@@ -61,5 +61,8 @@ def aborted(verdict: Verdict) -> Verdict:
     if not own or not all(failure.rolled_back for failure in own):
         return verdict
     app, current = verdict.status.name, verdict.status.version
-    summary = f"Aborted version {canaries[0].version}; {app} is at version {current}"
+    rest = f"{app} is at version {current}"
+    if not current:  # no version matches the services
+        rest = f"its other changes stay, and `shoal rollback {app}` undoes them"
+    summary = f"Aborted version {canaries[0].version}; {rest}"
     return replace(verdict, succeeded=True, summary=summary)

@@ -1,26 +1,22 @@
 """Prints an app's newest rollout, whose result the user who started it may not have seen."""
 
-from collections.abc import Sequence
-
 from shoal.cli.client.api import Client
 from shoal.cli.client.newer_routes import get_if_served
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.model.api.apps import ServiceStatus
 from shoal.model.api.rollouts import RolloutStatus
 from shoal.model.api.shoal_routes import APP_ROLLOUT
 from shoal.model.formats.wording import ago
 
 
-async def print_last_rollout(
-    client: Client, app: str, services: Sequence[ServiceStatus]
-) -> None:
-    """Say if it is running or has failed, and which of these services wait or have failed."""
+async def print_last_rollout(client: Client, app: str, service: str = "") -> None:
+    """Say if it is running, held or has failed; with `service`, only what concerns that."""
     rollout = await get_if_served(client, APP_ROLLOUT.path(app=app), RolloutStatus)
     if rollout is None:
         return
-    names = {service.name for service in services}
-    steps = [step for step in rollout.steps if step.service in names]
+    steps = [step for step in rollout.steps if service in ("", step.service)]
+    if service and all(step.phase == "succeeded" for step in steps):
+        return
     if rollout.state == "running":
         print(f"Version {rollout.version} is being deployed.")
     elif rollout.state == "held":

@@ -5,7 +5,7 @@ import argparse
 import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
-from shoal.cli.apps.canaries import print_running_canaries, state_text
+from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
 from shoal.cli.apps.listings import addresses, print_services
 from shoal.cli.apps.scaling_report import print_scaling
@@ -57,7 +57,7 @@ def _app_row(app: AppStatus) -> tuple[str, ...]:
     running = sum(service.running for service in app.services)
     desired = sum(service.desired for service in app.services)
     states = (
-        ", ".join(sorted({state_text(service) for service in app.services})) or "no services"
+        ", ".join(sorted({short_state(service) for service in app.services})) or "no services"
     )
     return app.name, str(app.version), f"{running}/{desired}", states, addresses(app.services)
 
@@ -74,8 +74,8 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
         if service.message:
             print(printable(f"{service.name}: {service.message}"))
     print_scaling(target.services, changes=KEPT_CHANGES)
-    app = name.partition("/")[0]
-    await print_last_rollout(client, app, target.services)
+    app, _, part = name.partition("/")
+    await print_last_rollout(client, app, part and target.services[0].name)
     await print_running_canaries(client, app, target.services)
     print()
     print_table(

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app
-from shoal.cli.apps.canaries import canary_text, print_running_canaries
+from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
 from shoal.cli.apps.listings import addresses, print_services
 from shoal.cli.apps.scaling_report import print_scaling
@@ -104,8 +104,7 @@ def app_state(app: AppStatus) -> str:
         return f"down: {', '.join(down)}"
     names: dict[str, list[str]] = {}
     for service in app.services:
-        state = canary_text(service.canary) if service.canary else service.state
-        names.setdefault(state, []).append(service.name)
+        names.setdefault(short_state(service), []).append(service.name)
     if len(names) == 1:
         return next(iter(names))
     unusual = (
@@ -143,7 +142,7 @@ async def _print_apps(client: Client, apps: Sequence[AppStatus], selected: str) 
             print()
             print_services(app.services)
             print_scaling(app.services, changes=1)
-            await print_last_rollout(client, app.name, app.services)
+            await print_last_rollout(client, app.name)
             await print_running_canaries(client, app.name, app.services)
 
 

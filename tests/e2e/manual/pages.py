@@ -35,6 +35,7 @@ _VARYING = {
     r"\b([0-9a-f]{64}|[0-9a-z]{25}|(?=[a-z]*\d)[0-9a-z]{12})\b": "ID",
     r"^[a-z]{12}(?=  )": "ID",
     r"\b\d+ of \d+(?= probes failed| on the old)": "PROBES",
+    r"(?<=: not judged: ).*": "COUNTS",
     r"\b\d+ keys\b": "KEYS",
     r"^(\S+) on [mw]\d:": r"\1 on NODE:",
     r"(?i:(volume \S+|\w+_data)( on)? +[mw]\d\b)": r"\1 on NODE",

@@ -5,6 +5,7 @@ import pytest
 from shoal.cli.apps.open_app import urls_of
 from shoal.cli.apps.status import app_state, is_down, problems_of
 from shoal.model.api.apps import AppStatus, ServiceStatus
+from shoal.model.api.canaries import CanaryStatus
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 
 
@@ -57,6 +58,8 @@ def test_state_of_an_app_names_the_services_that_stand_out():
     assert app_state(shop(service(state="stopped"), service("db", "stopped"))) == "stopped"
     assert app_state(shop(job, service(state="stopped"))) == "stopped: web"
     assert app_state(shop(job, service(state="failing", down=True))) == "down: web"
+    canary = CanaryStatus(service="web", service_id="web", phase="serving", share=5)
+    assert app_state(shop(job, service(canary=canary))) == "canary at 5%: web"
 
 
 def test_start_page_comes_before_paths_and_ports_and_databases_are_no_url():

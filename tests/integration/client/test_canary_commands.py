@@ -1,0 +1,268 @@
+"""The client side of canaries: what the commands send, and what they make of the answers."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from shoal.cli.__main__ import build_parser, main
+from shoal.cli.apps import deploy, ps
+from shoal.cli.apps.canary_decision import aborted, decide
+from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.apps.last_rollout import print_last_rollout
+from shoal.cli.apps.report import report
+from shoal.cli.apps.rollout import RolloutClient
+from shoal.common.clock import SystemClock
+from shoal.model.api.apps import (
+    AppStatus,
+    DeployEvent,
+    DeployRequest,
+    Progress,
+    ServiceFailure,
+    ServiceStatus,
+    Verdict,
+)
+from shoal.model.api.canaries import CanaryDecision, CanaryOptions, CanaryStatus
+from shoal.model.api.rollouts import RolloutStatus, RolloutStep
+from shoal.model.api.shoal_routes import APP_DEPLOY, CANARY_ABORT, CANARY_PROMOTE
+from shoal.model.canary.records import RequestCounts
+from shoal.model.errors import FailedPrecondition
+from tests.integration.client import test_rollout
+from tests.integration.client.test_rollout import answer
+
+client, router = test_rollout.client, test_rollout.router
+
+SHOP = "/shoal/v1/apps/shop"
+WEB = ServiceStatus(
+    name="web", id="w", image="web:1@sha256:0", state="running", running=2, desired=2
+)
+STATUS = AppStatus(name="shop", version=6, services=(WEB,))
+HELD = CanaryStatus(
+    service="web",
+    service_id="w",
+    version=7,
+    mode="hold",
+    phase="serving",
+    is_held=True,
+    share=10,
+)
+HOLDING = replace(STATUS, services=(replace(WEB, canary=HELD),))
+
+
+def parse(line):
+    return build_parser({line.split()[0]}).parse(line.split())
+
+
+def failed(phase, **failure):
+    return Verdict(
+        succeeded=False,
+        changed=True,
+        summary="deployment of shop failed",
+        status=STATUS,
+        failures=(ServiceFailure(service="web", message="4 of 9 failed", **failure),),
+        canaries=(replace(HELD, phase=phase, is_held=False),),
+    )
+
+
+async def reported(client, router, verdict):
+    answer(router, "POST", f"{SHOP}/deploy", DeployEvent(verdict=verdict))
+    rollout = RolloutClient(client, "shop")
+    return await report(
+        rollout, rollout.follow(APP_DEPLOY, DeployRequest(document={}), PlainDisplay())
+    )
+
+
+@pytest.mark.parametrize(
+    ("line", "options"),
+    [
+        ("deploy", CanaryOptions()),
+        ("deploy --canary 10% web", CanaryOptions(share=10)),
+        ("deploy --preview", CanaryOptions(preview=True)),
+        ("deploy --watch --no-canary", CanaryOptions(skip=True)),
+        ("env set A=1 --no-canary", CanaryOptions(skip=True)),
+        ("env apply --no-canary", CanaryOptions(skip=True)),
+        ("secret rm key --no-canary", CanaryOptions(skip=True)),
+        ("domain add a.test --no-canary", CanaryOptions(skip=True)),
+    ],
+)
+def test_flags_become_canary_options(line, options):
+    assert parse(line).canary == options
+
+
+def test_watch_mode_cannot_hold(capsys):
+    assert main(["deploy", "--watch", "--preview"]) == 2
+    assert "--watch cannot be combined" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("flags", "key", "feature"),
+    [
+        ("--canary 5", "", "--canary"),
+        ("--preview", "", "--preview"),
+        ("", "x-shoal-release: {share: 5}", "x-shoal-release"),
+        ("", "x-shoal-scale: {max: 2}", "x-shoal-scale"),
+    ],
+)
+async def test_deploy_tells_to_upgrade_an_older_manager(
+    client, tmp_path, monkeypatch, flags, key, feature
+):
+    (tmp_path / "compose.yaml").write_text(f"services:\n  web:\n    image: web\n    {key}\n")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(
+        deploy, "run_with_client", lambda arguments, verb: verb(client, arguments)
+    )
+    with pytest.raises(FailedPrecondition, match=f"^{feature} needs Shoal 0.3.*upgrade it"):
+        await deploy.run(parse(f"deploy --name shop {flags}"))
+
+
+async def test_promote_tells_to_upgrade_an_older_manager(client):
+    with pytest.raises(FailedPrecondition, match=r"^shoal promote needs Shoal 0\.3"):
+        await decide(CANARY_PROMOTE, client, parse("promote shop"))
+
+
+@pytest.mark.parametrize(
+    ("flags", "version", "is_restored"),
+    [("", 7, True), ("--version 5", 5, True), ("", 7, False)],
+)
+async def test_abort_names_its_version_and_succeeds_if_the_old_one_runs(
+    client, router, capsys, flags, version, is_restored
+):
+    decisions = []
+
+    async def abort(call):
+        decisions.append(await call.body(CanaryDecision))
+        return call.json(DeployEvent(verdict=failed("aborted", rolled_back=is_restored)))
+
+    router.add("POST", f"{SHOP}/abort", abort)
+    answer(router, "GET", f"{SHOP}/canaries", [HELD])
+    answer(router, "GET", SHOP, HOLDING)
+    status = await decide(CANARY_ABORT, client, parse(f"abort shop {flags}"))
+    assert (status, decisions) == (0 if is_restored else 1, [CanaryDecision(version=version)])
+    assert ("Aborted version 7; shop is at version 6" in capsys.readouterr().out) == is_restored
+
+
+def test_abort_says_how_to_undo_services_that_were_already_updated():
+    verdict = replace(failed("aborted", rolled_back=True), status=replace(STATUS, version=0))
+    assert aborted(verdict).summary.endswith("`shoal rollback shop` undoes them")
+
+
+@pytest.mark.parametrize("lines", [(), ("\x1b[31mno such table",)])
+async def test_failed_canary_is_reported_with_its_own_log_only(client, router, capsys, lines):
+    assert await reported(client, router, failed("rolled back", log_lines=lines)) == 1
+    quoted = "  | no such table\n" if lines else ""
+    assert capsys.readouterr().err.startswith(f"\nweb: 4 of 9 failed\n{quoted}\ndeployment")
+
+
+@pytest.mark.parametrize(
+    ("is_judged", "message", "expected"),
+    [
+        (True, "no harm seen in 140 requests", "no harm seen in 140 requests"),
+        (False, "3 requests", "not judged: 3 requests"),
+    ],
+)
+async def test_successful_deploy_says_whether_its_canary_was_judged(
+    client, router, capsys, is_judged, message, expected
+):
+    canary = CanaryStatus(
+        service="web",
+        service_id="w",
+        mode="automatic",
+        phase="promoted",
+        is_judged=is_judged,
+        message=message,
+    )
+    verdict = Verdict(
+        succeeded=True, changed=True, summary="Deployed", status=STATUS, canaries=(canary,)
+    )
+    assert await reported(client, router, verdict) == 0
+    assert capsys.readouterr().out == f"Canary of web: {expected}\nDeployed\n"
+
+
+@pytest.mark.parametrize(
+    ("is_stored", "advice"),
+    [(True, "continues in the cluster"), (False, "run the command again to finish")],
+)
+async def test_interrupt_says_who_finishes_the_rollout(
+    client, router, capsys, is_stored, advice
+):
+    async def begin(call):
+        stream = await call.stream("application/json")
+        await stream.json(DeployEvent(is_stored=is_stored))
+        await stream.json(DeployEvent(notice="begun"))
+        await has_ended.wait()
+        return stream.response
+
+    class Interrupting(PlainDisplay):
+        def note(self, _):
+            command.cancel()
+
+    router.add("POST", f"{SHOP}/deploy", begin)
+    answer(router, "GET", SHOP, HOLDING)
+    rollout, has_ended = RolloutClient(client, "shop"), asyncio.Event()
+    async with asyncio.TaskGroup() as group:
+        work = rollout.run(DeployRequest(document={}), Interrupting())
+        command = group.create_task(report(rollout, work))
+    assert command.cancelled()
+    has_ended.set()
+    output = capsys.readouterr()
+    assert advice in output.err
+    assert "`shoal abort shop` removes the canary" in output.out
+
+
+async def test_ps_shows_both_versions_and_what_waits_for_the_promotion(client, router, capsys):
+    counted = replace(
+        HELD,
+        image="web:2",
+        running=1,
+        desired=1,
+        old=RequestCounts(requests=90, failed=1),
+        new=RequestCounts(requests=12, failed=3, slow=2),
+        preview_urls=("https://a.test/?shoal-preview=k",),
+    )
+    steps = (RolloutStep(service="jobs", phase="waiting", state="Waiting"),)
+    jobs = replace(WEB, name="jobs", id="j")
+    answer(router, "GET", SHOP, replace(HOLDING, services=(jobs, *HOLDING.services)))
+    answer(router, "GET", f"{SHOP}/canaries", [counted])
+    answer(router, "GET", f"{SHOP}/rollout", RolloutStatus(state="held", steps=steps))
+    for path in ("/tasks", "/nodes"):
+        answer(router, "GET", path, [])
+    assert await ps._show_app(client, parse("ps --app shop")) == 0
+    lines = {" ".join(line.split()) for line in capsys.readouterr().out.splitlines()}
+    assert lines >= {
+        "web 2/2 running (canary held at 10%) web:1",
+        "Waiting for the promotion: jobs",
+        "web old 90% 2/2 90 1 0 web:1",
+        "web new 10% 1/1 12 3 2 web:2",
+        "Preview of web: https://a.test/?shoal-preview=k",
+        "Run `shoal promote shop` to release version 7, or `shoal abort shop` to remove it.",
+    }
+
+
+async def test_failure_of_an_unwatched_rollout_is_shown(client, router, capsys):
+    step = RolloutStep(
+        service="web", phase="failed", state="Rolled back", message="4 of 9 failed"
+    )
+    rollout = RolloutStatus(
+        version=7, state="failed", updated_at=SystemClock().now(), steps=(step,)
+    )
+    answer(
+        router, "GET", f"{SHOP}/rollout", rollout, rollout, replace(rollout, state="succeeded")
+    )
+    for app, service in (("shop", ""), ("shop", "db"), ("shop", ""), ("on-older-manager", "")):
+        await print_last_rollout(client, app, service)
+    (line,) = capsys.readouterr().out.splitlines()
+    assert line.startswith("The deploy of version 7 failed ")
+    assert line.endswith(": web: 4 of 9 failed")
+
+
+def test_plain_progress_has_a_canary_s_counts_every_few_seconds(capsys, monkeypatch):
+    display = PlainDisplay()
+    for second in range(9):
+        monkeypatch.setattr("shoal.cli.apps.display.monotonic", lambda second=second: second)
+        detail = f"{10 if second < 7 else 50}%, new: 0 of {second} failed"
+        display.update(Progress(kind="service", name="web", state="Canary", detail=detail))
+    assert [line.split()[-2] for line in capsys.readouterr().err.splitlines()] == [
+        "0",
+        "5",
+        "7",
+    ]
