@@ -16,7 +16,7 @@ import asyncio
 import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -25,6 +25,7 @@ import aiohttp
 
 from scripts.benchmarks.host import TIMEOUT, Host, sandbox
 from scripts.benchmarks.release_site import Site, Visitor
+from shoal.common.clock import SystemClock
 from shoal.common.outbound.http_client import public_tls_context
 
 Result = dict[str, Any]
@@ -78,7 +79,7 @@ async def _canary(site: Site, visitor: Visitor, **variables: object) -> Result:
     async with visitor.visiting(), site.store_writes() as writes:
         await asyncio.sleep(_WARM_UP_SECONDS)
         status, _ = await site.deploy(**variables)
-        ended = datetime.now(UTC)  # noqa: TID251 - compared with a time of the manager
+        ended = SystemClock().now()
         await asyncio.sleep(1)
     canary = site.canary()
     if not canary["StartedAt"]:
@@ -175,13 +176,17 @@ async def _tripled(site: Site, visitor: Visitor) -> Result:
         async with site.store_writes() as writes:
             await asyncio.sleep(_STEADY_SECONDS)
         before = site.status()["Running"]
-        visitor.rate *= 3
+        visitor.rate, tripled = visitor.rate * 3, SystemClock().now()
         seconds = await site.until(lambda web: web["Running"] >= 3, "3 replicas run")
     is_silent = not writes.keys() & {"scale", "service", "task", "audit"}
     return {
         "replicas_before": before,
         "seconds_until_3_run": round(seconds, 1),
-        "reason": site.status()["Scaling"]["Events"][-1]["Reason"],
+        "decisions": [
+            f"{(datetime.fromisoformat(event['Time']) - tripled).total_seconds():.1f} s:"
+            f" {event['After']} replicas, {event['Reason']}"
+            for event in site.status()["Scaling"]["Events"]
+        ],
         "writes_under_steady_load": dict(writes),
         "failures": dict(visitor.failures),
         "met": before == 1 and seconds <= 30 and is_silent,

@@ -17,7 +17,7 @@ from scripts.benchmarks.host import TIMEOUT, Host
 from shoal.common.outbound.http_client import failure_reason
 
 _SERVER = Path(__file__).with_name("release_server.py")
-_POLL_SECONDS = 0.1
+_POLL_SECONDS = 0.25
 
 
 class Visitor:
@@ -119,11 +119,11 @@ class Site:
 
     def status(self) -> Any:
         """Return the status of `web`."""
-        return self.hosts[0].ask("GET", f"/shoal/v1/apps/{self.name}")["Services"][0]
+        return self._get(f"/shoal/v1/apps/{self.name}")["Services"][0]
 
     def canary(self) -> Any:
         """Return the latest canary of `web`."""
-        found = self.hosts[0].ask("GET", f"/shoal/v1/apps/{self.name}/canaries")
+        found = self._get(f"/shoal/v1/apps/{self.name}/canaries")
         if not found:
             raise SystemExit(f"the deploy of {self.name} had no canary")
         return found[0]
@@ -132,14 +132,21 @@ class Site:
         service = self.status()["ID"]
         return {
             task["ID"]
-            for task in self.hosts[0].ask("GET", "/tasks")
+            for task in self._get("/tasks")
             if (task["ServiceID"], task["Status"]["State"]) == (service, "running")
         }
+
+    def _get(self, path: str) -> Any:
+        """Read on a connection of its own, so that threads can do it."""
+        with self.hosts[0].open(path) as response:
+            if response.status != 200:
+                raise SystemExit(f"GET {path}: {response.status} {response.read().decode()}")
+            return json.load(response)
 
     async def until(self, condition: Callable[[Any], bool], what: str) -> float:
         """Return the seconds until a condition is true for the status of `web`."""
         began = time.monotonic()
-        while not condition(status := self.status()):
+        while not condition(status := await asyncio.to_thread(self.status)):
             if time.monotonic() - began > TIMEOUT:
                 raise SystemExit(f"timed out waiting until {what}: {json.dumps(status)}")
             await asyncio.sleep(_POLL_SECONDS)
