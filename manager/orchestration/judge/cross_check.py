@@ -9,9 +9,8 @@ then comes back is a verdict.
 from dataclasses import dataclass, replace
 from typing import Self
 
-from shoal.model.traffic import Sides
-
 from manager.orchestration.judge.harms import Finding, Harm
+from shoal.model.traffic import Sides
 
 _EXPECTED_EVENTS = 6
 """A pause is long enough for this many harmed requests, if they go on."""
