@@ -11,6 +11,7 @@ from manager.backup.status import backup_status
 from manager.dispatcher.assignments import TaskAssignments, assignments_for, shared_assignments
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.volumes import assigned_volumes
+from manager.ingress.delivery import IngressDelivery
 from manager.mesh.topology import Topologies
 from manager.orchestration.control_loop.table import TABLE
 from manager.view import View
@@ -105,6 +106,7 @@ def _nodes(scene: Scene) -> Iterable[str]:
         expected = assignments_for(
             view, name, part, networks, serving.decrypted_secrets(), drained, TaskAssignments()
         )
+        expected = IngressDelivery(view, serving.sealer).added_to(expected, name)
         expected = replace(expected, mesh_topology=Topologies(view).of(name))
         if host.assignments != replace(expected, volumes=volumes.get(name, AssignedVolumes())):
             yield f"{name} was not told all"

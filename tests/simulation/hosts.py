@@ -27,7 +27,7 @@ from shoal.model.assignment import (
 )
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
-from shoal.model.objects import EPOCH, NodeDescription, NodeReport
+from shoal.model.objects import EPOCH, EngineDescription, NodeDescription, NodeReport
 from shoal.model.spec.task import Platform, Resources
 from tests.doubles.fake_controller import Behaviour, ContainerEvent, FakeHost
 from tests.simulation.network import Network
@@ -36,6 +36,7 @@ from tests.simulation.virtual_time import VirtualClock
 
 CLUSTER = ClusterID("cluster")
 NO_STAMP = Entry().stamp
+_NO_ENGINE = EngineDescription()
 
 
 class _MemoryJournal(Journal):
@@ -171,6 +172,7 @@ class Host:
         group: asyncio.TaskGroup,
         worker: type[Worker] = Worker,
         containers: FakeHost | None = None,
+        engine: EngineDescription = _NO_ENGINE,
     ) -> None:
         self.node = node
         self._worker = worker
@@ -189,6 +191,7 @@ class Host:
                 hostname=node,
                 platform=Platform(architecture="x86_64", os="linux"),
                 resources=size,
+                engine=engine,
             ),
             addr=node,
         )

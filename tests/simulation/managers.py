@@ -17,13 +17,12 @@ from manager.orchestration.control_loop.loop import Row
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
-from manager.traffic.agent_stream import follow_agent
 from manager.wiring import Environment, ManagerParts
 from shoal.common.random_values import SeededIds
 from shoal.model.ids import NodeID
 from tests.simulation.components import Components
 from tests.simulation.network import Network
-from tests.simulation.outside import ClosedPort80, OutsideServices, UnreachableAgents
+from tests.simulation.outside import ClosedPort80, OutsideServices
 from tests.simulation.store import ManagersKV
 from tests.simulation.virtual_time import VirtualClock
 
@@ -50,7 +49,7 @@ class Manager(ManagerParts):
             kv=kv,
             clock=VirtualClock(),
             random=RandomSources(SeededIds(rng.getrandbits(64)), rng.randbytes, rng),
-            agents=UnreachableAgents(),
+            agents=outside.agents(node),
             agent_port=0,
             is_listening=partial(is_listening, connect=send_syn),
             is_host_up=partial(is_host_up, connect=send_syn),
@@ -61,7 +60,7 @@ class Manager(ManagerParts):
             challenge_check=ClosedPort80(memory),
             ask_ingress=outside.ask_ingress,
             free_disk=lambda: 1 << 40,
-            follow_traffic=partial(follow_agent, UnreachableAgents()),
+            follow_traffic=partial(outside.follow_traffic, node),
         )
         blueprint = replace(components, deciders=table)
         super().__init__(

@@ -1,20 +1,24 @@
 """What controllers use outside the cluster: backup storage, alert channels, HTTP ports."""
 
 import asyncio
+from collections.abc import Callable
 from datetime import datetime
 from functools import partial
 from typing import NoReturn
 
 from typing_extensions import override
 
+from manager.agents.connector import AgentConnector
 from manager.ingress.certificates.challenge_check import ChallengeCheck, NotAnswered
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.messages import Message
+from manager.traffic.agent_stream import follow_agent
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import BackupSchedule
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.traffic import NodeTraffic, TrafficQuery
 
 BACKUP_SECONDS = 1.0
 
@@ -56,6 +60,18 @@ class OutsideServices:
         """Simulated hosts have no port 80."""
         await asyncio.sleep(0.1)
         return ""
+
+    def agents(self, _manager: NodeID) -> AgentConnector:
+        return UnreachableAgents()
+
+    async def follow_traffic(
+        self,
+        manager: NodeID,
+        node: NodeID,
+        query: TrafficQuery,
+        receive: Callable[[NodeTraffic], None],
+    ) -> None:
+        await follow_agent(self.agents(manager), node, query, receive)
 
     def alert_copy(self, manager: NodeID) -> LocalCopy:
         files = self._alert_files

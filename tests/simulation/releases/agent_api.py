@@ -1,0 +1,121 @@
+"""The requests of managers to agents that releases need: version, probes and traffic."""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from functools import partial
+from urllib.parse import parse_qsl, urlsplit
+
+import msgspec
+from typing_extensions import override
+
+from manager.agents.connector import AgentConnection
+from shoal import __version__
+from shoal.common.clock import monotonic
+from shoal.model.api.shoal_routes import CANARY_PROBE
+from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.ingress.probes import ProbeStatuses
+from shoal.model.traffic import REPORT_SECONDS, NodeTraffic, TrafficQuery
+from tests.simulation.hosts import Host
+from tests.simulation.network import Network
+from tests.simulation.outside import OutsideServices
+from tests.simulation.releases.traefik import Traefik
+
+_PROBE_SECONDS = 5
+
+
+class _Writer:
+    """The manager's end of a connection. It takes one request, in one write."""
+
+    def __init__(self, on_request: Callable[[str], None]) -> None:
+        self._on_request = on_request
+
+    def write(self, request: bytes) -> None:
+        self._on_request(request.split()[1].decode())
+
+    def is_closing(self) -> bool:
+        return False
+
+    def close(self) -> None:
+        """The response is dropped."""
+
+
+class _Connector:
+    def __init__(self, connect) -> None:
+        self.connect = connect
+
+
+class AgentApis(OutsideServices):
+    """An agent responds while it runs and its host is linked to the manager's."""
+
+    def __init__(
+        self,
+        hosts: Mapping[NodeID, Host],
+        traefiks: Mapping[NodeID, Traefik],
+        network: Network,
+        group: asyncio.TaskGroup,
+    ) -> None:
+        super().__init__()
+        self._hosts = hosts
+        self._traefiks = traefiks
+        self._network = network
+        self._group = group
+
+    @override
+    def agents(self, manager: NodeID) -> _Connector:
+        return _Connector(partial(self._connect, manager))
+
+    @override
+    async def follow_traffic(
+        self,
+        manager: NodeID,
+        node: NodeID,
+        query: TrafficQuery,
+        receive: Callable[[NodeTraffic], None],
+    ) -> None:
+        traefik, names = self._traefiks[node], [watched.service for watched in query.watched]
+        while True:
+            await self._reach(manager, node)
+            requests = {name: traefik.requests[name] for name in names}
+            sides = {name: dict(traefik.sides[name]) for name in names}
+            receive(NodeTraffic(at=monotonic(), requests=requests, sides=sides))
+            await asyncio.sleep(REPORT_SECONDS)
+
+    async def _reach(self, manager: NodeID, node: NodeID) -> None:
+        await asyncio.sleep(0.002)
+        if self._hosts[node].agent is None or not self._network.linked(manager, node):
+            await asyncio.sleep(1)
+            raise Unavailable(f"the agent of node {node} does not answer")
+
+    async def _connect(self, manager: NodeID, node: NodeID) -> AgentConnection:
+        await self._reach(manager, node)
+        reader = asyncio.StreamReader()
+
+        async def respond(target: str) -> None:
+            status, content = await self._handle(node, target)
+            body = msgspec.json.encode(content)
+            reader.feed_data(
+                b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n" % (status, len(body))
+            )
+            reader.feed_data(body)
+
+        return AgentConnection(reader, _Writer(lambda t: self._group.create_task(respond(t))))
+
+    async def _handle(self, node: NodeID, target: str) -> tuple[int, object]:
+        url = urlsplit(target)
+        if url.path == "/version":
+            return 200, {"GitCommit": f"shoal-{__version__}"}
+        if url.path == CANARY_PROBE.path():
+            return await self._probe(self._traefiks[node], **dict(parse_qsl(url.query)))
+        return 404, {"message": "simulated agents have no images, logs or volumes"}
+
+    async def _probe(self, traefik: Traefik, service: str, **counts: str) -> tuple[int, object]:
+        for _ in range(4 * _PROBE_SECONDS):
+            if traefik.runs and traefik.probe(service, "new") is not None:
+                statuses = {
+                    side: tuple(traefik.probe(service, side) for _ in range(int(count)))
+                    for side, count in counts.items()
+                }
+                return 200, ProbeStatuses(**statuses)
+            await asyncio.sleep(0.25)
+        return 503, {"message": "the ingress has no route to the canary yet"}
