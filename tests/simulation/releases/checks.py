@@ -5,14 +5,14 @@ from collections.abc import Iterator, Mapping
 
 from manager.replicas import effective_replicas
 from manager.view import View, is_stopped
-from shoal.model.rollouts import AppRollout
-from shoal.model.apps.versions import AppVersion, VersionState
+from shoal.model.apps.versions import AppVersion, VersionState, app_of
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.canary.records import Canary, CanaryPhase, is_candidate
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState
 from tests.simulation.releases.traefik import Traefik
 from tests.simulation.truth import Revision, Truth
@@ -25,14 +25,14 @@ _UNDECIDED = (CanaryPhase.STARTING, CanaryPhase.SERVING)
 class Canaries:
     """A service is untouched until its canary has passed, and an ended canary stays so.
 
-    Each deploy has its own image, so an image names a release.
+    An image names a release. A later rollout of the same image may do without a canary.
     """
 
     def __init__(self, truth: Truth) -> None:
         self._truth = truth
+        self.is_faultless = False
         self._writes: Counter[ServiceID] = Counter()
-        self._not_passed: dict[ServiceID, tuple[ServiceID, str]] = {}
-        self.ended: list[tuple[str, Canary]] = []
+        self._not_passed: dict[ServiceID, tuple[str, ServiceID, str]] = {}
         self._images: dict[ServiceID, str] = {}
 
     def check(self, revision: Revision) -> None:
@@ -57,17 +57,20 @@ class Canaries:
         if after.phase in _PASSED:
             self._not_passed.pop(after.candidate, None)
         elif after.phase in _UNDECIDED:
-            self._not_passed[after.candidate] = after.service_id, image
+            self._not_passed[after.candidate] = after.rollout, after.service_id, image
         if before is None or before.candidate != after.candidate:
             return
         if before.has_ended and before.phase is not after.phase:
             say(f"the canary of {image} was {before.phase}, and is {after.phase} now")
-        if after.has_ended and not before.has_ended:
-            self.ended.append((image, after))
+        is_judged = after.result is not None and after.result.is_judged
+        if self.is_faultless and after.has_failed and is_judged and image.startswith("good"):
+            say(f"the judge has rolled {image} back")
 
     def _service(self, before: Service, after: Service) -> None:
         image = image_of(after.spec)
-        if image != image_of(before.spec) and (after.id, image) in self._not_passed.values():
+        rollout = self._truth.view.keyed(AppRollout, app_of(after.spec.labels))
+        release = rollout and rollout.uid, after.id, image
+        if image != image_of(before.spec) and release in self._not_passed.values():
             self._truth.report(f"{after.spec.name} got {image}, whose canary has not passed")
 
     def _stops(self, revision: Revision) -> None:

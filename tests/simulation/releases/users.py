@@ -94,6 +94,8 @@ class Developer:
                 await self.deploy(patience=30.0)
             elif self._is_held() and draw < 0.7:
                 await self.decide(promotes=draw < 0.45, patience=patience)
+            elif rng.random() < 0.1:
+                await self.deploy_again(rng.choice((AUTOMATIC, HOLD)), patience)
             elif rng.random() < 0.25:
                 await rng.choice(rare)(patience=patience)
             else:
@@ -120,7 +122,14 @@ class Developer:
     ) -> Verdict | None:
         self._releases += 1
         self.image = f"{image}:{self.app}-{self._releases}"
-        request = DeployRequest(document=self._project(), canary=options, request_id=self.image)
+        return await self.deploy_again(options, patience)
+
+    async def deploy_again(
+        self, options: CanaryOptions, patience: float = _PATIENCE
+    ) -> Verdict | None:
+        """Deploy the last image."""
+        identity = self._rng.randbytes(8).hex()
+        request = DeployRequest(document=self._project(), canary=options, request_id=identity)
 
         async def command(manager: Manager, send: Send) -> None:
             deployer = _deployer(manager)

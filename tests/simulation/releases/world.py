@@ -98,6 +98,7 @@ class ReleaseWorld(World):
             return
         profile = self._rng.choice(self.profiles)
         self.truth.say(f"turmoil: {', '.join(profile) or 'users only'}")
+        self.canaries.is_faultless = not profile
         for developer in self.developers.values():
             await developer.deploy()
         work = [developer.run() for developer in self.developers.values()]

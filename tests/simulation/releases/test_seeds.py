@@ -1,0 +1,10 @@
+"""Random releases under random faults. `--seeds 500` runs more."""
+
+from tests.simulation.releases.world import simulate
+
+SEEDS = range(4)
+
+
+def test_no_invariant_of_releases_is_violated(seed: int) -> None:
+    history = simulate(seed)
+    assert not history.violations, history.report()
