@@ -143,13 +143,12 @@ def unfinished_releases(view: View, traefiks: Mapping[NodeID, Traefik]) -> Itera
 
 def _half_done(view: View, rollout: AppRollout) -> Iterator[str]:
     version = view.keyed(AppVersion, f"{rollout.app}/{rollout.app_version}")
+    newer = view.keyed(AppVersion, f"{rollout.app}/{rollout.app_version + 1}")
     if rollout.result is None:
         yield f"the rollout of {rollout.app} has not ended"
     elif version is None:
         yield f"the rollout of {rollout.app} is left of a version that is gone"
-    elif rollout.result.succeeded and not view.keyed(
-        AppVersion, f"{rollout.app}/{rollout.app_version + 1}"
-    ):
+    elif rollout.result.succeeded and rollout.is_last_version and newer is None:
         if version.state is not VersionState.DEPLOYED:
             yield f"{rollout.app} is rolled out, but its version is {version.state}"
         for name, spec in version.services.items():

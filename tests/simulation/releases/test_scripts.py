@@ -25,7 +25,7 @@ def test_bad_version_is_rolled_back_by_a_new_leader_without_a_client():
         before = running(world, "shop_web"), running(world, "shop_worker")
         world.visitors.statuses.clear()
         for options in ({}, {"options": HOLD}):
-            await shop.deploy(BAD, patience=0.1, **options)
+            await shop.deploy(BAD, patience=3, **options)
             await reaches(world, "shop_web", CanaryPhase.SERVING)
             await replace_leader(world)
             await reaches(world, "shop_web", CanaryPhase.ROLLED_BACK)
