@@ -18,7 +18,7 @@ ROOTS = {
     "api.app_lifecycle": ("RunEvent", "RunRequest"),
     "api.app_settings": ("SecretsChange", "SettingsList", "VariablesChange"),
     "api.apps": ("AppRemoval", "DeployEvent", "HistoryEntry"),
-    "api.canaries": ("CanaryDecision", "CanaryStatus"),
+    "api.canaries": ("CanaryDecision", "CanaryOptions", "CanaryStatus"),
     "api.charts": ("Charts",),
     "api.checklist": ("ChecklistStep",),
     "api.domains": ("DomainChange", "DomainList"),

@@ -37,7 +37,7 @@ from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import DeployRequest, RollbackRequest
 from shoal.model.api.problems import Request
-from shoal.model.api.services import Preview, Source
+from shoal.model.api.services import AppEdit, Preview, Source
 from shoal.model.apps.compose_files import WrittenProject, app_owner, service_owner
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
@@ -140,9 +140,11 @@ class SourceHandlers:
 
     @handles(shoal_routes.APP_EDIT)
     async def edit(self, call: Call) -> web.StreamResponse:
-        editor, edit = await self._edited(call, await call.body(Source))
+        request = await call.body(AppEdit)
+        editor, edit = await self._edited(call, request)
         timeout = timeout_of(call)
-        rollout = await self._deployer.begin(replace(edit.target, ingress_email=""), timeout)
+        target = replace(edit.target, ingress_email="", canary=request.canary)
+        rollout = await self._deployer.begin(target, timeout)
         if edit.to_keep:
             await self._files.keep(app_owner(editor.app), edit.to_keep)
         names = [short_name(spec) for spec in _specs(edit.target)]

@@ -36,6 +36,7 @@ def _is_recent(view: View, canary: Canary, facts: Facts) -> bool:
         facts.now - canary.updated_at < ROLLBACK_SHOWN
         and (rollout is None or rollout.uid == canary.rollout)
         and (service is not None and service.spec_version == canary.spec_version)
+        and service.updated_at <= canary.updated_at  # Dismiss is an update with the same spec
     )
 
 

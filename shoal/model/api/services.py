@@ -15,7 +15,7 @@ GET  /shoal/v1/services/ID/versions    a list of SpecVersion, the oldest first
 GET  /shoal/v1/services/ID/versions/N/preview    the Preview of going back to it
 GET  /shoal/v1/apps/APP/source         Source; `?version=N` for a kept version
 POST /shoal/v1/apps/APP/preview        Source -> Preview; changes nothing
-POST /shoal/v1/apps/APP/edit           Source -> lines of DeployEvent
+POST /shoal/v1/apps/APP/edit           AppEdit -> lines of DeployEvent
 POST /shoal/v1/apps/APP/verify         lines of DeployEvent: waits until the app answers
 GET  /shoal/v1/apps/APP/versions/N/preview    the Preview of a rollback
 
@@ -31,6 +31,7 @@ from itertools import count
 from msgspec import field
 
 from shoal.model.api.apps import PlannedChange
+from shoal.model.api.canaries import CanaryOptions
 from shoal.model.api.problems import Request
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
@@ -83,6 +84,12 @@ class Source(FullJSON, frozen=True, kw_only=True):
     others: Mapping[str, str] = field(default_factory=dict)
     variables: Mapping[str, str] = field(default_factory=dict)
     notices: tuple[str, ...] = ()
+
+
+class AppEdit(Source, frozen=True, kw_only=True):
+    """An app's edited Compose files, and how to release them."""
+
+    canary: CanaryOptions = CanaryOptions()
 
 
 class SpecVersion(FullJSON, frozen=True, kw_only=True):

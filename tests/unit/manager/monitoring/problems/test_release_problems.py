@@ -69,6 +69,7 @@ def test_rolled_back_canary_is_a_warning_with_its_numbers() -> None:
 def test_rolled_back_canary_ends_with_time_deploy_or_update() -> None:
     assert not problems(WEB, TASK, FAILED, now=DAY + 1)
     assert not problems(WEB, TASK, FAILED, rollout("r2"))
+    assert not problems(replace(WEB, updated_at=at(5)), TASK, FAILED)
     assert not problems(WEB, TASK, replace(FAILED, spec_version=WEB.spec_version - 1))
     assert not problems(WEB, TASK, replace(FAILED, phase=CanaryPhase.ABORTED))
 

@@ -4,6 +4,12 @@ export interface CanaryDecision {
   Version: number;
 }
 
+export interface CanaryOptions {
+  Skip?: boolean;
+  Share?: number | null;
+  Preview?: boolean;
+}
+
 export interface CanaryStatus {
   Service: string;
   ServiceID: string;

@@ -1,6 +1,7 @@
 // The old and the new version of an app's services side by side, with Promote and Abort.
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
+import type { Verdict } from "@/api/wire/api.apps";
 import type { CanaryDecision, CanaryStatus, RequestCounts } from "@/api/wire/api.canaries";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import { usePolled } from "@/api/useGet";
@@ -12,7 +13,6 @@ import { ChangeButton } from "@/views/spec/progress";
 import "./releases.css";
 
 const COUNTS_MS = 1000;
-const UNDECIDED = ["starting", "serving"];
 
 /** The canaries of these services of one app that have not ended. */
 export function Canaries({ app, services }: { app: string; services: ServiceRow[] }) {
@@ -29,7 +29,10 @@ export function Canaries({ app, services }: { app: string; services: ServiceRow[
       {error && <Notice tone="bad">{error}</Notice>}
       {active.map((service) => {
         const canary = data.find(({ ServiceID }) => ServiceID === service.ID);
-        return canary && <Comparison key={service.ID} service={service} canary={canary} />;
+        // The key closes an open dialog when a newer deploy replaces the canary.
+        return (
+          canary?.CandidateID && <Comparison key={canary.CandidateID} service={service} canary={canary} />
+        );
       })}
     </>
   );
@@ -112,32 +115,44 @@ function Side({ title, name, image, tasks, share, counts: { Requests, Failed, Sl
 
 /** Both buttons name the version on the screen, so they never act on a newer deploy. */
 function Decisions({ app, canary: { Phase, Version } }: { app: string; canary: CanaryStatus }) {
-  const decide = (label: string, isOffered: boolean, kind: "primary" | "danger", effect: string) => (
-    <ChangeButton
-      key={label}
-      label={label}
-      title={`${label} version ${Version} of ${app}`}
-      kind={kind}
-      hidden={!isOffered}
-      route={path`/shoal/v1/apps/${app}/${label.toLowerCase()}`}
-      body={(): CanaryDecision => ({ Version })}
-      confirm={<p>{effect}</p>}
-    />
-  );
+  const body = (): CanaryDecision => ({ Version });
+  // As for `shoal abort`, the deploy's failure is a success unless a service was not restored.
+  const aborted = ({ Canaries = [], Failures = [], Status }: Verdict) => {
+    const ended = Canaries.filter(({ Phase }) => ["aborted", "rolled back"].includes(Phase));
+    const own = Failures.filter(({ Service }) => ended.some((canary) => canary.Service === Service));
+    if (!own.length || !own.every(({ RolledBack }) => RolledBack)) return undefined;
+    return `Aborted version ${Version}; ${app} is at version ${Status.Version ?? 0}`;
+  };
   return (
     <>
-      {decide(
-        "Promote",
-        Phase === "serving",
-        "primary",
-        "This gives all visitors the new version of every service in this deploy, and replaces the old tasks.",
-      )}
-      {decide(
-        "Abort",
-        UNDECIDED.includes(Phase),
-        "danger",
-        "This returns all visitors to the old version and removes the new tasks. Migrations that have run are not undone.",
-      )}
+      <ChangeButton
+        label="Promote"
+        title={`Promote version ${Version} of ${app}`}
+        kind="primary"
+        hidden={Phase !== "serving"}
+        route={path`/shoal/v1/apps/${app}/promote`}
+        body={body}
+        confirm={
+          <p>
+            This gives all visitors the new version of every service in this deploy, and replaces the old
+            tasks.
+          </p>
+        }
+      />
+      <ChangeButton
+        label="Abort"
+        title={`Abort version ${Version} of ${app}`}
+        kind="danger"
+        route={path`/shoal/v1/apps/${app}/abort`}
+        body={body}
+        accept={aborted}
+        confirm={
+          <p>
+            This returns all visitors to the old version and removes the new tasks. Migrations that have run
+            are not undone.
+          </p>
+        }
+      />
     </>
   );
 }

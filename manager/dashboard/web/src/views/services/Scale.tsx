@@ -10,7 +10,8 @@ const risksPath = (id: string, replicas: number) =>
   path`/shoal/v1/services/${id}/risks?replicas=${`${replicas}`}`;
 
 export function Scale({ service, shortcut }: { service: ServiceRow; shortcut?: string }) {
-  const { ID, Name } = service;
+  const { ID, Name, CandidateOf } = service;
+  if (CandidateOf) return null; // its canary chooses the replicas
   const scale = async (fields: FormData) => {
     const Replicas = Number(fields.get("replicas"));
     // The user can press Enter before the warning has loaded.

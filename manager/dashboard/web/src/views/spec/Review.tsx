@@ -4,6 +4,7 @@ import { call } from "@/api/client";
 import type { PlannedChange, Preview, Request } from "@/api/wire/api.services";
 import { messageOf, plural } from "@/format";
 import { Badge, FormDialog, Notice, toast } from "@/ui";
+import { CanaryChoice, canaryOf } from "@/views/releases/CanaryChoice";
 import { ChangeProgress, useChanges } from "./progress";
 import { Risks } from "./Risks";
 import "./spec.css";
@@ -24,15 +25,15 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
   const changes = useChanges();
   const sent = useRef(0); // a retry continues with the request that failed
   const shown = useRef<HTMLUListElement>(null);
-  const send = ({ Method, Path, Body }: Request) =>
+  const send = ({ Method, Path, Body }: Request, more = {}) =>
     STREAMED.test(Path)
-      ? changes.send(Method, Path, Body)
+      ? changes.send(Method, Path, { ...Body, ...more })
       : call(Method, Path, Body).then(() => "Change submitted");
-  const apply = async () => {
+  const apply = async (fields: FormData) => {
     let summary = "";
     try {
       for (const change of Requests.slice(sent.current)) {
-        summary = await send(change);
+        summary = await send(change, canaryOf(fields));
         sent.current++;
       }
     } catch (error) {
@@ -75,6 +76,7 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
           ))}
         </figure>
       )}
+      <CanaryChoice preview={preview} />
       <ChangeProgress changes={changes} known={Notices} />
     </FormDialog>
   );

@@ -12,11 +12,14 @@ interface Seen {
   notes: string[];
 }
 
+/** Returns a summary if a failed deploy is what the user asked for. */
+type Accept = (verdict: Verdict) => string | undefined;
+
 const NOTHING: Seen = { steps: {}, notes: [] };
 
 export class Changes extends Store<Seen> {
-  /** Returns the verdict's summary. Fails unless the verdict reports success. */
-  async send(method: string, route: string, body: unknown): Promise<string> {
+  /** Returns the verdict's summary. Fails unless the verdict reports success, or `accept` takes it. */
+  async send(method: string, route: string, body: unknown, accept?: Accept): Promise<string> {
     let verdict: Verdict | undefined;
     await readLines<DeployEvent>(await request(method, route, body), (event) => {
       const { Progress: step, Notice: note } = event;
@@ -27,8 +30,10 @@ export class Changes extends Store<Seen> {
     });
     if (!verdict)
       throw new Error(
-        "The connection to the manager was lost. Try again to continue where the change stopped.",
+        "The connection to the manager was lost. A deploy that has begun goes on, and the app's page shows it. If it shows none, try again.",
       );
+    const accepted = accept?.(verdict);
+    if (accepted) return accepted;
     if (verdict.Succeeded) return verdict.Summary;
     const failures = (verdict.Failures ?? []).map(
       ({ Service, Message, Outcome }) => `${Service}: ${Message}${Outcome ? `\n${Outcome}` : ""}`,
@@ -70,14 +75,15 @@ interface ChangeProps extends Omit<ActionProps, "run" | "needs" | "done"> {
   confirm: ComponentChildren;
   /** Called after success and after failure, because a failed rollout also changes something. */
   onEnd?: () => void;
+  accept?: Accept;
 }
 
 /** A button whose dialog stays open until the change has rolled out. */
-export function ChangeButton({ route, body, confirm, onEnd, ...button }: ChangeProps) {
+export function ChangeButton({ route, body, confirm, onEnd, accept, ...button }: ChangeProps) {
   const changes = useChanges();
   const run = async (fields: FormData) => {
     changes.set(NOTHING);
-    toast(await changes.send("POST", route, await body(fields)).finally(onEnd));
+    toast(await changes.send("POST", route, await body(fields), accept).finally(onEnd));
   };
   const dialog = (
     <>
