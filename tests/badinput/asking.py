@@ -46,9 +46,14 @@ class KeptConnection(http.client.HTTPConnection):
     def connect(self) -> None:
         self.sock = connected(self._path)
 
-    def post(self, target: str, body: bytes) -> Answer:
+    def post(self, target: str, body: bytes, *, is_endless: bool = False) -> Answer:
+        """Send a request. Of an endless stream, read only the first line."""
         self.request("POST", target, body, {"Content-Type": "application/json"})
         with self.getresponse() as response:
+            if is_endless and response.status == 200:
+                line = response.readline()
+                self.close()
+                return Answer(response.status, line)
             return Answer(response.status, response.read())
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.model.api.shoal_routes import HOST_TRAFFIC
 from tests.badinput.asking import Answer, KeptConnection, ask, connected, raw
 from tests.badinput.routes import CLUSTER, CONTAINER, HOST, SERVICE, Entry
 from tests.badinput.spoiling import spoil
@@ -112,7 +113,7 @@ def sample(entry: Entry) -> list[tuple[str, bytes]]:
 def post_sample(sock: Path, entry: Entry) -> None:
     with closing(KeptConnection(sock)) as connection:
         for place, body in sample(entry):
-            answer = connection.post(entry.path, body)
+            answer = connection.post(entry.path, body, is_endless=entry.route is HOST_TRAFFIC)
             judge(answer, (str(entry.route), place, body[:200]))
             clean_up(sock, entry.path, answer)
 
