@@ -19,7 +19,13 @@ from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.app_lifecycle import RunEvent, RunRequest
 from shoal.model.api.shoal_routes import APP_RUN, APP_RUN_START
-from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
 
 _QUIET_SECONDS = 3.0
 """A start that takes longer says what it is waiting for."""
@@ -92,6 +98,8 @@ async def _is_running(client: Client, path: str) -> bool:
     """Whether the command has outlived the connection, as after a restart of its agent."""
     try:
         return bool((await client.get(f"{path}/json", dict[str, Any]))["State"]["Running"])
+    except NotFound:  # it has ended, and its task was already removed
+        return False
     except ClusterError:
         return True
 
