@@ -8,7 +8,7 @@ import re
 
 import msgspec
 
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestration.orchestrator.global_mode import eligible_nodes
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.orchestration.orchestrator.slots import (
     OutdatedTasks,
@@ -20,7 +20,6 @@ from manager.orchestration.orchestrator.slots import (
 )
 from manager.replicas import effective_replicas
 from manager.view import View, is_stopped
-from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, is_job, job_size, mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState, UpdateState
@@ -103,12 +102,7 @@ def readiness_of(view: View, service: Service) -> Readiness:
 
 
 def _global_slots(view: View, service: Service) -> list[SlotKey]:
-    constraints = constraints_of(service.spec) or ()
-    return [
-        (0, node.id)
-        for node in view.nodes()
-        if accepts_new_tasks(node) and first_unmet(constraints, node) is None
-    ]
+    return [(0, node.id) for node in eligible_nodes(view, service.spec)]
 
 
 def _add_slot(view: View, found: Readiness, tasks: list[Task]) -> None:

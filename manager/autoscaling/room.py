@@ -1,11 +1,10 @@
 """Finds out whether the nodes have room for more replicas of a service. Pure."""
 
 from manager.apps.service_watch import is_lack_of_room
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestration.orchestrator.global_mode import eligible_nodes
 from manager.orchestration.orchestrator.slots import by_slot
 from manager.view import View
 from shoal.model.autoscaling.settings import MAX_REPLICAS
-from shoal.model.constraints import first_unmet
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 
@@ -21,11 +20,7 @@ def room_for_replicas(view: View, service: Service, replicas: int) -> int:
     placement = service.spec.task_template.placement
     if placement is None or not placement.max_replicas:
         return MAX_REPLICAS
-    constraints = constraints_of(service.spec) or ()
-    return placement.max_replicas * sum(
-        accepts_new_tasks(node) and first_unmet(constraints, node) is None
-        for node in view.nodes()
-    )
+    return placement.max_replicas * len(eligible_nodes(view, service.spec))
 
 
 def replicas_without_room(view: View, service: Service) -> int:

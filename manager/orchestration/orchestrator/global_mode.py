@@ -50,6 +50,16 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     return Decision(groups=tuple(groups)) if groups else NOTHING
 
 
+def eligible_nodes(view: View, spec: ServiceSpec) -> list[Node]:
+    """Return the nodes that accept new tasks and meet the spec's constraints."""
+    constraints = constraints_of(spec) or ()
+    return [
+        node
+        for node in view.nodes()
+        if accepts_new_tasks(node) and first_unmet(constraints, node) is None
+    ]
+
+
 def constraints_of(spec: ServiceSpec) -> tuple[Constraint, ...] | None:
     """Return the parsed constraints; None if one is invalid, so that no node matches."""
     placement = spec.task_template.placement
