@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
 from manager.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
@@ -14,7 +14,6 @@ from shoal.model.replication.requests import VolumeRequest
 from shoal.model.volumes.local_volumes import volume_mounts
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
-_ALL = ("",)
 _OWN = (ReplicatedVolume, VolumeRequest, DiscardedCopy)
 _KINDS = (
     *(*_OWN, NodeReplication, NodeVolumes, VolumeClaim, VolumeHold),
@@ -27,13 +26,13 @@ def volumes(event: Event, view: View) -> Iterable[str]:
     """Wake if the cluster has replicated volumes, and the change may concern them."""
     match event.object:
         case NodeReplication(report=report) if report is not None and report.copies:
-            return _ALL
+            return (ALL,)
         case Task() as task if not volume_mounts(task.service_spec):
             return ()
         case Node() if _standing(event.before) == _standing(event.after):
             return ()
     is_used = isinstance(event.object, _OWN) or any(view.all_keyed(kind) for kind in _OWN)
-    return _ALL if is_used else ()
+    return (ALL,) if is_used else ()
 
 
 @on_change_of(*_KINDS)
@@ -44,7 +43,7 @@ def new_volumes(event: Event, view: View) -> Iterable[str]:
             return ()
         case Task() as task if task.wanted and not volume_mounts(task.service_spec):
             return ()
-    return _ALL if view.has_pending_tasks else ()
+    return (ALL,) if view.has_pending_tasks else ()
 
 
 def _standing(node: object) -> tuple[object, ...]:

@@ -2,13 +2,17 @@
 
 from collections.abc import Iterable
 
-from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.orchestration.control_loop import service_rules
+from manager.orchestration.control_loop.service_rules import node_changed, task_changed
+from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
 from manager.view import View
+from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Event
 from shoal.model.objects import Node, Service, Task
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.shoal_labels import ABANDON_VOLUMES
 from shoal.model.volumes.local_volumes import volume_mounts
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
@@ -17,8 +21,6 @@ from shoal.model.volumes.locations import (
     OutdatedCopy,
     VolumeClaim,
 )
-
-_ALL = ("",)
 
 
 def anonymous_volume_owners(view: View) -> Iterable[str]:
@@ -49,14 +51,14 @@ def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
 def outdated_copies(event: Event, view: View) -> Iterable[str]:
     """Wake the decider for outdated volume copies, if any are recorded."""
     is_relevant = event.after is None or not isinstance(event.object, Service | Node)
-    return _ALL if is_relevant and view.all_keyed(OutdatedCopy) else ()
+    return (ALL,) if is_relevant and view.all_keyed(OutdatedCopy) else ()
 
 
 @on_change_of(Service, NodeVolumeDetails)
 def host_mounts(event: Event, view: View) -> Iterable[str]:
     """Wake if a service's volumes or a node's host mounts have changed."""
     del view
-    return _ALL if _volumes(event.before) != _volumes(event.after) else ()
+    return (ALL,) if _volumes(event.before) != _volumes(event.after) else ()
 
 
 def placed_apps(view: View) -> Iterable[str]:
@@ -74,6 +76,59 @@ def app_placements(event: Event, view: View) -> Iterable[str]:
         case _:
             return ()
     return (app,) if app and view.keyed(AppPlacement, app) is not None else ()
+
+
+@on_change_of(Service, Task, Node)
+def volume_users(event: Event, view: View) -> Iterable[str]:
+    """Wake a service when it or a task with mounts changes.
+
+    A node change wakes the services that may abandon volumes.
+    """
+    match event.object:
+        case Task() as task:
+            container = task.spec.container_spec
+            return (
+                service_rules.service_of(task)
+                if container is not None and container.mounts
+                else ()
+            )
+        case Node() if node_changed(event):
+            return [
+                service.id
+                for service in view.services()
+                if ABANDON_VOLUMES in service.spec.labels
+            ]
+        case _:
+            return service_rules.changed_service(event, view)
+
+
+def hold_names(view: View) -> Iterable[str]:
+    return [hold.name for hold in view.all_keyed(VolumeHold)]
+
+
+@on_change_of(VolumeHold, Task)
+def holds(event: Event, view: View) -> Iterable[str]:
+    return (
+        hold_names(view) if isinstance(event.object, VolumeHold) or task_changed(event) else ()
+    )
+
+
+def names_with_claims(view: View) -> Iterable[str]:
+    return dict.fromkeys(claim.service for claim in view.all_keyed(VolumeClaim))
+
+
+@on_change_of(Service, Node, NodeVolumes, VolumeClaim)
+def unused_claims(event: Event, view: View) -> Iterable[str]:
+    """Wake a removed service's claims; all claims if a node or its volumes changed."""
+    match event.object, event.after:
+        case Service() as service, None:
+            return (service.spec.name,)
+        case _, VolumeClaim() as claim:
+            return (claim.service,)
+        case (Node(), None) | (NodeVolumes(), _):
+            return names_with_claims(view)
+        case _:
+            return ()
 
 
 def _volumes(stored: object) -> tuple[object, ...]:

@@ -10,6 +10,8 @@ from shoal.model.objects import Object
 
 FindKeys = Callable[[Event, View], Iterable[str]]
 """(event, view after it) -> the keys to decide on again."""
+ALL = ""
+"""The only key of rows that decide on everything at once."""
 
 
 class WakeRule(msgspec.Struct, frozen=True):
@@ -34,3 +36,8 @@ def rules_for(kind: type[Object], rules: Sequence[WakeRule]) -> dict[FindKeys, l
         if issubclass(kind, rule.kinds):
             found.setdefault(rule.find_keys, []).append(position)
     return found
+
+
+def single_key(view: View) -> Iterable[str]:
+    del view
+    return (ALL,)

@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.control_loop.table import TABLE, node_changed, task_changed
+from manager.orchestration.control_loop.service_rules import node_changed, task_changed
+from manager.orchestration.control_loop.table import TABLE
 from manager.store.tables import Tables
 from shoal.model.changes import Event
 from shoal.model.objects import Endpoint, Node, NodeSession, ServiceVersion, StoredObject, Task

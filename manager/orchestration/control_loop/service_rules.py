@@ -1,0 +1,145 @@
+"""Wake rules for the deciders of nodes, services and tasks."""
+
+from collections.abc import Iterable
+
+from manager.orchestration.control_loop import (
+    sidecar_rules,
+)
+from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
+from manager.view import View
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.placement import AppPlacement
+from shoal.model.changes import Event
+from shoal.model.objects import (
+    Cluster,
+    Node,
+    Service,
+    Task,
+)
+from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
+from shoal.model.replication.reports import NodeReplication
+from shoal.model.states import TaskState
+from shoal.model.volumes.locations import (
+    AnonymousVolumes,
+    NodeVolumes,
+    OutdatedCopy,
+    VolumeClaim,
+)
+
+
+def all_nodes(view: View) -> Iterable[str]:
+    return [node.id for node in view.nodes()]
+
+
+def all_services(view: View) -> Iterable[str]:
+    return [service.id for service in view.services()]
+
+
+@on_change_of(Node)
+def any_node_change(event: Event, view: View) -> Iterable[str]:
+    del view
+    return (event.object.id,)
+
+
+@on_change_of(Service)
+def changed_service(event: Event, view: View) -> Iterable[str]:
+    del view
+    return (event.object.id,)
+
+
+def node_changed(event: Event) -> bool:
+    """Whether a node was added, removed, or changed in a way that affects placement."""
+    before, after = event.before, event.after
+    if not isinstance(before, Node) or not isinstance(after, Node):
+        return isinstance(event.object, Node)
+    return (
+        before.state is not after.state
+        or (before.lost_since is None) is not (after.lost_since is None)
+        or before.spec != after.spec
+        or before.role is not after.role
+        or before.description != after.description
+        or before.subnet != after.subnet
+        or before.addr != after.addr
+    )
+
+
+def task_changed(event: Event) -> bool:
+    """Whether a task was added, removed, stopped, marked to move, started running or ended."""
+    before, after = event.before, event.after
+    if not isinstance(before, Task) or not isinstance(after, Task):
+        return isinstance(event.object, Task)
+    runs = TaskState.RUNNING
+    return (
+        before.desired_state is not after.desired_state
+        or before.ended is not after.ended
+        or (before.status.state is runs) is not (after.status.state is runs)
+        or before.spec_version != after.spec_version
+        or before.moves != after.moves
+    )
+
+
+@on_change_of(Service, Task)
+def service_or_tasks(event: Event, view: View) -> Iterable[str]:
+    """Wake the changed service or task's service, and any sharing its namespaces."""
+    linked = sidecar_rules.affected_services(event, view)
+    if isinstance(event.object, Task):
+        return (*service_of(event.object), *linked) if task_changed(event) else linked
+    return (event.object.id, *linked)
+
+
+def service_of(task: Task) -> Iterable[str]:
+    """Return the task's service; a standalone container has none."""
+    return (task.service_id,) if task.service_id else ()
+
+
+@on_change_of(Service, Task, Node)
+def tasks_or_their_node(event: Event, view: View) -> Iterable[str]:
+    """Wake a service when it, one of its tasks or one of their nodes changes."""
+    if isinstance(event.object, Node):
+        if not node_changed(event):
+            return ()
+        return dict.fromkeys(t.service_id for t in view.tasks_of_node(event.object.id))
+    return service_or_tasks(event, view)
+
+
+@on_change_of(Service, Task, Node)
+def tasks_or_any_node(event: Event, view: View) -> Iterable[str]:
+    """Wake a service when it or a task changes, and all services on node changes."""
+    if isinstance(event.object, Node):
+        return all_services(view) if node_changed(event) else ()
+    return service_or_tasks(event, view)
+
+
+@on_change_of(Node)
+def changed_node(event: Event, view: View) -> Iterable[str]:
+    del view
+    return (event.object.id,) if node_changed(event) else ()
+
+
+@on_change_of(
+    Node,
+    Task,
+    Service,
+    NodeVolumes,
+    VolumeClaim,
+    VolumeHold,
+    OutdatedCopy,
+    AnonymousVolumes,
+    AppPlacement,
+    ReplicatedVolume,
+    DiscardedCopy,
+    NodeReplication,
+    Cluster,
+)
+def scheduler(event: Event, view: View) -> Iterable[str]:
+    """Wake the scheduler if tasks are pending and the change may let it place them."""
+    if isinstance(event.object, Node):
+        relevant = node_changed(event)
+    elif isinstance(event.object, Task):
+        after = event.after
+        pending = isinstance(after, Task) and after.status.state is TaskState.PENDING
+        is_linked = bool(sidecar_rules.affected_services(event, view))
+        relevant = pending or is_linked or task_changed(event)
+    else:
+        relevant = True
+    return (ALL,) if relevant and view.has_pending_tasks else ()
