@@ -143,8 +143,9 @@ def inventory(hosts: Hosts) -> Counter[str]:
     for host in HOSTS:
         present = things(hosts, host)
         present["containers"] = hosts.docker(host, "ps", "-a", "--format={{.Names}}").split()
-        # The first task with a secret mounts this for all later ones.
-        present["mounts"] = [mount for mount in present["mounts"] if "/payloads " not in mount]
+        # The first task with a secret mounts this for all later ones. A second would be a leak.
+        for shared in [mount for mount in present["mounts"] if "/payloads " in mount][:1]:
+            present["mounts"].remove(shared)
         for kind in ("containers", "links", "namespaces", "mounts", "cgroups", "processes"):
             found.update(f"{kind} of {host}: {item}" for item in present[kind])
         found.update(f"rules of {host}: {r}" for r in present["rules"] if _PORTS.search(r))

@@ -26,6 +26,7 @@ def test_no_invariant_is_violated(seed: int) -> None:
         ("tests.simulation", (3, 4)),
         ("tests.simulation", (13, 22, 31, 45)),
         ("tests.simulation.replication", (2, 3, 4)),
+        ("tests.simulation.releases", (1,)),
     ],
 )
 def test_seed_produces_the_same_trace_in_every_process(

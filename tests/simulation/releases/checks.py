@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
+from manager.apps.planner import Action
 from manager.replicas import effective_replicas
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import AppVersion, VersionState, app_of
@@ -148,7 +149,10 @@ def _half_done(view: View, rollout: AppRollout) -> Iterator[str]:
         yield f"the rollout of {rollout.app} has not ended"
     elif version is None:
         yield f"the rollout of {rollout.app} is left of a version that is gone"
-    elif rollout.result.succeeded and rollout.is_last_version and newer is None:
+    elif not rollout.is_last_version:
+        if any(step.action != Action.KEEP.value for step in rollout.services.values()):
+            yield f"the rollout of {rollout.app} has changed a service without a version"
+    elif rollout.result.succeeded and newer is None:
         if version.state is not VersionState.DEPLOYED:
             yield f"{rollout.app} is rolled out, but its version is {version.state}"
         for name, spec in version.services.items():
