@@ -79,10 +79,13 @@ async def open_loopback(
 
 
 async def read_metrics(netns: str) -> str:
-    """Return the metrics of the Traefik in a namespace, in Prometheus' text format."""
+    """Return the metrics of the Traefik in a namespace, in Prometheus' text format.
+
+    The caller limits the time.
+    """
     async with (
         traefik_session(netns) as session,
-        session.get("/metrics", headers=_PLAIN) as response,
+        session.get("/metrics", headers=_PLAIN, timeout=aiohttp.ClientTimeout()) as response,
     ):
         response.raise_for_status()  # 404 if the user's flags have moved the metrics
         return await response.text(errors="replace")

@@ -66,10 +66,10 @@ def is_traefik(container: Container) -> bool:
     return container.service_name == PROXY_SERVICE and SOURCE_LABEL in labels
 
 
-async def try_read_metrics(pid: int) -> str | None:
+async def try_read_metrics(pid: int, seconds: float = _SECONDS) -> str | None:
     """Return a Traefik's metrics; None if it does not serve them."""
     try:
-        async with asyncio.timeout(_SECONDS):
+        async with asyncio.timeout(seconds):
             return await read_metrics(f"/proc/{pid}/ns/net")
     except (OSError, aiohttp.ClientError) as error:
         _log.debug("failed to read Traefik's metrics", reason=str(error))

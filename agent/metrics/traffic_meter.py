@@ -22,6 +22,8 @@ _log = structlog.get_logger(__name__)
 
 _ROUTER_COUNTERS = "--metrics.prometheus.addrouterslabels=true"
 _FRESH_SECONDS = REPORT_SECONDS / 4
+_READ_SECONDS = 15.0
+"""An overloaded Traefik answers slowly, and that is when its numbers are needed."""
 _QUIET_REPORTS = 60
 """A Traefik without network traffic is read only this rarely: 100 services take it 40 ms."""
 _LASTING_SECONDS = REPORT_SECONDS / 2
@@ -54,7 +56,8 @@ class TrafficMeter:
     async def report(self, watched: Sequence[Watched]) -> NodeTraffic:
         running = [container for container in self._containers() if container.state.running]
         proxies = list(filter(is_traefik, running))
-        at = await self._read_proxies(proxies)
+        has_requests = any(w.requests for w in watched)
+        at = await self._read_proxies(proxies) if has_requests else monotonic()
         requests = self._requests
         sides: dict[str, dict[str, Sides]] = {}
         for w in watched:
@@ -87,7 +90,7 @@ class TrafficMeter:
                     readings = {f"{p.id}/{p.state.pid}": await _read_proxy(p) for p in proxies}
                     self._requests.add(readings, now)
                     self._is_unreadable = None in readings.values()
-                self._read_at, self._packets = now, packets
+                self._read_at, self._packets = monotonic(), packets
             return self._read_at
 
     async def _cpu(self, tasks: Sequence[Container]) -> dict[str, dict[TaskID, TaskCounters]]:
@@ -130,7 +133,7 @@ async def _read_proxy(proxy: Container) -> Mapping[Series, int] | None:
     has_backends = counts_sides(proxy.record.command)
     if not has_backends and _ROUTER_COUNTERS not in map(str.lower, proxy.record.command):
         return None
-    if (text := await try_read_metrics(proxy.state.pid)) is None:
+    if (text := await try_read_metrics(proxy.state.pid, _READ_SECONDS)) is None:
         return None
     return await asyncio.to_thread(parse_series, text, has_backends=has_backends)
 

@@ -79,7 +79,11 @@ class Autoscaler:
 
     def _decide(self, service: Service, policy: Policy) -> Scaling | None:
         view, settings = self._memory, policy.settings
-        traffic = self._traffic.read(Watched(service=service.spec.name, cpu=bool(settings.cpu)))
+        name = service.spec.name
+        watched = Watched(
+            service=name, requests=bool(settings.requests), cpu=bool(settings.cpu)
+        )
+        traffic = self._traffic.read(watched)
         policy.add(sample_of(view, service, settings, traffic, monotonic()))
         replicas = effective_replicas(view, service)
         if (ceiling := self._ceiling(service, replicas)) is None:

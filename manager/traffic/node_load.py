@@ -4,6 +4,8 @@ from shoal.model.ids import TaskID
 from shoal.model.traffic import REPORT_SECONDS, NodeTraffic, Sides, TaskLoad, Watched
 
 SILENT_SECONDS = 3 * REPORT_SECONDS
+RATE_SECONDS = 30.0
+"""How long a silent node's last rates count. An overloaded node reports late, and is not idle."""
 _MIN_INTERVAL = REPORT_SECONDS / 2
 
 
@@ -16,12 +18,14 @@ class NodeLoad:
         self._rates_from: NodeTraffic | None = None
         self._has_rates = False
         self._received_at = 0.0
+        self._rate = self._rate_at = 0.0
+        self._cpu_from: NodeTraffic | None = None
+        self._tasks: dict[TaskID, TaskLoad] = {}
+        self._tasks_at = 0.0
         self._lost_sides = Sides()  # what a restarted agent no longer reports
         self.requests = 0
-        self.requests_per_second = 0.0
         self.sides = Sides()
         self.connections = 0
-        self.tasks: dict[TaskID, TaskLoad] = {}
         self.lacks_sides = False
 
     def is_current(self, now: float) -> bool:
@@ -30,11 +34,18 @@ class NodeLoad:
         is_recent = self._last is not None and now - self._received_at < SILENT_SECONDS
         return is_complete and is_recent
 
+    def requests_per_second(self, now: float) -> float:
+        return self._rate if now - self._rate_at < RATE_SECONDS else 0.0
+
+    def tasks(self, now: float) -> dict[TaskID, TaskLoad]:
+        return self._tasks if now - self._tasks_at < RATE_SECONDS else {}
+
     def add(self, report: NodeTraffic, now: float) -> None:
         """Take a report that arrived at `now`, on the manager's monotonic clock."""
         self.lacks_sides = report.lacks_sides
-        if report.is_unreadable:  # the next complete report has these requests too
-            return
+        self._add_cpu(report, now)
+        if report.is_unreadable and self._watched.requests:
+            return  # the next complete report has these requests too
         name, last = self._watched.service, self._last
         sides = report.sides.get(name, {}).get(self._watched.canary, Sides())
         if last is not None and last.counting_since == report.counting_since:
@@ -46,22 +57,25 @@ class NodeLoad:
         self.sides = sides + self._lost_sides
         self.connections = report.connections.get(name, 0)
         self._last, self._received_at = report, now
-        if self._rates_from and report.at - self._rates_from.at >= _MIN_INTERVAL:
-            self._measure_rates(self._rates_from, report)
+        if (before := self._rates_from) and (seconds := report.at - before.at) >= _MIN_INTERVAL:
+            self._rate, self._rate_at = self._new_requests(before, report) / seconds, now
+            self._rates_from, self._has_rates = report, True
 
-    def _measure_rates(self, before: NodeTraffic, report: NodeTraffic) -> None:
-        name, seconds = self._watched.service, report.at - before.at
-        self.requests_per_second = self._new_requests(before, report) / seconds
-        earlier = before.tasks.get(name, {})
-        self.tasks = {
-            task: TaskLoad(
-                cores=max(0.0, now.cpu_seconds - earlier[task].cpu_seconds) / seconds,
-                age=now.age,
-            )
-            for task, now in report.tasks.get(name, {}).items()
-            if task in earlier
-        }
-        self._rates_from, self._has_rates = report, True
+    def _add_cpu(self, report: NodeTraffic, now: float) -> None:
+        before = self._cpu_from
+        if before is None or before.counting_since != report.counting_since:
+            self._cpu_from = report
+        elif (seconds := report.at - before.at) >= _MIN_INTERVAL:
+            earlier = before.tasks.get(self._watched.service, {})
+            self._tasks = {
+                task: TaskLoad(
+                    cores=max(0.0, used.cpu_seconds - earlier[task].cpu_seconds) / seconds,
+                    age=used.age,
+                )
+                for task, used in report.tasks.get(self._watched.service, {}).items()
+                if task in earlier
+            }
+            self._cpu_from, self._tasks_at = report, now
 
     def _new_requests(self, before: NodeTraffic, report: NodeTraffic) -> int:
         earlier, total = (r.requests.get(self._watched.service, 0) for r in (before, report))

@@ -9,7 +9,7 @@ import structlog
 from manager.ingress.traefik_service import proxy_tasks
 from manager.serving import is_down
 from manager.traffic.agent_stream import FollowTraffic, NoTrafficStream
-from manager.traffic.node_load import SILENT_SECONDS, NodeLoad
+from manager.traffic.node_load import RATE_SECONDS, SILENT_SECONDS, NodeLoad
 from manager.view import View
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
@@ -31,6 +31,7 @@ _log = structlog.get_logger(__name__)
 LEASE_SECONDS = 15.0
 _OLD_AGENT_SECONDS = 30.0
 _STALLED_SECONDS = 2 * SILENT_SECONDS
+"""A stream without a report for this long is opened again, and then gets `RATE_SECONDS`."""
 
 
 class TrafficWatch:
@@ -54,12 +55,13 @@ class TrafficWatch:
         loads = self._loads[watched]
         current = {node: load for node, load in loads.items() if load.is_current(now)}
         nodes = self._nodes_of(watched)
+        serving = [loads[node] for node in nodes if node in loads]
         return Traffic(
             requests=sum(load.requests for load in loads.values()),
-            requests_per_second=sum(load.requests_per_second for load in current.values()),
+            requests_per_second=sum(load.requests_per_second(now) for load in serving),
             sides=sum((load.sides for load in loads.values()), Sides()),
             connections=sum(load.connections for load in current.values()),
-            tasks={task: use for load in current.values() for task, use in load.tasks.items()},
+            tasks={task: use for load in serving for task, use in load.tasks(now).items()},
             silent=tuple(node for node in nodes if node not in current),
             without_sides=tuple(n for n in nodes if n in loads and loads[n].lacks_sides),
         )
@@ -100,8 +102,8 @@ class TrafficWatch:
         return {node: TrafficQuery(watched=tuple(asked)) for node, asked in by_node.items()}
 
     def _nodes_of(self, watched: Watched) -> list[NodeID]:
-        """Return the nodes that run Traefik or, if tasks are measured, the service."""
-        tasks: Iterable[Task] = proxy_tasks(self._view)
+        """Return the nodes that run Traefik or the service, as far as each is measured."""
+        tasks: Iterable[Task] = proxy_tasks(self._view) if watched.requests else ()
         service = self._view.service_named(watched.service)
         if service is not None and (watched.cpu or watched.connections):
             tasks = (*tasks, *self._view.tasks_of_service(service.id))
@@ -110,21 +112,23 @@ class TrafficWatch:
         return [node.id for node in nodes if not is_down(node)]
 
     async def _keep_following(self, node: NodeID, query: TrafficQuery) -> None:
+        patience = _STALLED_SECONDS
         while True:
             pause = REPORT_SECONDS
             try:
-                await self._follow_once(node, query)
+                await self._follow_once(node, query, patience)
             except (ClusterError, OSError) as error:  # `read` names the node as silent
                 _log.debug("traffic stream ended", node=node, reason=str(error))
                 pause = _OLD_AGENT_SECONDS if isinstance(error, NoTrafficStream) else pause
+                patience = RATE_SECONDS if isinstance(error, TimeoutError) else patience
             await asyncio.sleep(pause)
 
-    async def _follow_once(self, node: NodeID, query: TrafficQuery) -> None:
-        async with asyncio.timeout(_STALLED_SECONDS) as deadline:
+    async def _follow_once(self, node: NodeID, query: TrafficQuery, patience: float) -> None:
+        async with asyncio.timeout(patience) as deadline:
 
             def receive(report: NodeTraffic) -> None:
                 now = monotonic()
-                deadline.reschedule(now + _STALLED_SECONDS)
+                deadline.reschedule(now + patience)
                 for watched in query.watched:
                     if (loads := self._loads.get(watched)) is not None:
                         if node not in loads:

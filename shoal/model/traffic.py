@@ -103,14 +103,16 @@ class Sides(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Watched(SwarmJSON, frozen=True, kw_only=True):
-    """What to measure of a service, besides its requests.
+    """What to measure of a service.
 
     Attributes:
         service: its name.
         canary: as in `side_backend`.
+        requests: without them, the numbers do not depend on Traefik.
     """
 
     service: str
+    requests: bool = True
     canary: str = ""
     cpu: bool = False
     connections: bool = False
@@ -165,13 +167,14 @@ class Traffic(Struct, frozen=True, kw_only=True):
 
     Attributes:
         requests: that reached its backends since this manager began to watch. Never decreases.
-        requests_per_second: between each node's last two reports.
+        requests_per_second: between each node's last two reports, if they are recent enough.
         sides: since the canary's start, also for a new leader.
         connections: inbound connections of its tasks that have been open for about a second,
             and running execs.
         tasks: its running tasks that were in two reports.
         silent: nodes that serve it and have no current numbers. Their `requests` and `sides`
-            still count. Every node is silent for the first second or two of watching.
+            still count, and for a while their last rates. Every node is silent for the first
+            second or two of watching.
         without_sides: nodes whose Traefik does not count the sides, because of its flags.
     """
 

@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from agent.ingress.traefik_config import flags_with
-from agent.metrics import traffic_meter
+from agent.metrics import ingress_requests, traffic_meter
 from agent.metrics.traffic_meter import TrafficMeter
-from shoal.common.clock import SystemClock
+from shoal.common.clock import SystemClock, monotonic
 from shoal.model.ingress.traefik_source import PROXY_SERVICE, SOURCE_LABEL
 from shoal.model.traffic import NodeTraffic, Watched
 
@@ -30,9 +30,9 @@ class Node:
     """Runs Traefik and one task of `web`."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *flags: str) -> None:
-        self.packets = self.requests = self.readings = 0
+        self.packets = self.requests = self.readings = self.delay = 0
         self.connections: list[str] = []
-        monkeypatch.setattr(traffic_meter, "try_read_metrics", self.metrics)
+        monkeypatch.setattr(ingress_requests, "read_metrics", self.metrics)
         monkeypatch.setattr(traffic_meter, "interface_counters", lambda _: self.packets)
         monkeypatch.setattr(traffic_meter, "_inbound", lambda _: self.connections)
         monkeypatch.setattr(asyncio, "to_thread", AsyncMock(side_effect=self.call))
@@ -43,7 +43,8 @@ class Node:
     def call(function: Any, *args: Any, **options: Any) -> Any:
         return function(*args, **options)
 
-    async def metrics(self, _pid: int) -> str:
+    async def metrics(self, _netns: str) -> str:
+        await asyncio.sleep(self.delay)
         self.readings += 1
         counter = f"traefik_service_requests_total{{{SERIES}}} {self.requests}"
         return f"traefik_config_reloads_total 1\n{counter}\n"
@@ -86,3 +87,18 @@ async def test_only_lasting_connections_count(monkeypatch: pytest.MonkeyPatch) -
     for node.connections in (["check1"], ["check2", "socket"], ["check3", "socket"], []):
         counts.append((await node.report()).connections.get("web", 0))
     assert counts == [0, 0, 1, 0]
+
+
+async def test_slow_traefik_is_awaited_and_its_reading_is_dated_at_the_answer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    node = Node(monkeypatch)
+    node.delay, node.requests = 8, 3
+    report = await node.report()
+    assert (report.requests, report.at) == ({"web": 3}, monotonic())
+
+
+async def test_traefik_is_not_read_for_cpu_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Node(monkeypatch)
+    await node.meter.report([Watched(service="worker", cpu=True, requests=False)])
+    assert not node.readings

@@ -28,6 +28,7 @@ from tests.unit.manager.ingress.apps import Apps, labelled
 pytestmark = pytest.mark.looptime
 
 WEB = Watched(service="web")
+WITH_CPU = Watched(service="web", cpu=True)
 CANARY = Watched(service="web", canary="c1")
 
 
@@ -44,6 +45,7 @@ class Cluster:
         self.view.put(make_node("n3"))
         self.view.put(make_task("traefik3", apps.proxy, node="n3"))
         self.reports: dict[str, Callable[[], NodeTraffic | None]] = {}
+        self.delay = 0  # how long each report takes
         self.open: dict[str, TrafficQuery] = {}
         self.connects = Counter[str]()
         self.watch = TrafficWatch(self.view, self.follow)
@@ -55,6 +57,7 @@ class Cluster:
         self.open[node] = query
         try:
             while True:
+                await asyncio.sleep(self.delay)
                 if (report := self.reports.get(node, NodeTraffic)()) is not None:
                     receive(replace(report, at=monotonic()))
                 await asyncio.sleep(1)
@@ -132,14 +135,16 @@ async def test_silent_node_is_named_and_its_requests_count_later(
     cluster.reports["n3"] = working = rate(10)
     before = await cluster.after(3)
     cluster.reports["n3"] = fault
-    traffic = await cluster.after(20)
+    traffic = await cluster.after(4)
+    assert (traffic.silent, traffic.requests_per_second) == (("n3",), pytest.approx(10))
+    traffic = await cluster.after(30)
     assert (traffic.silent, traffic.requests_per_second) == (("n3",), 0)
     assert traffic.requests == before.requests
     assert (await cluster.watch.read_complete(WEB, 2)).silent == ("n3",)
     cluster.reports["n3"] = working
     traffic = await cluster.after(8)
     assert (traffic.silent, traffic.requests_per_second) == ((), pytest.approx(10, abs=1))
-    assert traffic.requests >= before.requests + 280
+    assert traffic.requests >= before.requests + 420
 
 
 async def test_down_node_is_not_silent(cluster: Cluster) -> None:
@@ -172,3 +177,37 @@ async def test_cpu_and_connections_come_from_the_nodes_of_the_tasks(cluster: Clu
 async def test_traefik_with_old_flags_is_named(cluster: Cluster) -> None:
     cluster.reports["n1"] = lambda: NodeTraffic(lacks_sides=True)
     assert (await cluster.after(2, CANARY)).without_sides == ("n1",)
+
+
+def busy() -> NodeTraffic:
+    """Return a report of 10 requests a second, and a task that uses a quarter of a core."""
+    task = TaskCounters(cpu_seconds=monotonic() / 4, age=40)
+    return NodeTraffic(requests={"web": round(10 * monotonic())}, tasks={"web": {"t1": task}})
+
+
+@pytest.mark.parametrize("delay", [4, 8, 20])
+async def test_overloaded_node_keeps_its_load_between_late_reports(
+    cluster: Cluster, delay: int
+) -> None:
+    cluster.reports["n1"], cluster.delay = busy, delay
+    await cluster.after(4 * delay + 1, WITH_CPU)
+    for _ in range(2 * delay):
+        traffic = await cluster.after(1, WITH_CPU)
+        assert traffic.requests_per_second == pytest.approx(10, abs=0.5)
+        assert traffic.tasks["t1"].cores == pytest.approx(0.25)
+
+
+async def test_load_of_a_down_node_stops_counting(cluster: Cluster) -> None:
+    cluster.reports["n3"] = busy
+    await cluster.after(3)
+    cluster.view.put(make_node("n3", state=NodeState.DOWN))
+    assert (await cluster.after(1)).requests_per_second == 0
+
+
+async def test_cpu_is_measured_although_traefik_is_unreadable(cluster: Cluster) -> None:
+    cluster.reports["n1"] = lambda: NodeTraffic(is_unreadable=True)
+    cluster.reports["n2"] = lambda: replace(busy(), is_unreadable=True)
+    traffic = await cluster.after(3, WITH_CPU)
+    assert (traffic.tasks["t1"].cores, traffic.silent) == (pytest.approx(0.25), ("n1", "n2"))
+    traffic = await cluster.after(3, replace(WITH_CPU, requests=False))
+    assert (traffic.tasks["t1"].cores, traffic.silent) == (pytest.approx(0.25), ())
