@@ -5,7 +5,7 @@ from shoal.model.traffic import REPORT_SECONDS, NodeTraffic, Sides, TaskLoad, Wa
 
 SILENT_SECONDS = 3 * REPORT_SECONDS
 RATE_SECONDS = 30.0
-"""How long a silent node's last rates count. An overloaded node reports late, and is not idle."""
+"""How long a silent node's last rates count. An overloaded node reports late."""
 _MIN_INTERVAL = REPORT_SECONDS / 2
 
 
