@@ -11,19 +11,23 @@ from shoal.model.autoscaling.settings import (
     parse_settings,
     scale_settings,
 )
+from shoal.model.formats.wording import counted
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import data_mounts
 
 
 def scale_label(service: Element) -> str:
-    """Return the label for `x-shoal-scale`; empty if the service has none."""
+    """Return the label for `x-shoal-scale`; empty if the service has none.
+
+    An empty value, as from `${IDLE}`, is unset.
+    """
     given = service[SCALE_KEY]
     if not given.is_given:
         return ""
     if not isinstance(given.value, Mapping):
         given.refuse("expected a mapping, such as {min: 1, max: 8, cpu: 70%}")
         return ""
-    values = {key: given[key].text() for key in KEYS if given[key].is_given}
+    values = {key: text for key in KEYS if (text := given[key].text().strip())}
     try:
         settings = parse_settings(values)
     except InvalidSetting as error:
@@ -32,8 +36,9 @@ def scale_label(service: Element) -> str:
     for count in (service["scale"], service["deploy"]["replicas"]):
         replicas = count.integer()
         if replicas is not None and replicas != settings.awake(replicas):
+            least = f"{settings.awake(0)} to " if settings.awake(0) < settings.max else ""
             count.refuse(
-                f"{SCALE_KEY} starts with {settings.awake(0)} to {settings.max} replicas, not"
+                f"{SCALE_KEY} starts with {least}{counted(settings.max, 'replica')}, not"
                 f" {replicas}: remove this key"
             )
     return label_text(values)

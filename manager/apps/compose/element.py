@@ -16,6 +16,7 @@ from shoal.model.formats.wording import did_you_mean
 MAX_REFUSALS = 100
 _MAX_SHOWN = 80
 _MAX_REPEATS = 3
+_OWN_PREFIX = "x-shoal"
 _INTEGER = re.compile(r"[-+]?\d{1,18}", re.ASCII)
 _DECIMAL = re.compile(r"(\d{1,9}(\.\d*)?|\.\d+)(e-?\d{1,2})?", re.ASCII)
 _BOOLEANS = {
@@ -168,15 +169,27 @@ class Element:
         if self._is_settled:
             return
         for key in self._mapping() if self._children else ():
-            is_extension = key.startswith("x-") and not key.lower().startswith("x-shoal")
+            is_extension = key.startswith("x-") and not key.lower().startswith(_OWN_PREFIX)
             if key not in self._children and not is_extension:
                 path = f"{self.path}.{_shown(key)}".removeprefix(".")
-                hint = (
-                    did_you_mean(key, self._children) or "remove it, or check its indentation"
-                )
-                Element(None, path, self._findings).refuse(f"unknown key: {hint}")
+                Element(None, path, self._findings).refuse(f"unknown key: {self._hint(key)}")
         for child in (*self._children.values(), *self._items):
             child.refuse_unknown_keys()
+
+    def _hint(self, key: str) -> str:
+        """Return how to correct an unknown key."""
+        name, colon, _ = key.partition(":")
+        if colon and name in self._children:  # YAML reads `{max:8}` as one key
+            return "add a space after the colon"
+        if not key.lower().startswith(_OWN_PREFIX):
+            return did_you_mean(key, self._children) or "remove it, or check its indentation"
+        own = sorted(known for known in self._children if known.startswith(_OWN_PREFIX))
+        if not own:
+            return "Shoal's keys belong directly under a service"
+        # With their common prefix, all of them would be close.
+        start = len(f"{_OWN_PREFIX}-")
+        close = did_you_mean(key[start:], (known[start:] for known in own), f"{_OWN_PREFIX}-")
+        return close or f"Shoal's keys are {', '.join(own)}"
 
     def _mapping(self) -> Mapping[str, object]:
         if isinstance(self.value, Mapping):

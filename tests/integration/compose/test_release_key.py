@@ -58,11 +58,33 @@ def test_override_file_changes_single_settings():
         ("{duration: 30}", ".duration: expected a duration from 5s to 1h"),
         ("{judge: false}", ".judge: expected all .*, errors or off"),
         ("{duraton: 1m}", ".duraton: unknown key: did you mean duration"),
+        ("{judge:off}", ".judge:off: unknown key: add a space after the colon"),
     ],
 )
 def test_invalid_setting_is_rejected_with_its_path(value, message):
     with pytest.raises(InvalidArgument, match=f"services.web.x-shoal-release{message}"):
         settings(value)
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("x-shoal-relase: {}", "did you mean x-shoal-release?"),
+        ("x-shoal-canary: {}", "Shoal's keys are .*x-shoal-release"),
+        ("deploy: {x-shoal-release: {}}", "Shoal's keys belong directly under a service"),
+        ("\nx-shoal-release: {}", "Shoal's keys belong directly under a service"),
+    ],
+)
+def test_misnamed_or_misplaced_key_is_rejected_with_a_hint(line, message):
+    with pytest.raises(InvalidArgument, match=f"unknown key: {message}"):
+        convert(APP, load({"compose.yaml": compose(line)}).document, {}, {})
+
+
+@pytest.mark.parametrize("label", ["io.shoal.release.judge: errors", "io.shoal.scale: max=3"])
+def test_setting_among_the_container_labels_gets_a_notice(label):
+    document = load({"compose.yaml": compose(f"labels: {{{label}}}")}).document
+    [notice] = convert(APP, document, {}, {}).notices
+    assert notice.endswith("has no effect on a container: move it to deploy.labels")
 
 
 @simulated

@@ -3,10 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.compose.conversion import convert
 from manager.apps.editing.editor import Editor
 from manager.apps.scaling_status import scaling_status
 from manager.replicas import rescaling
+from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.changes import Group
+from shoal.model.errors import InvalidArgument
 from tests.integration.compose.test_domain_key import compose, load
 from tests.integration.compose.test_stack_deploy import stack_deploy
 from tests.unit.manager.api.manager_api import running_manager
@@ -58,6 +61,22 @@ def test_override_file_changes_single_settings():
     files = {"compose.yaml": TEXT, "compose.override.yaml": compose("x-shoal-scale: {max: 3}")}
     settings = load(files).document["services"]["web"]["x-shoal-scale"]
     assert settings == {"min": 2, "max": 3, "cpu": "70%"}
+
+
+def label(*lines):
+    document = load({"compose.yaml": compose(*lines)}).document
+    return convert(APP, document, {}, {}).services["web"].spec.labels[SCALE_LABEL]
+
+
+def test_empty_variable_leaves_a_setting_unset():
+    assert label("x-shoal-scale: {min: '${MIN:-}', max: 4, idle: '${IDLE:-}'}") == "max=4"
+    with pytest.raises(InvalidArgument, match="max: is missing"):
+        label("x-shoal-scale: {max: '${MAX:-}'}")
+
+
+def test_replicas_outside_equal_limits_are_rejected_with_the_one_number():
+    with pytest.raises(InvalidArgument, match="starts with 1 replica, not 3"):
+        label("x-shoal-scale: {min: 0}", "scale: 3")
 
 
 @pytest.mark.parametrize("replicas", ["", "replicas: 2, "])
