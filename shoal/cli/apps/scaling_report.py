@@ -17,4 +17,4 @@ def print_scaling(services: Iterable[ServiceStatus], *, changes: int) -> None:
         print(printable(f"{service.name}: autoscaling {scaling.summary}"))
         for event in () if scaling.manual else scaling.events[-changes:]:
             change = f"{event.before} -> {event.after} replicas"
-            print(printable(f"  {ago(event.time, now)}: {change}: {event.reason}"))
+            print(f"  {ago(event.time, now)}: {change}: {printable(event.reason)}")
