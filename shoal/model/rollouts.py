@@ -81,6 +81,7 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
         app_version: the number of the app's newest version when it began.
         is_last_version: the services will match that version; if false, they stay as they are.
         caller: its writes are authorized and audited as this caller's.
+        account: marks the caller's user, token or OIDC provider; it stops without that one.
         manager: carries it out while the leader is too old for that.
         requests: the IDs of the app's last requests, each with the version that it follows.
         services: by their full names, in the order of the plan.
@@ -103,6 +104,7 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
     app_version: int
     is_last_version: bool = True
     caller: Caller
+    account: str = ""
     manager: NodeID
     requests: tuple[tuple[str, int], ...] = ()
     services: Mapping[str, StoredStep] = msgspec.field(default_factory=dict)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent
 from manager.apps.app_records import AppRecords
 from manager.apps.canary.gate import StoredCanaryGate
+from manager.apps.rollouts.caller_rights import ACCOUNT_KINDS
 from manager.apps.rollouts.progress import POLL_SECONDS, REST_SECONDS
 from manager.apps.rollouts.results import result_of, stopped
 from manager.apps.rollouts.resuming import resumed_steps
@@ -73,7 +74,9 @@ class Driver:
                 await self._stop("an internal error occurred: see the leader's log")
 
     async def _drive(self) -> None:
-        with self._memory.woken_by(Service, Task, Canary, AppRollout) as changed:
+        with self._memory.woken_by(
+            Service, Task, Canary, AppRollout, *ACCOUNT_KINDS
+        ) as changed:
             while self._is_in_charge() and self._writer.stored() is not None:
                 changed.clear()
                 try:

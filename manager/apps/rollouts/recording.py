@@ -6,6 +6,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.planner import Action, DeployPlan, ServiceStep
+from manager.apps.rollouts.caller_rights import account_of, lost_rights
 from manager.apps.rollouts.logins import Logins, open_logins, seal_logins
 from manager.apps.service_specs import has_open_replicas
 from manager.apps.target import Target
@@ -50,6 +51,7 @@ def new_rollout(
         app_version=plan.version.number,
         is_last_version=plan.is_last_version,
         caller=caller,
+        account=account_of(view, caller),
         manager=operations.me,
         requests=((target.request_id, plan.version.number),) if target.request_id else (),
         services={step.spec.name: _stored(step, target, plan) for step in plan.services},
@@ -107,6 +109,7 @@ def _includes(operations: Operations, stored: AppRollout, wanted: AppRollout) ->
 
     return (
         stored.is_running
+        and not lost_rights(operations.memory, stored)
         and (stored.app_version, stored.canary) == (wanted.app_version, wanted.canary)
         and wanted.timeout in (0, stored.timeout)
         and (stored.starts or not wanted.starts)

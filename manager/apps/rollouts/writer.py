@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.apps.app_writer import ServiceWriter
+from manager.apps.rollouts.caller_rights import lost_rights
 from manager.apps.versions import overruled, stored_versions
 from manager.control.operations import Operations
 from manager.store.draft import Draft
@@ -59,6 +60,8 @@ class RolloutWriter(ServiceWriter):
             raise Conflict(reason)
         if self.stored() is None:
             raise Conflict("another request has taken over")
+        if reason := lost_rights(self._memory, self._rollout):
+            raise Conflict(reason)
         super().check_current()
 
     def _check_in_charge(self) -> None:

@@ -184,7 +184,8 @@ class AppCluster:
         if self.release is None or not path.startswith("/distribution/"):
             return 404, encode({"message": "connection refused"})
         self.registry_headers.append(headers["X-Registry-Auth"])
-        digest = hashlib.sha256(f"{path}{self.release}".encode()).hexdigest()
+        pinned = path.partition("@sha256:")[2][:64]
+        digest = pinned or hashlib.sha256(f"{path}{self.release}".encode()).hexdigest()
         return 200, encode({"Descriptor": {"digest": f"sha256:{digest}"}})
 
     def on_events(self, events: Sequence[Event]) -> None:

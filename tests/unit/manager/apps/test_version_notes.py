@@ -4,6 +4,8 @@ from pathlib import Path
 
 from manager.apps.versions import KEPT_VERSIONS, history, stored_versions
 from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller
+from shoal.model.access.api import Role
+from shoal.model.access.records import User
 from shoal.model.apps.records import Commit, VersionNote
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.changes import Create, Delete
@@ -22,6 +24,7 @@ def notes(cluster: AppCluster) -> list[tuple[str, Commit | None]]:
 
 @simulated
 async def test_rollback_has_its_own_person_and_the_restored_commit(cluster: AppCluster) -> None:
+    await cluster.manager.create(User(id=User.id_for("ann"), name="ann", role=Role.ADMIN))
     with acting_as(ANN):
         await cluster.deploy(project(web="one"), commit=FIRST)
         await cluster.deploy(project(web="two"), commit=SECOND)
