@@ -102,8 +102,12 @@ class SettingsRollout:
 
     def _check_no_deploy(self, view: View) -> None:
         """Refuse to supersede a deploy that has services left to write."""
-        rollout = view.keyed(AppRollout, self._app)
-        for last in stored_versions(view, self._app)[-1:]:
+        rollout, versions = view.keyed(AppRollout, self._app), stored_versions(view, self._app)
+        if rollout is not None and rollout.is_running:  # Engine API changes do not end it
+            versions = [
+                version for version in versions if version.number <= rollout.app_version
+            ]
+        for last in versions[-1:]:
             if _is_of_settings(last) or last.services == current_specs(view, self._app):
                 return
             advice = ""

@@ -131,6 +131,9 @@ def adding(view: View, version: AppVersion) -> tuple[Change, ...]:
         )
     stored = stored_versions(view, version.app)
     kept = {candidate.number for candidate in _trimmed([*stored, version])}
+    rollout = view.keyed(AppRollout, version.app)
+    if version.source == ENGINE_API and rollout is not None and rollout.is_running:
+        kept.add(rollout.app_version)  # it has the specs that are yet to be written
     return (Create(version), *(Delete(old) for old in stored if old.number not in kept))
 
 

@@ -2,8 +2,18 @@
 
 import asyncio
 
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.deployer import Deployer
+from manager.apps.settings_rollout import SettingsRollout
+from manager.apps.version_recorder import VersionRecorder
+from manager.apps.versions import KEPT_VERSIONS
+from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.canaries import CanaryOptions
-from tests.unit.manager.apps.app_cluster import after, project
+from shoal.model.changes import Update
+from shoal.model.errors import Conflict
+from tests.unit.manager.apps.app_cluster import APP, after, project
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
 
 
@@ -43,3 +53,27 @@ async def test_abort_under_a_new_leader_changes_no_existing_service(cluster: Can
     assert not (await cluster.decide("abort")).succeeded
     old = dict.fromkeys(("api", "web", "worker", "orphan"), "old")
     assert images(cluster) == old | {"added": "new"}
+
+
+@with_canaries
+async def test_hold_outlasts_engine_api_changes_of_another_service(cluster: CanaryCluster):
+    shop, manager = cluster.shop, cluster.shop.manager
+    await shop.deploy(project(web=web("old"), worker="old"))
+    await shop.deploy(project(web=web("new"), worker="old"), canary=CanaryOptions(share=10))
+    recorder = VersionRecorder(manager.operations, manager.clock)
+    for count in range(KEPT_VERSIONS + 2):
+        worker = shop.service("worker")
+        await recorder.before_write(worker.spec)
+        spec = replace(worker.spec, labels={**worker.spec.labels, "count": str(count)})
+        await manager.write(Update(replace(worker, spec=spec)))
+    await recorder.before_write(spec)
+
+    deployer = Deployer(manager.operations, manager.clock, shop.answer)
+    settings = SettingsRollout(
+        manager.operations, manager.clock, deployer, APP, "shoal env", SettingsChange()
+    )
+    with pytest.raises(Conflict, match="version 2 of shop is still being deployed"):
+        await settings.begin(lambda _: ())
+    cluster.elect()
+    assert (await cluster.decide("promote")).succeeded
+    assert shop.images()["web"] == "new"
