@@ -18,6 +18,8 @@ from shoal.model.ingress.routes import HTTP, HTTPS, Router
 
 _ANY = "PathRegexp(`.*`)"
 _READ = "(Method(`GET`) || Method(`HEAD`)) && !HeaderRegexp(`Content-Length`, `[1-9]`)"
+_PAGE_VIEW = "Method(`GET`) && Header(`Sec-Fetch-Dest`, `document`)"
+"""A browser opens a page. Unlike `curl`, it follows a redirect and keeps its cookie."""
 _REWRITING = frozenset(
     (
         "addPrefix",
@@ -132,9 +134,12 @@ def _preview_choices(
     keys = dict.fromkeys(s.canary.preview_key for s in previews)
     yield f"Query(`{PREVIEW_PARAMETER}`, `off`)", split.preview_end(usual)
     # Without a new task this is a 503: an answer of old would pass for the new version.
-    yield " || ".join(f"Query(`{PREVIEW_PARAMETER}`, `{key}`)" for key in keys), split.preview()
+    has_key = " || ".join(f"Query(`{PREVIEW_PARAMETER}`, `{key}`)" for key in keys)
+    yield f"({has_key}) && {_PAGE_VIEW}", split.browser_preview()
+    yield has_key, split.preview()
     rules = [f"Header(`{PREVIEW_PARAMETER}`, `{key}`)" for key in keys]
-    rules.append(_has_cookie(PREVIEW_PARAMETER, (s.previewer() for s in previews)))
+    children = (name for s in previews for name in (s.previewer(), s.redirected_previewer()))
+    rules.append(_has_cookie(PREVIEW_PARAMETER, children))
     yield " || ".join(rules), split.uncounted("new")
 
 

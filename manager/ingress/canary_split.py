@@ -24,6 +24,7 @@ from shoal.model.traffic import SideName, side_backend
 
 _MAX_REPEATED_BODY = 4 << 20
 """Traefik keeps this much of a GET's body in memory to repeat it, and refuses a longer one."""
+_FORGET_KEY = "canary-forget-key"
 
 
 def cookie_value(child: str) -> str:
@@ -115,10 +116,14 @@ class Split:
         weights = {self.old_visitor(): 100 - self.share, new: self.share}
         return self._add(role, _sticky(self.cookie, weights))
 
+    @property
+    def _secret(self) -> str:
+        """For the names of the preview's children, which must not reveal the key."""
+        return hashlib.sha256(self.canary.preview_key.encode()).hexdigest()[:32]
+
     def previewer(self) -> str:
-        """Return the child for holders of the preview key; its name reveals no key."""
-        secret = hashlib.sha256(self.canary.preview_key.encode()).hexdigest()[:32]
-        return self._alias(f"previewer-{secret}", self.uncounted("new"))
+        """Return the child for holders of the preview key."""
+        return self._alias(f"previewer-{self._secret}", self.uncounted("new"))
 
     def preview(self) -> str:
         """Return a service that sets the preview cookie.
@@ -126,6 +131,26 @@ class Split:
         The middleware `headers` would replace the app's own cookies.
         """
         return self._add("preview", _sticky(PREVIEW_PARAMETER, {self.previewer(): 1}))
+
+    def redirected_previewer(self) -> str:
+        """Return the child that redirects to the request's URL without the preview key.
+
+        The location is only a query, because a middleware may have rewritten the path.
+        """
+        self._http.middlewares[_FORGET_KEY] = {
+            "redirectRegex": {
+                "regex": rf"^[^?]*\?(.*&)?{PREVIEW_PARAMETER}=[^&]*&?(.*)$",
+                "replacement": "?${1}${2}",
+            }
+        }
+        name = self._alias(f"redirected-{self._secret}", self.uncounted("new"))
+        self._http.services[name]["middlewares"] = [_FORGET_KEY]
+        return name
+
+    def browser_preview(self) -> str:
+        """Return a service that sets the preview cookie, and keeps the key from the app."""
+        children = {self.redirected_previewer(): 1}
+        return self._add("browser-preview", _sticky(PREVIEW_PARAMETER, children))
 
     def preview_end(self, usual: str) -> str:
         """Return a service that overwrites the preview cookie."""

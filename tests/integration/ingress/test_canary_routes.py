@@ -10,6 +10,7 @@ from typing import Any
 import aiohttp
 import pytest
 from aiohttp import web
+from yarl import URL
 
 from agent.ingress import side_probes
 from agent.metrics.backend_requests import BackendRequests, parse_series
@@ -106,9 +107,9 @@ class Site:
     async def send(
         self, method: str = "GET", path: str = "/", data: Any = None, **headers: str
     ) -> aiohttp.ClientResponse:
-        url = f"http://127.0.0.1:{self.traefik.ports['http']}{path}"
+        url = URL(f"http://127.0.0.1:{self.traefik.ports['http']}{path}", encoded=True)
         async with aiohttp.ClientSession(headers={"Host": "a.test", **headers}) as session:
-            response = await session.request(method, url, data=data)
+            response = await session.request(method, url, data=data, allow_redirects=False)
             await response.read()
             return response
 
@@ -279,6 +280,20 @@ async def test_preview_needs_the_key_and_the_routes_login(site: Site) -> None:
     assert await site.versions(Cookie=cookies_of(left), **LOGIN) == {"old"}
     await site.change(preview_key="another")
     assert await site.versions(Cookie=cookies, **LOGIN) == {"old"}
+
+
+async def test_browser_trades_the_key_for_a_cookie_before_the_app_sees_it(site: Site) -> None:
+    labels = {"routers.web.middlewares": "cut", "middlewares.cut.stripprefix.prefixes": "/shop"}
+    await site.serve(labels, "/shop", share=0, preview_key=KEY)
+    key, page = f"shoal-preview={KEY}", {"Sec-Fetch-Dest": "document"}
+    for query, rest in ((key, ""), (f"{key}&b=%26", "b=%26"), (f"a=$1&{key}&b=2", "a=$1&b=2")):
+        response = await site.send(path=f"/shop/cart?{query}", **page)
+        assert (response.status, response.headers["Location"]) == (302, f"?{rest}")
+    assert not site.received
+    assert await site.versions(path="/shop/cart?", Cookie=cookies_of(response)) == {"new"}
+    assert await site.versions("POST", f"/shop?{key}", **page) == {"new"}
+    assert await site.versions(path=f"/shop?shoal%2Dpreview={KEY}", **page) == {"new"}
+    assert await site.versions(path="/shop?shoal-preview=wrong", **page) == {"old"}
 
 
 async def test_preview_cookie_opens_the_apps_other_preview_on_the_domain(site: Site) -> None:
