@@ -9,6 +9,7 @@ from manager.replicas import is_asleep
 from manager.serving import gets_requests
 from manager.sidecars import shares_namespaces
 from manager.view import View, adopted_volumes, is_stopped
+from shoal.model.canary.settings import PREFIX as RELEASE_LABELS
 from shoal.model.defaults import Mode, endpoint_of, mode_of, mounts_in, replicas_of, update_rule
 from shoal.model.ingress.routes import routes_of
 from shoal.model.objects import Service
@@ -37,6 +38,15 @@ def why_not_meant(view: View, step: ServiceStep) -> str:
     return ""
 
 
+def why_settings_are_unused(view: View, step: ServiceStep) -> str:
+    """Return why an update gets no canary although `x-shoal-release` adjusts one, or ""."""
+    if step.action is not Action.UPDATE or step.before is None:
+        return ""
+    is_adjusted = any(name.startswith(RELEASE_LABELS) for name in step.spec.labels)
+    keeps_tasks = compare_specs(step.before.spec, step.spec)[1]
+    return why_not_meant(view, step) if is_adjusted and not keeps_tasks else ""
+
+
 def obstacle(view: View, spec: ServiceSpec, service: Service) -> str:
     """Return why a service that should get a canary of `spec` cannot have one now, or ""."""
     if not can_overlap(spec):
@@ -45,7 +55,7 @@ def obstacle(view: View, spec: ServiceSpec, service: Service) -> str:
         return "it shares namespaces with another service"
     if any("{{" in mount.source for mount in mounts_in(spec)):
         return "the name of one of its volumes depends on the task"
-    if routes_of(spec) != routes_of(service.spec) or _ports(spec) != _ports(service.spec):
+    if not _keeps_routes(service.spec, spec):
         return "its domains, ports or Traefik labels change too"
     if update_state(service) in (*IN_PROGRESS, *PAUSED):
         return "its last update has not finished"
@@ -60,6 +70,30 @@ def _is_routed(spec: ServiceSpec) -> bool:
     backends = (routes.backends.get(router.backend) for router in routes.routers)
     return any(
         options is not None and not options.get("server", {}).get("url") for options in backends
+    )
+
+
+def _keeps_routes(before: ServiceSpec, after: ServiceSpec) -> bool:
+    """Whether both specs route the present domains alike, as the candidate gets those routes.
+
+    Another domain can wait for the update. Another path cannot: it may have a login.
+    """
+    old, new = routes_of(before), routes_of(after)
+    ports = (
+        options and options.get("server", {}).get("port") for options in old.backends.values()
+    )
+    if not all(ports) and _ports(before) != _ports(after):
+        return False
+    added = [router.rule for router in new.routers if router not in old.routers]
+    rules = (*added, *(router.rule for router in old.routers))
+    if added and any(rule.matches_other_hosts for rule in rules):
+        return False
+    return (
+        _is_routed(before)
+        and old.middlewares == new.middlewares
+        and all(router in new.routers for router in old.routers)
+        and all(entry in new.backends.items() for entry in old.backends.items())
+        and not any(host in old.hosts for rule in added for host in rule.hosts)
     )
 
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.canary.candidate import candidate_spec
-from manager.apps.canary.eligibility import obstacle, why_not_meant
+from manager.apps.canary.eligibility import obstacle, why_not_meant, why_settings_are_unused
 from manager.apps.canary.planning import require_canary_nodes
 from manager.apps.canary.standing import CanaryStage, CanaryStanding
 from manager.apps.canary.status import progress_detail
@@ -60,8 +60,11 @@ class StoredCanaryGate:
         rollout = self._rollout()
         holds = rollout.services[step.spec.name].holds
         is_off = rollout.canary.skip or canary_settings(step.spec.labels).judge is Judged.OFF
-        if not holds and (rollout.is_rollback or is_off or why_not_meant(self._memory, step)):
+        if not holds and (rollout.is_rollback or is_off):
             return _NO_CANARY
+        if not holds and why_not_meant(self._memory, step):
+            why = why_settings_are_unused(self._memory, step)
+            return _skipped(step, why) if why else _NO_CANARY
         try:
             if not self._has_new_nodes:
                 await require_canary_nodes(self._memory, self._ask_agent)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.canary.candidate import candidate_spec
-from manager.apps.canary.eligibility import obstacle, why_not_meant
+from manager.apps.canary.eligibility import obstacle, why_not_meant, why_settings_are_unused
 from manager.apps.canary.status import canaries_of, uncounted_nodes
 from manager.apps.dry_run import Simulation
 from manager.apps.node_versions import require_new_nodes
@@ -54,8 +54,10 @@ async def with_canaries(
         return plan
     if not options.holds:
         return replace(plan, details=(*plan.details, *_automatic_notices(view, plan.services)))
-    if target.is_unbuilt:  # which services change is known only after the build
-        return plan
+    what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
+    if target.is_unbuilt:
+        detail = f"which services get {what} is known only after the build"
+        return replace(plan, details=(*plan.details, detail))
     held = _held_steps(view, plan.services)
     await require_canary_nodes(view, ask_agent)
     await asyncio.to_thread(_check_room, view, plan, held, options, now, operations.ids)
@@ -64,7 +66,6 @@ async def with_canaries(
         await _check_counters(
             view, partial(operations.read_traffic, Watched(service=judged[0]))
         )
-    what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
     details = (f"service {short_name(step.spec)} gets {what}" for step, _ in held)
     names = frozenset(step.spec.name for step, _ in held)
     return replace(plan, held=names, details=(*plan.details, *details))
@@ -120,8 +121,10 @@ async def require_canary_nodes(view: View, ask_agent: AskAgent) -> None:
 
 
 def _automatic_notices(view: View, steps: Sequence[ServiceStep]) -> Iterator[str]:
-    for step in steps:
-        if _is_judged(step) and step.before is not None and not why_not_meant(view, step):
+    for step in filter(_is_judged, steps):
+        if why := why_settings_are_unused(view, step):
+            yield f"service {short_name(step.spec)} gets no canary: {why}"
+        elif step.before is not None and not why_not_meant(view, step):
             why = obstacle(view, step.spec, step.before)
             outcome = f"no canary: {why}" if why else "a canary before its update"
             yield f"service {short_name(step.spec)} gets {outcome}"

@@ -142,6 +142,19 @@ async def test_changes_that_are_not_for_canaries_get_none(cluster: CanaryCluster
 
 
 @with_canaries
+async def test_deploy_says_why_release_settings_have_no_effect(cluster: CanaryCluster):
+    def worker(image: str, duration: str):
+        return project(job={"image": image, "deploy": {"labels": {DURATION_LABEL: duration}}})
+
+    shop = cluster.shop
+    await shop.deploy(worker("old", "1m"))
+    await shop.deploy(worker("old", "2m"))
+    assert "canary" not in shop.notices
+    await shop.deploy(worker("new", "2m"))
+    assert "job is updated without a canary: the ingress serves no domain" in shop.notices
+
+
+@with_canaries
 async def test_obstacle_skips_an_automatic_canary_and_refuses_a_hold(cluster: CanaryCluster):
     shop, moved = cluster.shop, project(web=web("new", "other.test"))
     await shop.deploy(project(web=web("old")))
@@ -156,6 +169,46 @@ async def test_obstacle_skips_an_automatic_canary_and_refuses_a_hold(cluster: Ca
     assert shop.memory.revision == revision
     assert (await shop.deploy(project(web=web("new")))).succeeded
     assert "web is updated without a canary: a canary needs Shoal 0.3" in shop.notices
+
+
+_LOGIN = {"traefik.http.middlewares.auth.basicauth.users": "ann:x"}
+_PUBLISHED = [{"target": 9000, "published": "9000"}]
+
+
+@pytest.mark.parametrize(
+    ("before", "change", "gets_one"),
+    [
+        ("shop.test:80", {"x-shoal-domain": "shop.test:80,www.shop.test:80"}, True),
+        ("shop.test:80", {"ports": _PUBLISHED}, True),
+        ("shop.test:80", {"x-shoal-domain": "shop.test:81"}, False),
+        ("shop.test:80", {"x-shoal-domain": "shop.test:80,shop.test/api:81"}, False),
+        ("shop.test:80", {"labels": _LOGIN}, False),
+        ("shop.test:80,www.shop.test:80", {"x-shoal-domain": "shop.test:80"}, False),
+    ],
+)
+def test_release_gets_a_canary_while_its_present_routes_stay(
+    before: str, change: dict[str, object], gets_one: bool
+):
+    @with_canaries
+    async def run(cluster: CanaryCluster):
+        shop, domains = cluster.shop, {"x-shoal-domain": before}
+        await shop.deploy(project(web=web("old") | domains))
+        verdict = await shop.deploy(project(web=web("bad") | domains | change))
+        assert verdict.succeeded is not gets_one
+        assert ("web is updated without a canary: its domains" in shop.notices) is not gets_one
+
+    run()
+
+
+@with_canaries
+async def test_domain_of_a_held_version_is_added_by_its_promotion(cluster: CanaryCluster):
+    shop, added = cluster.shop, {"x-shoal-domain": "shop.test:80,www.shop.test:80"}
+    await shop.deploy(project(web=web("old")))
+    verdict = await shop.deploy(project(web=web("new") | added), canary=PREVIEW)
+    assert verdict.is_held
+    assert "www.shop.test" not in repr(verdict)
+    assert (await cluster.decide("promote")).succeeded
+    assert routes_of(shop.service("web").spec).hosts == ("shop.test", "www.shop.test")
 
 
 @pytest.mark.parametrize(
