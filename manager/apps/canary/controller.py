@@ -15,6 +15,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.canary.room import is_in_the_way
 from manager.apps.canary.status import uncounted_nodes, watched_of
 from manager.apps.canary.task_output import failed_task
 from manager.apps.readiness import readiness_of, trouble_of
@@ -141,7 +142,9 @@ class _CanaryRun:
             for service in (*starting, *updating)
             for task in readiness_of(self._view, service).coming
         )
-        crowded = next(filter(lacks_room, waiting), None)
+        crowded = next(
+            (t for t in waiting if lacks_room(t) and is_in_the_way(self._view, canary, t)), None
+        )
         return None if crowded is None or awaits_candidate(self._view, crowded) else crowded
 
     async def _give_way(self, canary: Canary, task: Task) -> None:

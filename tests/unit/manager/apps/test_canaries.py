@@ -10,6 +10,7 @@ from manager.control.services import ServiceUpdate
 from manager.store import keys
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.api.apps import DeployRequest
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.audit import SHOAL, Caller, CallerKind, Selection
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary, CanaryPhase
@@ -434,3 +435,38 @@ async def test_audit_log_names_who_started_and_aborted_a_canary(cluster: CanaryC
         ("abort", "shop_web", "ci"),
         ("start", "shop_web", SHOAL.name),
     ]
+
+
+@with_canaries
+async def test_dry_run_of_a_preview_says_that_it_depends_on_the_build(cluster: CanaryCluster):
+    deployer, built = cluster.shop._deployer, web("old", build={"context": "."})
+    await cluster.shop.deploy(project(web=web("old")))
+    request = DeployRequest(document=project(web=built), canary=PREVIEW, unbuilt=("web",))
+    plan = await deployer.dry_run(await deployer.project(APP, request))
+    assert "which services get a preview is known only after the build" in plan.notices
+
+
+@pytest.mark.parametrize(("web_needs", "gives_way"), [(GIB // 8, False), (3 * GIB, True)])
+def test_candidate_gives_way_to_a_worker_only_if_that_makes_room(
+    web_needs: int, gives_way: bool
+):
+    def reserving(memory: int, replicas: int):
+        return {
+            "replicas": replicas,
+            "resources": {"reservations": {"memory": memory}},
+            "update_config": {"order": "start-first"},
+        }
+
+    def both(image: str):  # the three nodes have room for one large task each
+        worker = {"image": image, "deploy": reserving(3 * GIB, 1 if gives_way else 3)}
+        return project(web=web(image, deploy=reserving(web_needs, 1)), worker=worker)
+
+    @with_canaries
+    async def run(cluster: CanaryCluster):
+        shop = cluster.shop
+        await shop.deploy(both("old"))
+        assert (await shop.deploy(both("bad"))).succeeded is gives_way
+        assert shop.images()["web"] == ("bad" if gives_way else "old")
+        assert ("without a canary: there is no room" in shop.notices) is gives_way
+
+    run()
