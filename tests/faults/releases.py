@@ -14,10 +14,11 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import Any
 
+from shoal.cli.sandbox.plan import SandboxPlan
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from tests.e2e.cluster import eventually
-from tests.faults.hosts import HOSTS, MANAGERS, Hosts
+from tests.faults.hosts import MANAGERS, Hosts
 from tests.tools import tool
 
 SHOP, STAGING = "shop", "staging"
@@ -49,11 +50,20 @@ def _project(app: str, version: str) -> dict[str, Any]:
     return {"Document": {"services": {"web": web}}}
 
 
+def public_addresses(plan: SandboxPlan) -> dict[str, str]:
+    """Return the IP addresses that visitors can reach, by host.
+
+    The sandbox has no route to a host behind NAT: a request for it would leave the machine.
+    """
+    return {host.name: host.address for host in plan.hosts if not host.is_behind_nat}
+
+
 class Releases:
     """Turns the ingress on and deploys the apps. `seen` counts what the rounds exercised."""
 
     def __init__(self, hosts: Hosts) -> None:
         self._hosts = hosts
+        self._addresses = public_addresses(hosts.plan)
         self._versions = (f"{'bad' if n % 2 else 'good'}-{n}" for n in itertools.count(1))
         self.seen = Counter[str]()
         for host in EDGES:
@@ -79,10 +89,11 @@ class Releases:
                 is_sent = self._hosts.request(
                     chance.choice(MANAGERS), "POST", path, project
                 ).is_success
-            self._visit(chance.choice(HOSTS), STAGING if chance.random() < 0.03 else SHOP, 0.5)
+            host = chance.choice(list(self._addresses))
+            self._visit(host, STAGING if chance.random() < 0.03 else SHOP, 0.5)
 
     def _visit(self, host: str, app: str, seconds: float) -> str:
-        address = self._hosts.hosts[host]["address"]
+        address = self._addresses[host]
         with closing(http.client.HTTPConnection(address, timeout=seconds)) as connection:
             try:
                 connection.request("GET", "/", headers={"Host": f"{app}.test"})
@@ -95,7 +106,7 @@ class Releases:
         """Wait until the deploy has ended and `staging` sleeps; then it must wake."""
         self._await(lambda: next(self._leftovers(), ""))
         self._await(lambda: "" if self._is_asleep() else "staging does not fall asleep")
-        answer = self._visit(EDGES[0], STAGING, 60)
+        answer = self._visit(next(iter(self._addresses)), STAGING, 60)
         assert answer == "200 good-0", f"the request that woke staging got {answer}"
         self.seen["wakes"] += 1
 
@@ -135,7 +146,7 @@ class Releases:
         if newest["State"] == "deployed" and not newest.get("Current"):
             yield f"version {newest['Version']} is deployed, but {wanted} runs"
         expected = f"{500 if wanted.startswith('bad') else 200} {wanted}"
-        for host in HOSTS:
+        for host in self._addresses:
             if (answer := self._visit(host, SHOP, 5)) != expected:
                 yield f"{host} answers {answer}, not {expected}"
 
