@@ -40,19 +40,50 @@ def may_sleep(view: View, service: Service) -> bool:
     return settings is not None and not settings.min and not is_stopped(view, service)
 
 
+def is_closed(view: View, service: Service) -> bool:
+    """Whether the ingress holds new requests, because the service sleeps or is about to."""
+    record = view.keyed(ServiceScale, service.id)
+    return (
+        record is not None
+        and (record.is_closed or not record.replicas)
+        and record.spec_version == service.spec_version
+        and may_sleep(view, service)
+    )
+
+
+def closing(view: View, service: Service, now: datetime, *, closed: bool) -> tuple[Change, ...]:
+    """Return the changes that take an awake service's tasks out of its routes, or back in."""
+    record = replace(
+        _present_record(view, service),
+        spec_version=service.spec_version,
+        is_closed=closed,
+        updated_at=now,
+    )
+    return _storing(view, service, record)
+
+
 def rescaling(
     view: View, service: Service, replicas: int, reason: str, now: datetime
 ) -> tuple[Change, ...]:
-    """Return the changes that give an autoscaled service a new number of replicas.
+    """Return the changes that give an autoscaled service a new number of replicas."""
+    record = next_record(_present_record(view, service), service, replicas, reason, now)
+    return _storing(view, service, record)
 
-    They write the service with its spec unchanged. That wakes whatever reads the number, and
-    conflicts with a concurrent change of the service.
+
+def _present_record(view: View, service: Service) -> ServiceScale:
+    replicas = effective_replicas(view, service)
+    if (stored := view.keyed(ServiceScale, service.id)) is not None:
+        return replace(stored, replicas=replicas)
+    return ServiceScale(id=ServiceScale.id_for(service.id), replicas=replicas)
+
+
+def _storing(view: View, service: Service, record: ServiceScale) -> tuple[Change, ...]:
+    """Return the changes that write the record, and the service with its spec unchanged.
+
+    That wakes whatever reads the number, and conflicts with a concurrent change of the service.
     """
-    present = view.keyed(ServiceScale, service.id)
-    before = effective_replicas(view, service)
-    record = present or ServiceScale(id=ServiceScale.id_for(service.id), replicas=before)
-    record = next_record(replace(record, replicas=before), service, replicas, reason, now)
-    return Update(service), Update(record) if present else Create(record)
+    is_new = view.keyed(ServiceScale, service.id) is None
+    return Update(service), Create(record) if is_new else Update(record)
 
 
 def next_record(
@@ -65,6 +96,7 @@ def next_record(
         service_name=service.spec.name,
         replicas=replicas,
         spec_version=service.spec_version,
+        is_closed=False,
         changes=(*record.changes, change)[-KEPT_CHANGES:],
         updated_at=now,
     )

@@ -12,12 +12,19 @@ from shoal.model.traffic import Traffic
 
 
 class Quiet(msgspec.Struct, frozen=True, kw_only=True):
-    """A period without use: its start on the monotonic clock, and what would end it."""
+    """A period without use: its start on the monotonic clock, and what would end it.
+
+    Attributes:
+        is_closed: it has lasted long enough, so the tasks were taken out of the routes.
+        closed_at: when the store first showed that.
+    """
 
     since: float
     requests: int
     spec_version: int
     tasks: frozenset[TaskID]
+    is_closed: bool = False
+    closed_at: float | None = None
 
 
 def quiet_after(

@@ -4,21 +4,26 @@ Idle time is kept in memory, so it begins again under a new leader. Requests wak
 through `manager.control.waking`.
 """
 
-from datetime import timedelta
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
 
 from manager.autoscaling.idleness import Quiet, obstacle_to_waking, quiet_after
 from manager.control.waking import waking
-from manager.replicas import is_asleep, may_sleep, rescaling
+from manager.replicas import closing, is_asleep, is_closed, may_sleep, rescaling
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.traffic.watch import TrafficWatch
 from shoal.common.clock import Clock, monotonic
 from shoal.model.autoscaling.settings import active_scale_settings
-from shoal.model.changes import Group
+from shoal.model.changes import Change, Group
 from shoal.model.formats.units import go_duration
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
 from shoal.model.traffic import REPORT_SECONDS, Watched
+
+CLOSED_SECONDS = 4 * REPORT_SECONDS
+"""Time for Traefik to load the holding route, and for agents to report a last request."""
 
 
 class Sleep:
@@ -44,25 +49,39 @@ class Sleep:
                 groups.append(waking(view, service.id, obstacle, now))
             elif not is_asleep(view, service):
                 is_watching = True
-                if idle := self._idle_time(service, before.get(service.id)):
-                    reason = f"no request for {_text(idle)}"
-                    changes = rescaling(view, service, 0, reason, now)
-                    groups.append(Group(changes, f"{service.spec.name} is idle"))
+                changes = self._next_step(service, before.get(service.id), now)
+                groups.append(Group(changes, f"idle time of {service.spec.name}"))
         if groups := [group for group in groups if group.changes]:
             await view.wait_for((await self._commit.commit(groups)).revision)
         return REPORT_SECONDS if is_watching or groups else None
 
-    def _idle_time(self, service: Service, before: Quiet | None) -> timedelta | None:
-        """Take a reading; return the service's `idle` setting if that time has passed."""
+    def _next_step(
+        self, service: Service, before: Quiet | None, time: datetime
+    ) -> tuple[Change, ...]:
+        """Take a reading; return the changes that close, reopen or stop an awake service."""
+        view, now = self._memory, monotonic()
         traffic = self._traffic.read(Watched(service=service.spec.name, connections=True))
-        now = monotonic()
-        if (quiet := quiet_after(before, self._memory, service, traffic, now)) is None:
-            return None
-        self._quiet[service.id] = quiet
+        closed = is_closed(view, service)
+        if before is not None and before.is_closed and not closed:  # a held request reopened it
+            before = None
+        quiet = quiet_after(before, view, service, traffic, now)
+        if quiet is not None:
+            self._quiet[service.id] = quiet
+        if closed and (quiet is None or not quiet.is_closed):
+            return closing(view, service, time, closed=False)
         settings = active_scale_settings(service.spec)
-        if traffic.silent or settings is None or settings.idle is None:
-            return None
-        return settings.idle if now - quiet.since >= settings.idle.total_seconds() else None
+        if quiet is None or traffic.silent or settings is None or settings.idle is None:
+            return ()
+        if not closed:
+            if now - quiet.since < settings.idle.total_seconds():
+                return ()
+            self._quiet[service.id] = replace(quiet, is_closed=True)
+            return closing(view, service, time, closed=True)
+        if quiet.closed_at is None:  # only now is the write known to be done
+            self._quiet[service.id] = replace(quiet, closed_at=now)
+        elif now - quiet.closed_at >= CLOSED_SECONDS:
+            return rescaling(view, service, 0, f"no request for {_text(settings.idle)}", time)
+        return ()
 
 
 def _text(idle: timedelta) -> str:

@@ -4,7 +4,7 @@ from datetime import datetime
 
 from manager.control.store_writer import StoreWriter
 from manager.ingress.traefik_service import proxy_tasks
-from manager.replicas import is_asleep, rescaling
+from manager.replicas import closing, is_asleep, is_closed, rescaling
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.changes import Group
@@ -13,10 +13,12 @@ from shoal.model.ids import NodeID, ServiceID
 
 
 def waking(view: View, identity: ServiceID, reason: str, now: datetime) -> Group:
-    """Return the changes that give a sleeping service one replica; none for any other."""
+    """Return the changes that let a service serve again, if it sleeps or is about to."""
     service = view.service(identity)
-    if service is None or not is_asleep(view, service):
+    if service is None or not is_closed(view, service):
         return Group(())
+    if not is_asleep(view, service):
+        return Group(closing(view, service, now, closed=False), f"{service.spec.name} in use")
     return Group(rescaling(view, service, 1, reason, now), f"{service.spec.name} woken")
 
 

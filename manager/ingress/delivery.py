@@ -19,6 +19,7 @@ from manager.view import View
 from shoal.model.access.records import AccessSettings, DashboardDomain
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.assignment import Assignments, Payload
+from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
@@ -62,6 +63,8 @@ class IngressDelivery:
                 is_used = self._table is not None and obj.id in self._table.used
                 has_sidecars = bool(self._view.sidecars_of(obj.spec.name))
                 return obj.spec, (is_used or has_sidecars) and holds_requests(obj)
+            case ServiceScale() if obj.is_closed or not obj.replicas:
+                return obj.spec_version
             case Node():
                 return is_down(obj), obj.addr, obj.spec.role, obj.manager and obj.manager.addr
             case AccessSettings() | Canary() | DashboardDomain() | ServiceStop():

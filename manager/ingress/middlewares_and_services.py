@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from manager.ingress.backends import servers_of
 from manager.ingress.domain_ownership import Routed
-from manager.replicas import may_sleep
+from manager.replicas import is_closed, may_sleep
 from manager.serving import holds_routed_requests
 from manager.view import View
 from shoal.model.access.records import PrivateRouteNames
@@ -120,7 +120,8 @@ class Definitions:
     def _add_backend(self, name: str, service: Service, options: Options) -> str:
         key = qualified(name, service)
         if key not in self.services:
-            tasks = self._view.tasks_of_service(service.id)
+            is_open = not is_closed(self._view, service)
+            tasks = self._view.tasks_of_service(service.id) if is_open else ()
             found = servers_of(self._view, service, name, options, tasks)
             self.origins[key] = (service, name, options)
             balancer = {"passHostHeader": True, **options}

@@ -54,7 +54,9 @@ def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
         ):
             kind, name, host = "rollout", service.spec.name, ""
             action, detail = _ROLLOUTS[status.state], status.message
-        case _, ServiceScale(changes=(*_, last)) as scale:
+        case _, ServiceScale(changes=(*_, last)) as scale if not (
+            isinstance(before, ServiceScale) and before.changes == scale.changes
+        ):
             kind, name, host = "service", scale.service_name, ""
             action, detail = "scale", f"replicas {last.before} -> {last.after}: {last.reason}"
         case _:

@@ -3,6 +3,7 @@
 import json
 import socket
 import ssl
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -26,6 +27,8 @@ def deploy(folder: Folder, version: str, status: int = 0, **changes: Any) -> str
         environment={"VERSION": version},
         healthcheck={"test": "wget -qO- http://127.0.0.1/"},
         labels={"traefik.http.services.web.loadbalancer.healthcheck.path": "/",
+                # A burst fills httpd's backlog; a check that timed out would cause 503s.
+                "traefik.http.services.web.loadbalancer.healthcheck.timeout": "2m",
                 "traefik.http.services.web.loadbalancer.healthcheck.interval": "1s"},
     )  # fmt: skip
     web |= {
@@ -96,7 +99,8 @@ def test_exec_wakes_app_and_keeps_it_awake(full: None, folder: Folder) -> None:
     assert "still here" in folder.shoal("exec", "nap/web", "sh", "-c", script)
 
 
-def test_slow_request_keeps_app_awake(full: None, folder: Folder) -> None:
+@pytest.mark.parametrize("pause", [0, IDLE, IDLE + 3])
+def test_slow_request_keeps_app_awake(full: None, folder: Folder, pause: int) -> None:
     cluster = folder.cluster
     deploy(folder, "1")
     await_sleep(cluster)
@@ -105,6 +109,8 @@ def test_slow_request_keeps_app_awake(full: None, folder: Folder) -> None:
     script = f"#!/bin/sh\nsleep {4 * IDLE}; printf 'Content-Type: text/plain\\n\\nlate'"
     install = "mkdir /tmp/cgi-bin; cat >/tmp/cgi-bin/slow; chmod +x /tmp/cgi-bin/slow"
     folder.shoal("exec", "-i", "nap/web", "sh", "-c", install, stdin=script)
+    ask(cluster, "web")
+    time.sleep(pause)  # up to the end of the idle time, and just past it
     address = (cluster.hosts[EDGE]["address"], 443)
     with trust.wrap_socket(socket.create_connection(address, timeout=120)) as client:
         client.sendall(b"GET /cgi-bin/slow HTTP/1.0\r\nHost: web.gap.test\r\n\r\n")

@@ -21,10 +21,11 @@ class ScaleChange(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class ServiceScale(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The replicas of an autoscaled service, keyed by service ID; 0 means asleep.
 
-    It is written only when the number changes. Read it through `manager.replicas`.
+    It is written only when `replicas` or `is_closed` changes. Read it with `manager.replicas`.
 
     Attributes:
         spec_version: of the service at the last change. Any later update wakes the service.
+        is_closed: the service is about to sleep: its tasks run, but new requests are held.
         changes: the last `KEPT_CHANGES` changes, the oldest first.
     """
 
@@ -33,4 +34,5 @@ class ServiceScale(KeyedObject, frozen=True, kw_only=True, gc=False):
     replicas: int
     service_name: str = ""
     spec_version: int = 0
+    is_closed: bool = False
     changes: tuple[ScaleChange, ...] = ()

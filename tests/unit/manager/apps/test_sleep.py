@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.status import app_status
-from manager.autoscaling.sleep import Sleep
+from manager.autoscaling.sleep import CLOSED_SECONDS, Sleep
 from manager.control.waking import Waker
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import proxy_spec, proxy_tasks
@@ -61,8 +61,17 @@ class Staging:
 
     async def put_to_sleep(self, document: dict[str, Any]) -> None:
         assert (await self.cluster.deploy(document)).succeeded
-        await asyncio.sleep(IDLE + 5)
+        await asyncio.sleep(IDLE + 5 + CLOSED_SECONDS)
         assert self.is_asleep
+
+    @property
+    def is_held(self) -> bool:
+        return bool(routing_table(self.memory).routing.wakes)
+
+    async def until_held(self) -> None:
+        async with asyncio.timeout(2 * IDLE):
+            while not self.is_held:  # noqa: ASYNC110 - in virtual time
+                await asyncio.sleep(0.1)
 
     async def wake(self, node: str = "") -> None:
         manager = self.cluster.manager
@@ -125,8 +134,30 @@ async def test_sparse_requests_and_open_connections_keep_service_awake(shop: Sta
     shop.connections = 0
     await asyncio.sleep(IDLE - 2)
     assert (shop.tasks(), shop.memory.revision) == (first, revision)
-    await asyncio.sleep(6)
+    await asyncio.sleep(6 + CLOSED_SECONDS)
     assert shop.is_asleep
+
+
+@staged
+async def test_request_that_is_reported_late_keeps_its_task(shop: Staging) -> None:
+    await shop.cluster.deploy(sleeper())
+    first = shop.tasks()
+    await shop.until_held()
+    await asyncio.sleep(2)
+    shop.connections = 1
+    await asyncio.sleep(2 * IDLE)
+    assert (shop.tasks(), shop.is_held) == (first, False)
+
+
+@staged
+async def test_request_held_just_before_sleep_gets_the_running_task(shop: Staging) -> None:
+    await shop.cluster.deploy(sleeper())
+    first = shop.tasks()
+    await shop.until_held()
+    await shop.wake()
+    for _ in range(IDLE - 2):
+        assert (shop.tasks(), shop.is_held) == (first, False)
+        await asyncio.sleep(1)
 
 
 @staged
@@ -137,7 +168,7 @@ async def test_service_stays_awake_while_a_node_is_silent(shop: Staging) -> None
     await asyncio.sleep(2 * IDLE)
     assert not shop.is_asleep
     shop.is_silent = False
-    await asyncio.sleep(5)
+    await asyncio.sleep(5 + CLOSED_SECONDS)
     assert shop.is_asleep
 
 
@@ -148,7 +179,7 @@ async def test_start_that_is_longer_than_idle_time_is_not_interrupted(shop: Stag
     await shop.wake()
     await asyncio.sleep(30 + IDLE - 2)
     assert [task.status.state for task in shop.tasks()] == [TaskState.RUNNING]
-    await asyncio.sleep(6)
+    await asyncio.sleep(6 + CLOSED_SECONDS)
     assert shop.is_asleep
 
 

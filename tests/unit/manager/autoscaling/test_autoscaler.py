@@ -17,6 +17,7 @@ from manager.store.codec import encode
 from manager.store.keys import status_key
 from manager.store.kv import Put
 from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.canaries import CanaryOptions
 from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.autoscaling.settings import MANUAL_LABEL
@@ -26,6 +27,7 @@ from shoal.model.states import TaskState
 from shoal.model.traffic import TaskLoad, Traffic
 from tests.controllers import run_controller
 from tests.unit.manager.apps.app_cluster import APP, project, simulated
+from tests.unit.manager.apps.canary_cluster import with_canaries
 from tests.unit.manager.apps.test_stop_and_start import start, stop
 
 
@@ -61,10 +63,9 @@ class Load:
 
 
 @asynccontextmanager
-async def scaled(cluster, cores, document=None):
-    """Deploy, run the autoscaler, and wait until it has adapted to a load of `cores`."""
-    load, manager = Load(cluster), cluster.manager
-    load.cores = cores
+async def autoscaler(cluster, load):
+    """Run an autoscaler without samples, as a new leader does."""
+    manager = cluster.manager
 
     def build(context):
         return Autoscaler(manager.memory, context.commit, load, manager.clock).reconcile
@@ -73,10 +74,19 @@ async def scaled(cluster, cores, document=None):
         running = group.create_task(
             run_controller("autoscaling", manager.kv, manager.memory, build)
         )
+        yield
+        running.cancel()
+
+
+@asynccontextmanager
+async def scaled(cluster, cores, document=None):
+    """Deploy, run the autoscaler, and wait until it has adapted to a load of `cores`."""
+    load = Load(cluster)
+    load.cores = cores
+    async with autoscaler(cluster, load):
         assert (await cluster.deploy(document or shop())).succeeded
         await asyncio.sleep(70)
         yield load
-        running.cancel()
 
 
 def status(cluster):
@@ -142,6 +152,26 @@ async def test_nothing_scales_down_during_an_update(cluster):
         load.cores = 0.0
         assert (await cluster.deploy(shop("other", deploy=slowly))).succeeded
         assert status(cluster).replicas == 3
+
+
+@with_canaries
+async def test_service_grows_during_a_hold_and_keeps_the_number_under_a_new_leader(canaries):
+    cluster, routed = canaries.shop, {"x-shoal-domain": "shop.test:80"}
+    canaries.rate = 0
+    async with scaled(cluster, 1.0, shop(**routed)) as load:
+        verdict = await cluster.deploy(shop("new", **routed), canary=CanaryOptions(share=20))
+        load.cores = 2.0
+        await asyncio.sleep(30)
+        assert (verdict.is_held, canaries.canary().is_held, replicas(cluster)) == (
+            True,
+            True,
+            4,
+        )
+    canaries.elect()
+    async with autoscaler(cluster, Load(cluster)):
+        await asyncio.sleep(330)
+        assert (await canaries.decide("promote")).succeeded
+        assert (cluster.images()["web"], replicas(cluster)) == ("new", 4)
 
 
 @simulated
