@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+from collections import Counter
 from pathlib import Path
 
 from tests.e2e.cluster import Cluster
@@ -94,13 +95,12 @@ def _links(netns: str) -> list[str]:
 
 
 def _mounts(cluster: Cluster, host: str, directory: Path) -> list[str]:
-    agent = cluster.pids(host)["agent"]
-    rows = [
-        row
-        for pid in ("self", agent)
-        for row in Path(f"/proc/{pid}/mounts").read_text().splitlines()
-    ]
-    return sorted(row for row in rows if str(directory) in row)
+    """Return the host's mounts. One that both the machine and the agent see counts once."""
+    machine, agent = (
+        Counter(Path(f"/proc/{pid}/mounts").read_text().splitlines())
+        for pid in ("self", cluster.pids(host)["agent"])
+    )
+    return sorted(row for row in (machine | agent).elements() if str(directory) in row)
 
 
 def _cgroups(prefix: str) -> list[str]:
