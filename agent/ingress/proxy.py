@@ -24,6 +24,7 @@ from agent.network.desired_state import GWBRIDGE
 from agent.network.host_network import HostNetwork
 from agent.network.proxy_access import Backends, route_through_gateway
 from agent.network.quic_mtu import fit_quic_handshake
+from agent.network.tcp_activity import unanswered_peers
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError
 from shoal.model.ingress.certificates import KeyPair
@@ -38,6 +39,7 @@ MOUNTED = "traefik"
 _ACCESS = "access.json"
 _FOR_TRAEFIK = ReferenceFile(uid=USER, gid=USER, mode=0o400)
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.01, 1.0
+_CONNECTING_POLL_SECONDS = 0.05
 _SLOW_SECONDS = 8.0
 STUCK_SECONDS = 20
 """Kill Traefik if a reload stalls this long, since stopping tasks wait for it."""
@@ -71,6 +73,9 @@ class Proxy:
         self._loaded: tuple[int, Wanted] | None = None
         # The file differs from `_loaded`, even if that is the desired state again.
         self._is_loading = False
+        self._loads = 0
+        # A request that got the earlier routes is still connecting to a removed backend.
+        self._is_connecting = False
         self._accepted: Wanted | None = None
         self._held = HeldConnections(wake)
         self._open: Backends = frozenset()
@@ -97,7 +102,8 @@ class Proxy:
     @property
     def serves_old_routes(self) -> bool:
         """Whether Traefik may still send requests to a stopping task."""
-        return self.is_behind and not self.is_starting
+        is_connecting = self._is_connecting and bool(self._pid)
+        return (self.is_behind or is_connecting) and not self.is_starting
 
     @property
     def is_ready(self) -> bool:
@@ -153,9 +159,9 @@ class Proxy:
         """Detect a stuck Traefik; count ticks so that a host pause does not count."""
         seconds = 0
         while seconds <= STUCK_SECONDS:
-            loaded = self._loaded
+            loads = self._loads
             await (asyncio.sleep(1) if self.serves_old_routes else self.next_change())
-            seconds = seconds + 1 if self.serves_old_routes and self._loaded is loaded else 0
+            seconds = seconds + 1 if self.serves_old_routes and self._loads == loads else 0
         self.is_stuck = True
         self._notify()
 
@@ -177,15 +183,23 @@ class Proxy:
             await asyncio.to_thread(route_through_gateway, netns, interface)
             await asyncio.to_thread(fit_quic_handshake, netns, interface)
         async with open_loopback(netns, self._challenges, self._held) as traefik:
-            while pid == self._pid:
-                if self.wanted is not None and self.is_behind:
-                    await self._load(container.id, pid, traefik, self.wanted)
-                    continue
-                try:
-                    async with asyncio.timeout_at(min(self._closing.values(), default=None)):
-                        await self.next_change()
-                except TimeoutError:
-                    await self._update_firewall(container.id, frozenset())
+            await self._keep_configured(container.id, pid, traefik)
+
+    async def _keep_configured(self, container: str, pid: int, traefik: TraefikClient) -> None:
+        while pid == self._pid:
+            if self.wanted is not None and self.is_behind:
+                await self._load(container, pid, traefik, self.wanted)
+                continue
+            if self._is_connecting:
+                await asyncio.sleep(_CONNECTING_POLL_SECONDS)
+                self._is_connecting = await self._connects_to_removed_backend(pid)
+                self._notify()
+                continue
+            try:
+                async with asyncio.timeout_at(min(self._closing.values(), default=None)):
+                    await self.next_change()
+            except TimeoutError:
+                await self._update_firewall(container, frozenset())
 
     def _challenges(self) -> Mapping[str, str]:
         return self.wanted.routing.challenges if self.wanted is not None else {}
@@ -218,6 +232,10 @@ class Proxy:
                     probe = await asyncio.to_thread(self._write, written)
             pause = min(pause * 1.25, _LAST_POLL_SECONDS)
         self._accepted = written
+        self._loads += 1
+        is_superseded = written is wanted and wanted != self.wanted  # the next load follows
+        if not is_superseded and not self.is_starting:
+            await self._wait_for_entry_points(pid, traefik, written)
         if written != wanted:
             _log.warning("Traefik may reject its new routes: see its log", container=container)
             await asyncio.to_thread(self._write, wanted)  # in case it was only slow
@@ -226,12 +244,44 @@ class Proxy:
         deadline = monotonic() + _CLOSE_AFTER_SECONDS
         for backend in self._open - wanted.routing.backends:
             self._closing.setdefault(backend, deadline)
-        self._loaded, self._is_loading = (pid, wanted), False
+        self._is_connecting = await self._connects_to_removed_backend(pid)
+        self._loaded, self._is_loading = (pid, wanted), is_superseded
         self._notify()
 
-    def _write(self, wanted: Wanted) -> str:
+    async def _wait_for_entry_points(
+        self, pid: int, traefik: TraefikClient, loaded: Wanted
+    ) -> None:
+        """Wait until HTTP and HTTPS have the routes that the loopback address has.
+
+        Traefik switches its entry points in random order, and all of them before it loads the
+        next file. A probe on each would depend on the user's flags, such as a redirection.
+        """
+        probe = await asyncio.to_thread(self._write, loaded, again=True)
+        pause = _FIRST_POLL_SECONDS
+        while pid == self._pid and not await traefik.has_loaded(probe):
+            await asyncio.sleep(pause)
+            pause = min(pause * 1.25, _LAST_POLL_SECONDS)
+        self._loads += 1
+
+    async def _connects_to_removed_backend(self, pid: int) -> bool:
+        """Whether Traefik is opening a connection that the backend's node cannot see yet."""
+        now = monotonic()
+        removed = {backend for backend, deadline in self._closing.items() if deadline > now}
+        if not removed:
+            return False
+        try:
+            return not removed.isdisjoint(await asyncio.to_thread(unanswered_peers, pid))
+        except OSError as error:  # Traefik has exited, or the kernel has no sock_diag
+            _log.debug("connection attempts not recognized", pid=pid, reason=str(error))
+            return False
+
+    def _write(self, wanted: Wanted, *, again: bool = False) -> str:
         file = configuration_of(
-            wanted.routing, wanted.certificates, self_signed(), stopping=wanted.stopping
+            wanted.routing,
+            wanted.certificates,
+            self_signed(),
+            stopping=wanted.stopping,
+            again=again,
         )
         # Traefik reloads on every event in its directory; a rename is a single event.
         write_file(self._directory / "next", file.content, _FOR_TRAEFIK)

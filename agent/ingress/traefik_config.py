@@ -94,8 +94,12 @@ def configuration_of(
     default: KeyPair,
     *,
     stopping: bool = False,
+    again: bool = False,
 ) -> Configuration:
-    """Build Traefik's file. If `stopping`, responses get `Connection: close`."""
+    """Build Traefik's file. If `stopping`, responses get `Connection: close`.
+
+    `again` changes only the probe, so that Traefik loads the same routes once more.
+    """
     routers, services, middlewares = (
         dict(routing.http.get(section, {}))
         for section in ("routers", "services", "middlewares")
@@ -124,7 +128,8 @@ def configuration_of(
     file["tls"] = {"stores": {"default": {"defaultCertificate": first}}}
     if pairs:
         file["tls"]["certificates"] = pairs
-    probe = f"/loaded/{hashlib.sha256(msgspec.json.encode(file)).hexdigest()}"
+    digest = hashlib.sha256(msgspec.json.encode(file)).hexdigest()
+    probe = f"/{'reloaded' if again else 'loaded'}/{digest}"
     routers["loaded"] = _router(LOCAL_ENTRY_POINT, probe, NO_SERVICE)
     return Configuration(_as_yaml(file), probe)
 

@@ -14,7 +14,7 @@ from agent.network.netns import in_namespace
 
 _NETLINK_SOCK_DIAG = 4
 _DUMP_BY_FAMILY, _DESTROY = 20, 21
-_ESTABLISHED, _LISTEN = 1, 10
+_ESTABLISHED, _SYN_SENT, _LISTEN = 1, 2, 10
 _TCP_INFO = 2
 _REQUEST = struct.Struct("=BBBxI48s")
 _ANSWER = struct.Struct("=BB2x48s8xI8x")
@@ -93,6 +93,15 @@ def connections_of(pid: int) -> list[Connection]:
             )
         )
     return found
+
+
+def unanswered_peers(pid: int) -> set[tuple[str, int]]:
+    """Return the IPv4 addresses and ports that a process's namespace is connecting to."""
+    with closing(_channel(pid)) as channel:
+        messages = channel.dump(_DUMP_BY_FAMILY, _request(socket.AF_INET, 1 << _SYN_SENT, b""))
+        names = [_ANSWER.unpack_from(message.body)[2] for message in messages]
+    peers = map(_ADDRESSES.unpack_from, names)
+    return {(str(IPv4Address(packed[:4])), port) for _, port, packed in peers}
 
 
 def reset(pid: int, connections: list[Connection]) -> None:
