@@ -59,6 +59,8 @@ _METRICS_FLAGS = (
     f"{_METRICS}.addentrypointslabels=false",
 )
 _TOKEN = re.compile(r"[A-Za-z0-9_.=-]+")
+_CANARY_SIDE = re.compile(r"^(?:(?:old|new|again)![^!]+|probe!old)!")
+"""Precedes a backend's name in those of a canary's load balancers, except the preview's."""
 _NOT_PLAIN = re.compile(r"[^ -~]|\{(?=\{)")
 
 
@@ -182,16 +184,24 @@ def _held_backends(routing: Routing) -> Options:
 
 
 def with_servers_of(newer: Routing, older: Routing) -> Routing:
-    """Return the older routes with the backend servers of the newer ones."""
+    """Return the older routes with the backend servers of the newer ones.
+
+    A side of a canary that has no servers any more gets those of its whole backend.
+    """
     services, present = dict(older.http.get("services", {})), newer.http.get("services", {})
     for name, service in services.items():
         if "loadBalancer" in service:
             balancer = {k: v for k, v in service["loadBalancer"].items() if k != "servers"}
-            if servers := present.get(name, {}).get("loadBalancer", {}).get("servers"):
+            whole = _CANARY_SIDE.sub("", name)
+            if servers := _servers(present, name) or _servers(present, whole):
                 balancer["servers"] = servers
             services[name] = service | {"loadBalancer": balancer}
     http = older.http | {"services": services}
     return msgspec.structs.replace(older, http=http, backends=newer.backends, held=newer.held)
+
+
+def _servers(services: Options, name: str) -> list[Options]:
+    return list(services.get(name, {}).get("loadBalancer", {}).get("servers", ()))
 
 
 def _router(entry_point: str, path: str, service: str) -> Options:

@@ -13,9 +13,11 @@ from aiohttp import web
 from yarl import URL
 
 from agent.ingress import side_probes
+from agent.ingress.traefik_config import with_servers_of
 from agent.metrics.backend_requests import BackendRequests, parse_series
 from agent.metrics.ingress_requests import parse_requests
 from shoal.model.errors import Unavailable
+from shoal.model.ingress.delivery import Routing
 from shoal.model.ingress.probes import NO_RESPONSE, ProbeStatuses
 from shoal.model.ingress.routes import NO_SERVICE
 from shoal.model.spec.service import ServiceSpec
@@ -88,9 +90,9 @@ class Site:
         self.apps.add_canary(self.apps.add(spec, (OLD, OLD_2)), **canary)
         await self.load()
 
-    async def load(self) -> None:
+    async def load(self, routing: Routing | None = None) -> None:
         """Wait for port 80 too, which can keep the last routes longer than the loopback."""
-        routing, path = self.apps.table().routing, f"/{next(_LOADS)}"
+        routing, path = routing or self.apps.table().routing, f"/{next(_LOADS)}"
         mark = {"rule": f"Path(`{path}`)", "service": NO_SERVICE}
         routing.http["routers"]["mark"] = mark | {"entryPoints": ["http"]}
         await self.traefik.load_routing(routing)
@@ -250,6 +252,29 @@ async def test_get_with_a_body_arrives_whole(site: Site) -> None:
     assert (await site.send("GET", "/", io.BytesIO(large))).content_length == len(large)
     repeated = await site.send("GET", "/new/500", chunks())
     assert (repeated.status, await repeated.text()) == (200, "query")
+
+
+async def test_chunked_get_above_4_mib_is_refused_only_by_the_canary(site: Site) -> None:
+    async def chunks() -> AsyncIterator[bytes]:
+        yield bytes((4 << 20) + 1)
+
+    await site.serve(share=50)
+    for version, status in (("old", 200), ("new", 413)):
+        cookies = await site.visitor_of(version)
+        assert (await site.send("GET", "/", chunks(), Cookie=cookies)).status == status
+
+
+async def test_last_accepted_routes_serve_all_visitors_after_the_canary_has_ended(
+    site: Site,
+) -> None:
+    """The agent writes these routes when a reload is slow."""
+    await site.serve(share=50)
+    visitors = [await site.visitor_of(version) for version in ("old", "new")]
+    accepted = site.apps.table().routing
+    site.apps.change(phase="rolled back")
+    await site.load(with_servers_of(site.apps.table().routing, accepted))
+    for cookies, method in itertools.product(("", *visitors), ("GET", "POST")):
+        assert await site.versions(method, Cookie=cookies) == {"old"}
 
 
 async def test_websockets_and_event_streams_pass_unbuffered(site: Site) -> None:

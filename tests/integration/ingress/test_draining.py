@@ -59,14 +59,15 @@ def busy_task() -> Iterator[socket.socket]:
 
 
 async def test_https_has_the_new_routes_when_they_are_reported(
-    traefik: Traefik, route: Route
+    traefik: Traefik, route: Route, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Traefik switches its entry points in random order, and many domains make HTTPS slow."""
-    rules = (" || ".join(f"Host(`{n}-{m}.test`)" for m in range(20)) for n in range(40))
+    monkeypatch.setattr("agent.ingress.proxy._LAST_POLL_SECONDS", 0.005)
+    rules = (" || ".join(f"Host(`{n}-{m}.test`)" for m in range(20)) for n in range(60))
     others = [labelled(f"s{n}", http=routed(rule, 1)) for n, rule in enumerate(rules)]
     async with backend("a") as a, backend("b") as b:
         await route(b)
-        for name, port in (("a", a), ("b", b)) * 4:
+        for name, port in (("a", a), ("b", b)) * 5:
             await route(port, *others)
             assert (await traefik.seen("https://x.test"))["name"] == name
 
