@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.app_records import AppRecords
-from manager.apps.canary.planning import with_canaries
+from manager.apps.canary.planning import automatic_notices, with_canaries
 from manager.apps.dry_run import forecast
 from manager.apps.external_volumes import missing_volumes
 from manager.apps.host_path_query import survey_paths
@@ -187,7 +187,9 @@ class Deployer:
             forecast, copy, plan, self._clock.now(), self._operations.ids
         )
         changes = await StartChecks(copy, self._ask_agent).with_obstacles(expected)
-        notices = (*target.app.notices, *target.binds.details, *plan.notices, *plan.details)
+        canaries = await automatic_notices(copy, target, plan, self._ask_agent)
+        details = (*plan.details, *canaries)
+        notices = (*target.app.notices, *target.binds.details, *plan.notices, *details)
         return Plan(changes=changes, notices=notices, risks=plan.risks)
 
     def follow(self, app: str) -> Follower:

@@ -94,9 +94,14 @@ async def require_new_managers(view: View, ask: AskAgent, feature: str) -> None:
 
 async def require_new_nodes(ask: AskAgent, nodes: Iterable[Node], feature: str) -> None:
     """Raise if one of these nodes reports a version before 0.3."""
-    old, _ = await _old_and_silent(NodeQueries(ask, _QUICK_SECONDS), nodes)
-    if old:
+    if old := await old_nodes(ask, nodes):
         raise FailedPrecondition(f"{feature} needs Shoal 0.3: upgrade {', '.join(old)}")
+
+
+async def old_nodes(ask: AskAgent, nodes: Iterable[Node]) -> list[str]:
+    """Return the names of those nodes that report a version before 0.3."""
+    old, _ = await _old_and_silent(NodeQueries(ask, _QUICK_SECONDS), nodes)
+    return old
 
 
 async def _old_and_silent_nodes(view: View, ask: AskAgent) -> tuple[list[str], list[str]]:

@@ -10,14 +10,15 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent
 from manager.apps.canary.candidate import candidate_spec
 from manager.apps.canary.eligibility import obstacle, why_not_meant, why_settings_are_unused
-from manager.apps.canary.status import canaries_of, uncounted_nodes
+from manager.apps.canary.status import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.apps.dry_run import Simulation
-from manager.apps.node_versions import require_new_nodes
+from manager.apps.node_versions import old_nodes
 from manager.apps.planner import Action, DeployPlan, ServiceStep
 from manager.apps.readiness import readiness_of
 from manager.apps.target import Target
 from manager.control.operations import Operations
 from manager.ingress.traefik_service import ingress_nodes
+from manager.orchestration.orchestrator.slots import name_of
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.common.clock import monotonic
@@ -35,6 +36,7 @@ from shoal.model.states import NodeState, TaskState
 from shoal.model.traffic import Traffic, Watched
 
 _ADVICE = "deploy without --canary and --preview"
+_REPLACE_TRAEFIK = f"`docker service update --force {PROXY_SERVICE}`"
 _COUNTER_SECONDS = 2.0
 
 
@@ -50,16 +52,14 @@ async def with_canaries(
     options = target.canary
     _check_options(options)
     plan = replace(plan, notices=(*plan.notices, *_ended_hold(view, plan, options)))
-    if target.restores or options.skip:
+    if target.restores or not options.holds:
         return plan
-    if not options.holds:
-        return replace(plan, details=(*plan.details, *_automatic_notices(view, plan.services)))
+    await require_canary_nodes(view, ask_agent)
     what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
     if target.is_unbuilt:
         detail = f"which services get {what} is known only after the build"
         return replace(plan, details=(*plan.details, detail))
     held = _held_steps(view, plan.services)
-    await require_canary_nodes(view, ask_agent)
     await asyncio.to_thread(_check_room, view, plan, held, options, now, operations.ids)
     judged = [step.spec.name for step, _ in held if _is_judged(step)]
     if judged and not options.preview and operations.read_traffic is not None:
@@ -78,9 +78,8 @@ def _ended_hold(view: View, plan: DeployPlan, options: CanaryOptions) -> Iterato
         return
     canaries = canaries_of(view, hold.app, hold.uid)
     is_repeated = (hold.app_version, hold.canary) == (plan.version.number, options)
-    if not is_repeated and any(canary.is_held for canary, _ in canaries):
-        kind = "preview" if hold.canary.preview else "canary"
-        yield f"this ends the {kind} of version {hold.app_version}, which was not promoted"
+    if not is_repeated:
+        yield from ended_hold_notices(view, (service for _, service in canaries))
 
 
 def _is_judged(step: ServiceStep) -> bool:
@@ -96,7 +95,7 @@ async def _check_counters(view: View, read: Callable[[], Traffic]) -> None:
         raise FailedPrecondition(
             f"Traefik on {', '.join(names)} does not count the requests of each version, so"
             " nothing would roll a bad one back. If it was started before Shoal's upgrade, run"
-            f" `docker service update --force {PROXY_SERVICE}`; if the ingress has its own"
+            f" {_REPLACE_TRAEFIK}; if the ingress has its own"
             " --metrics arguments, remove them, or use x-shoal-release: {judge: off}"
         )
 
@@ -114,20 +113,40 @@ def _check_options(options: CanaryOptions) -> None:
 
 async def require_canary_nodes(view: View, ask_agent: AskAgent) -> None:
     """Raise `FailedPrecondition` if a manager or an ingress node is too old for canaries."""
-    managers = (node for node in view.nodes() if node.manager is not None)
-    nodes = {node.id: node for node in (*managers, *ingress_nodes(view))}
-    ready = (node for node in nodes.values() if node.state is NodeState.READY)
-    await require_new_nodes(ask_agent, ready, "a canary")
+    if why := await _why_nodes_cannot(view, ask_agent):
+        raise FailedPrecondition(why)
 
 
-def _automatic_notices(view: View, steps: Sequence[ServiceStep]) -> Iterator[str]:
-    for step in filter(_is_judged, steps):
-        if why := why_settings_are_unused(view, step):
-            yield f"service {short_name(step.spec)} gets no canary: {why}"
-        elif step.before is not None and not why_not_meant(view, step):
-            why = obstacle(view, step.spec, step.before)
-            outcome = f"no canary: {why}" if why else "a canary before its update"
-            yield f"service {short_name(step.spec)} gets {outcome}"
+async def _why_nodes_cannot(view: View, ask_agent: AskAgent) -> str:
+    """Return which nodes to upgrade for a canary, or "". An upgrade keeps the old Traefik."""
+    managers, proxies = (n for n in view.nodes() if n.manager is not None), ingress_nodes(view)
+    nodes = {node.id: node for node in (*managers, *proxies)}
+    old = await old_nodes(ask_agent, (n for n in nodes.values() if n.state is NodeState.READY))
+    if not old:
+        return ""
+    then = f", then run {_REPLACE_TRAEFIK}" if any(name_of(n) in old for n in proxies) else ""
+    return f"a canary needs Shoal 0.3: upgrade {', '.join(old)}{then}"
+
+
+async def automatic_notices(
+    view: View, target: Target, plan: DeployPlan, ask_agent: AskAgent
+) -> list[str]:
+    """Return for a dry run which services get an automatic canary, as `gate` would decide."""
+    if target.restores or target.canary.skip or target.canary.holds:
+        return []
+    notices = []
+    of_nodes: str | None = None
+    for step in filter(_is_judged, plan.services):
+        why = why_settings_are_unused(view, step)
+        if not why:
+            if step.before is None or why_not_meant(view, step):
+                continue
+            if of_nodes is None:
+                of_nodes = await _why_nodes_cannot(view, ask_agent)
+            why = of_nodes or obstacle(view, step.spec, step.before)
+        outcome = f"no canary: {why}" if why else "a canary before its update"
+        notices.append(f"service {short_name(step.spec)} gets {outcome}")
+    return notices
 
 
 def _held_steps(view: View, steps: Sequence[ServiceStep]) -> list[tuple[ServiceStep, Service]]:

@@ -1,5 +1,6 @@
 """Builds the API's view of canaries. Pure."""
 
+from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
@@ -33,6 +34,14 @@ def canaries_of(view: View, app: str, rollout: str = "") -> list[tuple[Canary, S
         for service in services
         if (canary := view.keyed(Canary, service.id)) and rollout in ("", canary.rollout)
     ]
+
+
+def ended_hold_notices(view: View, services: Iterable[Service]) -> Iterator[str]:
+    """Yield a notice if a change of these services of an app ends a held canary."""
+    canaries = (view.keyed(Canary, service.id) for service in services)
+    if held := next((canary for canary in canaries if canary and canary.is_held), None):
+        kind = "preview" if held.mode is CanaryMode.PREVIEW else "canary"
+        yield f"this ends the {kind} of version {held.app_version}, which was not promoted"
 
 
 def running_canary(view: View, service: Service) -> CanaryStatus | None:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.apps.app_writer import ServiceWriter
+from manager.apps.canary.status import ended_hold_notices
 from manager.apps.lifecycle.selection import dependencies, named_services
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.rollouts.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
@@ -71,6 +72,10 @@ class Start:
     async def run(self, send: Send) -> None:
         """Start the services, sending progress events and then the result."""
         error, lines = "", ProgressLines(send)
+        steps = (service.step for service in self._services.values())
+        restarted = (s.before for s in steps if s.before and s.action is Action.UPDATE)
+        for notice in ended_hold_notices(self._memory, restarted):
+            await send(DeployEvent(notice=notice))
         try:
             with self._memory.woken_by(Service, Task) as changed:
                 while not await self._advance(lines):

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator
 from datetime import timedelta
 from functools import partial
 
+from manager.apps.canary.status import ended_hold_notices
 from manager.apps.lifecycle.selection import dependencies, named_services
 from manager.apps.rollouts.progress import Send
 from manager.apps.service_stops import stopping
@@ -57,6 +58,11 @@ class Stop:
     async def run(self, send: Send) -> None:
         """Stop the services, sending progress events and then the result."""
         error = ""
+        view = self._memory
+        if not all(is_stopped(view, service) for service in self._services.values()):
+            # Stopping any service ends the app's rollout, and with it each canary.
+            for notice in ended_hold_notices(view, view.services_of_app(self._app)):
+                await send(DeployEvent(notice=notice))
         try:
             while self._waiting or self._deadlines:
                 await self._advance(send)

@@ -15,10 +15,12 @@ from manager.apps.versions import stored_versions
 from manager.control.services import ServiceUpdate
 from manager.monitoring.problems.service_state import standing_of
 from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.volumes.locations import VolumeClaim
 from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
+from tests.unit.manager.apps.canary_cluster import web, with_canaries
 
 DB = {"image": "slow", "volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
 SHOP = project(
@@ -266,3 +268,32 @@ async def test_old_manager_is_named_because_it_would_ignore_a_stop(cluster):
     cluster.agent_version = "0.2.0"
     with pytest.raises(FailedPrecondition, match=r"stopping an app needs Shoal 0\.3: upgrade "):
         await require_new_managers(cluster.memory, cluster.answer, "stopping an app")
+
+
+@pytest.mark.parametrize(
+    ("command", "names", "options", "ended"),
+    [
+        (restart, (), CanaryOptions(share=10), "canary"),
+        (restart, ("web",), CanaryOptions(preview=True), "preview"),
+        (stop, (), CanaryOptions(share=10), "canary"),
+        (restart, ("db",), CanaryOptions(share=10), ""),
+        (restart, ("worker",), CanaryOptions(share=10), ""),
+        (stop, ("db",), CanaryOptions(share=10), "canary"),
+        (start, (), CanaryOptions(share=10), ""),
+    ],
+)
+def test_command_says_whether_it_ends_a_held_canary(command, names, options, ended):
+    @with_canaries
+    async def run(cluster):
+        shop = cluster.shop
+        await shop.deploy(project(web=web("old"), db="db", worker="old"))
+        await shop.deploy(project(web=web("new"), db="db", worker="new"), canary=options)
+        assert (await command(shop, *names)).succeeded
+        await asyncio.sleep(30)
+        assert cluster.canary().has_ended == bool(ended)
+        notice = f"this ends the {ended} of version 2, which was not promoted"
+        assert shop.notices == (notice if ended else "")
+        if not ended:
+            assert (await cluster.decide("promote")).succeeded
+
+    run()
