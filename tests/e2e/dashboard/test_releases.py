@@ -103,6 +103,46 @@ def test_edit_is_held_compared_after_a_reload_and_promoted(
     await_version(cluster, "two")
 
 
+def test_settings_and_domains_change_without_a_canary_and_keep_the_focus(
+    folder: Folder, dashboard: Dashboard
+) -> None:
+    page = dashboard.page
+
+    def submit_without_canary() -> None:
+        expect(dashboard.dialog.get_by_role("button", name="Hold")).to_have_count(0)
+        dashboard.press("No canary")
+        with page.expect_request(lambda request: request.method == "POST") as sent:
+            dashboard.submit(SLOW_MS)
+        assert sent.value.post_data_json["Canary"] == {"Skip": True}
+
+    def remove() -> None:
+        dashboard.main.get_by_role("button", name="Remove").last.click()
+        expect(dashboard.dialog.get_by_role("button", name="Cancel")).to_be_focused()
+        submit_without_canary()
+        expect(dashboard.main).to_be_focused()
+
+    folder.shoal("env", "set", "SHADE=dark", "--service=web", "--no-deploy")
+    dashboard.go("/stacks/cafe/environment")
+    dashboard.press("Apply")
+    expect(dashboard.dialog.locator("[type=submit]")).to_be_focused()
+    submit_without_canary()
+    expect(dashboard.main.get_by_role("button", name="Apply")).to_have_count(0)
+    expect(dashboard.main).to_be_focused()
+    remove()
+
+    dashboard.press("Add secret")
+    dashboard.fill(Name="key", Content="sesame")
+    submit_without_canary()
+    expect(page.get_by_role("button", name="Add secret")).to_be_focused()
+
+    dashboard.go("/stacks/cafe/domains")
+    dashboard.press("Add domain")
+    dashboard.fill(Domain="www.gap.test")
+    submit_without_canary()
+    expect(dashboard.main.get_by_role("listitem", name="www.gap.test")).to_be_visible()
+    remove()
+
+
 @pytest.fixture
 def viewer_link(cluster: Cluster, dashboard: Dashboard, tmp_path: Path) -> Iterator[str]:
     dashboard.expect_errors("WebSocket connection")  # the port begins to ask for certificates

@@ -1,10 +1,10 @@
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { hasRole, type Role } from "@/api/session";
 import { messageOf } from "@/format";
 import { useKey } from "@/keys";
 import { takeQuery } from "@/router";
-import { FormDialog } from "./dialogs";
+import { FormDialog, rescueFocus } from "./dialogs";
 import { toast } from "./toasts";
 
 export interface ActionProps {
@@ -34,6 +34,11 @@ export function ActionButton(props: ActionProps) {
   const { label, needs, run, confirm, title, done, kind, shortcut, submit, hidden, openedBy } = props;
   const [phase, setPhase] = useState<"idle" | "asking" | "running">("idle");
   useEffect(() => void (openedBy && takeQuery(openedBy) && setPhase("asking")), []);
+  const button = useRef<HTMLButtonElement>(null);
+  // An action may hide or remove its own button after the dialog has returned the focus to it.
+  const hasFocus = () => document.activeElement === button.current;
+  if (hidden && hasFocus()) rescueFocus(); // not in an effect: `hidden` takes the focus away at once
+  useLayoutEffect(() => () => void (hasFocus() && rescueFocus()), []);
   const act = async (fields: FormData) => {
     await run(fields);
     if (done) toast(done);
@@ -50,6 +55,7 @@ export function ActionButton(props: ActionProps) {
   return (
     <>
       <button
+        ref={button}
         type="button"
         class={kind}
         hidden={hidden}

@@ -14,7 +14,20 @@ interface DialogProps {
 }
 
 /** Candidates for the initial focus. Destructive dialogs focus Cancel, so a second Enter is harmless. */
-const FOCUS_ORDER = ["input, textarea, select", "[type=submit]:not(.danger, :disabled)", "footer button"];
+const FOCUS_ORDER = [
+  "input:not([type=hidden]), textarea, select",
+  "[type=submit]:not(.danger, :disabled)",
+  "footer button",
+];
+
+/** Focuses the view if the render in progress removes or hides the element that has the focus. */
+export function rescueFocus(): void {
+  queueMicrotask(() => {
+    const focused = document.activeElement;
+    if (focused === document.body || !focused?.getClientRects().length)
+      document.querySelector("main")?.focus({ preventScroll: true });
+  });
+}
 
 /** A modal dialog that is open while it is mounted. */
 export function Dialog({ title, wide, onClose, children }: DialogProps) {
@@ -25,7 +38,10 @@ export function Dialog({ title, wide, onClose, children }: DialogProps) {
     FOCUS_ORDER.map((selector) => dialog?.querySelector<HTMLElement>(selector))
       .find(Boolean)
       ?.focus({ preventScroll: true });
-    return () => dialog?.close();
+    return () => {
+      dialog?.close();
+      rescueFocus();
+    };
   }, []);
   return (
     <dialog

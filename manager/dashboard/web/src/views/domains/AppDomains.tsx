@@ -5,7 +5,7 @@ import type { DomainChange, DomainList, DomainStatus } from "@/api/wire/api.doma
 import { link } from "@/router";
 import { Card, Empty, Field, Loaded, Notice, textOf } from "@/ui";
 import { type App, serviceNames } from "@/views/apps/summary";
-import { ChangeButton } from "@/views/spec/progress";
+import { SettingsButton } from "@/views/settings/SettingsButton";
 import { DomainField, DomainRow, EmailField, useDomains } from "./DomainRows";
 
 export default function AppDomains(app: App) {
@@ -25,7 +25,8 @@ export default function AppDomains(app: App) {
         Set in the Compose file
       </a>
     ) : (
-      <ChangeButton
+      <SettingsButton
+        app={app}
         label="Remove"
         title={`Remove ${Name}`}
         kind="danger"
@@ -38,7 +39,8 @@ export default function AppDomains(app: App) {
   const actions = (
     <>
       {Boolean(list.data?.Domains.length) && <button onClick={list.reload}>Check again</button>}
-      <ChangeButton
+      <SettingsButton
+        app={app}
         label="Add domain"
         kind="primary"
         shortcut="n"

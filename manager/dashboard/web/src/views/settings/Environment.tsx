@@ -8,7 +8,6 @@ import type { SecretsChange, Setting, SettingsList, VariablesChange } from "@/ap
 import { messageOf } from "@/format";
 import { ActionButton, Ago, Badge, Card, type Column, Field, Loaded, Table, textOf, toast } from "@/ui";
 import { type App, serviceNames } from "@/views/apps/summary";
-import { ChangeButton } from "@/views/spec/progress";
 import {
   FileButton,
   NoDeploy,
@@ -19,11 +18,12 @@ import {
   textOfFile,
   VERBATIM,
 } from "./fields";
+import { SettingsButton } from "./SettingsButton";
 import "./settings.css";
 
 interface Props {
+  app: App;
   route: string;
-  services: string[];
   settings: Setting[];
   reload: () => void;
 }
@@ -31,16 +31,21 @@ interface Props {
 export default function Environment(app: App) {
   const route = path`/shoal/v1/apps/${app.name}`;
   const list = useGet<SettingsList>(`${route}/settings`, useLive().revisions?.Objects);
-  const shared = { route, services: serviceNames(app), reload: list.reload };
+  const shared = { app, route, reload: list.reload };
   return (
     <Loaded from={list}>
       {({ Variables: variables, Secrets: secrets }) => {
         const pending = [...new Set([...variables, ...secrets].flatMap(({ Pending }) => Pending))];
         return (
           <div class="settings">
-            <div class="row spread notice warn" hidden={!pending.length}>
-              <span role="status">Stored changes have not reached {pending.join(", ")} yet.</span>
-              <ChangeButton
+            {/* Not `hidden`: that would also hide the open dialog, before the rollout has ended. */}
+            <div class={pending.length ? "row spread notice warn" : "boxless"}>
+              <span role="status" hidden={!pending.length}>
+                Stored changes have not reached {pending.join(", ")} yet.
+              </span>
+              <SettingsButton
+                app={app}
+                hidden={!pending.length}
                 label="Apply"
                 title="Apply the stored changes"
                 route={`${route}/variables`}
@@ -97,13 +102,14 @@ function Removal({
   ...change
 }: {
   setting: Setting;
+  app: App;
   route: string;
   body: () => object;
   onEnd: () => void;
 }) {
   const effect = Services.length ? `, and replaces the tasks of ${Services.join(", ")}` : "";
   return (
-    <ChangeButton
+    <SettingsButton
       {...change}
       label="Remove"
       title={`Remove ${Name}`}
@@ -113,11 +119,12 @@ function Removal({
   );
 }
 
-function Variables({ route, services, settings, reload }: Props) {
-  const change = { route: `${route}/variables`, onEnd: reload };
+function Variables({ app, route, settings, reload }: Props) {
+  const services = serviceNames(app);
+  const change = { app, route: `${route}/variables`, onEnd: reload };
   const choice = <ServiceChoice legend="Also put it into the environment of" services={services} />;
   const edit = (setting?: Setting) => (
-    <ChangeButton
+    <SettingsButton
       {...change}
       label={setting ? "Edit" : "Add variable"}
       title={setting && `Edit ${setting.Name}`}
@@ -148,7 +155,7 @@ function Variables({ route, services, settings, reload }: Props) {
   );
   const actions = (
     <>
-      <ChangeButton
+      <SettingsButton
         {...change}
         label="Import .env"
         submit="Import"
@@ -245,10 +252,11 @@ function DotenvField() {
   );
 }
 
-function Secrets({ route, services, settings, reload }: Props) {
-  const change = { route: `${route}/secrets`, onEnd: reload };
+function Secrets({ app, route, settings, reload }: Props) {
+  const services = serviceNames(app);
+  const change = { app, route: `${route}/secrets`, onEnd: reload };
   const edit = (setting?: Setting) => (
-    <ChangeButton
+    <SettingsButton
       {...change}
       label={setting ? "Replace" : "Add secret"}
       title={setting && `Replace ${setting.Name}`}

@@ -69,7 +69,7 @@ export function ChangeProgress({ changes, known = [] }: { changes: Changes; know
   );
 }
 
-interface ChangeProps extends Omit<ActionProps, "run" | "needs" | "done"> {
+export interface ChangeProps extends Omit<ActionProps, "run" | "needs" | "done"> {
   route: string;
   body: (fields: FormData) => unknown;
   confirm: ComponentChildren;
