@@ -14,6 +14,7 @@ from scripts.benchmarks import (
     dashboard,
     endpoints,
     failover,
+    hosts,
     idle,
     image,
     ingress,
@@ -77,6 +78,7 @@ def main() -> int:
     )
     for name, add_flags in (
         ("image", _add_image_flags),
+        ("hosts", _add_hosts_flags),
         ("binds", _add_binds_flags),
         ("backups", _add_backups_flags),
         ("dashboard", _add_dashboard_flags),
@@ -130,6 +132,12 @@ def _add_backups_flags(parser: argparse.ArgumentParser) -> None:
     )
     size = partial(_number_in, range(1, 100_001))
     parser.add_argument("--megabytes", nargs="+", type=size, default=[250, 1000])
+
+
+def _add_hosts_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = hosts.__doc__, argparse.RawTextHelpFormatter
+    size = partial(_number_in, range(hosts.MANAGERS, 101))
+    parser.add_argument("--sizes", nargs="+", type=size, default=[5, 50])
 
 
 def _add_image_flags(parser: argparse.ArgumentParser) -> None:
@@ -206,6 +214,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),
     "build": lambda arguments: build.build(arguments.files, arguments.rounds),
     "image": lambda arguments: image.image(arguments.replicas, arguments.megabytes),
+    "hosts": lambda arguments: hosts.hosts(arguments.sizes),
     "backups": lambda arguments: backups.backups(arguments.parts, arguments.megabytes),
     "binds": lambda arguments: binds.binds(arguments.megabytes, arguments.files),
     "schedule": lambda arguments: schedule.schedule(

@@ -8,7 +8,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from pathlib import Path
@@ -163,9 +163,22 @@ def conmon_pids(host: Host) -> list[int]:
     return found
 
 
+def load_images(host: Host, images: Sequence[str]) -> None:
+    """Load demo images, given by the names of their archives."""
+    for image in images:
+        archive = ROOT / "build" / "images" / f"{image}.tar"
+        load = ["docker", "-H", f"unix://{host.socket}", "load", "-q"]
+        subprocess.run([*load, "-i", str(archive)], check=True, stdout=sys.stderr)
+
+
 @contextmanager
-def sandbox(managers: int, workers: int, python: str = sys.executable) -> Iterator[list[Host]]:
-    """Create a cluster whose hosts have the demo images; it is removed at the end.
+def sandbox(
+    managers: int,
+    workers: int,
+    python: str = sys.executable,
+    images: Sequence[str] = ("demo-web-1", "demo-web-2", "demo-sleep-1"),
+) -> Iterator[list[Host]]:
+    """Create a cluster whose hosts have these demo images; it is removed at the end.
 
     `python` is the interpreter of the version to run.
     """
@@ -178,10 +191,7 @@ def sandbox(managers: int, workers: int, python: str = sys.executable) -> Iterat
         result = subprocess.run(up, check=True, cwd="/", stdout=subprocess.PIPE).stdout
         hosts = [Host(description) for description in json.loads(result)["hosts"]]
         for host in hosts:
-            for image in ("demo-web-1", "demo-web-2", "demo-sleep-1"):
-                archive = ROOT / "build" / "images" / f"{image}.tar"
-                load = ["docker", "-H", f"unix://{host.socket}", "load", "-q"]
-                subprocess.run([*load, "-i", str(archive)], check=True, stdout=sys.stderr)
+            load_images(host, images)
         yield hosts
     finally:
         subprocess.run([*shoal, "down", "--name", name], check=True, cwd="/")

@@ -1,0 +1,100 @@
+"""Measure how the start and the rolling update of a service grow with the cluster.
+
+The service has 2 replicas for each host, an overlay network, a published port, and an image
+that only the first manager has. The update replaces one task at a time with one of another
+such image. All hosts share this machine's cores, so a time that grows as fast as the number
+of hosts means that each host's work is constant.
+"""
+
+import os
+import time
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from scripts.benchmarks.host import Host, load_images, processor_seconds, sandbox, wait_until
+
+MANAGERS = 3
+REPLICAS_PER_HOST = 2
+_NAME = "bench"
+_PORT = 8080
+_SETTLE = 3.0  # seconds until the work that follows a join or a start is done
+_SECONDS = 600.0
+
+
+def hosts(sizes: Sequence[int]) -> dict[str, Any]:
+    """Return the results for each size, and those of the last divided by those of the first."""
+    results = [_measure(size) for size in sizes]
+    first, last = results[0], results[-1]
+    ratios = {
+        f"{step}_ratio": round(last[step]["seconds"] / first[step]["seconds"], 1)
+        for step in ("start", "update")
+    }
+    return {"hosts_ratio": round(sizes[-1] / sizes[0], 1), **ratios, "sizes": results}
+
+
+def _measure(size: int) -> dict[str, Any]:
+    replicas = REPLICAS_PER_HOST * size
+    with sandbox(MANAGERS, size - MANAGERS, images=()) as cluster:
+        first = cluster[0]
+        load_images(first, ("demo-web-1", "demo-web-2"))
+        first.ask("POST", "/networks/create", {"Name": _NAME, "Driver": "overlay"})
+        start = _timed(cluster, lambda: _start(first, replicas))
+        update = _timed(cluster, lambda: _update(first))
+    return {"hosts": size, "replicas": replicas, "start": start, "update": update}
+
+
+def _timed(cluster: Sequence[Host], step: Callable[[], None]) -> dict[str, Any]:
+    time.sleep(_SETTLE)
+    before, began = _processor_seconds(cluster), time.monotonic()
+    step()
+    seconds, after = time.monotonic() - began, _processor_seconds(cluster)
+    used = {kind: round(after[kind] - before[kind], 2) for kind in after}
+    return {"seconds": round(seconds, 2), "processor_seconds": used}
+
+
+def _processor_seconds(cluster: Sequence[Host]) -> dict[str, float]:
+    """Return the processor time so far of each kind of daemon, and of the whole machine.
+
+    The rest of the machine's time is that of runtimes, containers and kernel threads.
+    """
+    found: dict[str, float] = defaultdict(float)
+    for host in cluster:
+        for kind, pid in host.pids().items():
+            if pid:
+                found[kind] += processor_seconds(pid)
+    user, nice, system, _, _, irq, softirq = Path("/proc/stat").read_text().split()[1:8]
+    ticks = sum(map(int, (user, nice, system, irq, softirq)))
+    return {**found, "machine": ticks / os.sysconf("SC_CLK_TCK")}
+
+
+def _with_digest(host: Host, tag: str) -> str:
+    """Resolve the digest, as `docker service create` does."""
+    return f"{tag}@{host.ask('GET', f'/distribution/{tag}/json')['Descriptor']['digest']}"
+
+
+def _start(host: Host, replicas: int) -> None:
+    image = _with_digest(host, "demo/web:1")
+    host.create(
+        _NAME,
+        replicas,
+        image,
+        TaskTemplate={"ContainerSpec": {"Image": image}, "Networks": [{"Target": _NAME}]},
+        EndpointSpec={"Ports": [{"TargetPort": 80, "PublishedPort": _PORT}]},
+        UpdateConfig={"Parallelism": 1, "Monitor": 1_000_000},
+    )
+    wait_until(lambda: host.running(_NAME) == replicas, f"{replicas} running tasks", _SECONDS)
+
+
+def _update(host: Host) -> None:
+    path = f"/services/{_NAME}"
+    service = host.ask("GET", path)
+    spec = service["Spec"]
+    spec["TaskTemplate"]["ContainerSpec"]["Image"] = _with_digest(host, "demo/web:2")
+    host.ask("POST", f"{path}/update?version={service['Version']['Index']}", spec)
+
+    def is_completed() -> bool:
+        return (host.ask("GET", path).get("UpdateStatus") or {}).get("State") == "completed"
+
+    wait_until(is_completed, "update completed", _SECONDS)
