@@ -38,11 +38,9 @@ def main() -> int:
     """Run one benchmark and print its result as a JSON object."""
     parser = argparse.ArgumentParser(prog="scripts/bench", description=__doc__)
     benchmarks = parser.add_subparsers(dest="what", required=True)
-    for name, replicas in (("start", 50), ("remove", 50), ("update", 20), ("memory", 50)):
+    for name, replicas in (("start", 50), ("remove", 50), ("update", 20)):
         benchmarks.add_parser(name).add_argument("--replicas", type=int, default=replicas)
-    idle_parser = benchmarks.add_parser("idle")
-    idle_parser.add_argument("--replicas", type=int, default=50)
-    idle_parser.add_argument("--seconds", type=float, default=60.0)
+    _add_idle_benchmarks(benchmarks.add_parser("idle"), benchmarks.add_parser("memory"))
     schedule_parser = benchmarks.add_parser("schedule")
     for flag, default in (("tasks", 100_000), ("nodes", 5_000), ("more", 100), ("passes", 200)):
         schedule_parser.add_argument(f"--{flag}", type=int, default=default)
@@ -91,6 +89,13 @@ def main() -> int:
     arguments = parser.parse_args()
     print(json.dumps(_MEASURES[arguments.what](arguments)))
     return 0
+
+
+def _add_idle_benchmarks(cpu: argparse.ArgumentParser, size: argparse.ArgumentParser) -> None:
+    for parser in (cpu, size):
+        parser.add_argument("--replicas", type=int, default=50)
+        parser.add_argument("--commit", action="append", default=[])
+    cpu.add_argument("--seconds", type=float, default=60.0)
 
 
 def _add_failover_benchmarks(
@@ -184,8 +189,10 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "run": lambda arguments: run.run(arguments.rounds),
     "remove": lambda arguments: services.remove(arguments.replicas),
     "update": lambda arguments: services.update(arguments.replicas),
-    "memory": lambda arguments: memory.memory(arguments.replicas),
-    "idle": lambda arguments: idle.idle(arguments.replicas, arguments.seconds),
+    "memory": lambda arguments: memory.memory(arguments.replicas, arguments.commit),
+    "idle": lambda arguments: idle.idle(
+        arguments.replicas, arguments.seconds, arguments.commit
+    ),
     "network": lambda arguments: network.network(arguments.rounds, arguments.seconds),
     "failover": lambda arguments: failover.failover(arguments.rounds),
     "loss": lambda arguments: failover.packet_loss(arguments.percent, arguments.seconds),

@@ -1,40 +1,69 @@
-"""Measure the memory of a host's daemons and of conmon: proportional set sizes in MB."""
+"""Measure the memory of a manager host and of a worker host, in MB.
 
+`idle_mb`, `busy_mb` and `worker_mb` are proportional set sizes of the daemons and of conmon.
+They fall when other programs map the same libraries. The `private` figures do not: they count
+only anonymous memory, which no other host shares. `--commit` also measures an earlier Shoal,
+afterwards, so that the versions share nothing.
+"""
+
+import sys
 import time
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import Host, conmon_pids, one_host, wait_until
+from scripts.benchmarks.host import Host, conmon_pids, sandbox, wait_until
+from tests.upgrade.versions import earlier
 
 SETTLE = 10.0  # seconds until startup memory is freed
 
 
-def memory(replicas: int) -> dict[str, Any]:
-    """Measure a single manager host, idle and with containers."""
-    with one_host() as host:
-        time.sleep(SETTLE)
-        idle = _daemons(host)
+def memory(replicas: int, commits: Sequence[str]) -> dict[str, Any]:
+    """Measure a single manager, idle and with containers, and then an idle worker."""
+    found = {"containers": replicas, **_version(replicas, sys.executable)}
+    totals = [name for name in found if name.endswith("_mb")]
+    for commit in commits:
+        with earlier(commit) as version:
+            found[commit] = before = _version(replicas, str(version.python))
+        found[f"ratio_to_{commit}"] = {
+            name.removesuffix("_mb"): round(found[name] / before[name], 3) for name in totals
+        }
+    return found
+
+
+def _version(replicas: int, python: str) -> dict[str, Any]:
+    with sandbox(1, 0, python) as (host,):
+        idle = _settled("idle", host)
         host.create("bench", replicas, "demo/sleep:1")
         wait_until(lambda: host.running("bench") == replicas, "all running")
-        time.sleep(SETTLE)
-        daemons = _daemons(host)
-        held = round(sum(resident_mb(pid) for pid in conmon_pids(host)), 1)
-    return {
-        "idle_mb": round(sum(idle.values()), 1),
-        "busy_mb": round(sum(daemons.values()) + held, 1),
-        "containers": replicas,
-        "idle": idle,
-        "busy": {**daemons, "conmon": held},
-    }
+        busy = _settled("busy", host)
+    with sandbox(1, 1, python) as (_, worker):
+        return {**idle, **busy, **_settled("worker", worker)}
 
 
-def _daemons(host: Host) -> dict[str, float]:
-    return {name: resident_mb(pid) for name, pid in host.pids().items() if pid}
+def _settled(name: str, host: Host) -> dict[str, Any]:
+    """Return the totals and the share of each program, under keys that begin with `name`."""
+    time.sleep(SETTLE)
+    programs = {program: [pid] for program, pid in host.pids().items() if pid}
+    if monitors := conmon_pids(host):
+        programs["conmon"] = monitors
+    found: dict[str, Any] = {}
+    for key, field in ((name, "Pss"), (f"{name}_private", "Pss_Anon")):
+        found[key] = {program: _megabytes(pids, field) for program, pids in programs.items()}
+        found[f"{key}_mb"] = round(sum(found[key].values()), 1)
+    return found
 
 
 def resident_mb(pid: int) -> float:
     """Return the proportional set size of a process in MB."""
-    for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
-        if line.startswith("Pss:"):
-            return round(int(line.split()[1]) / 1024, 1)
-    return 0.0
+    return _megabytes([pid], "Pss")
+
+
+def _megabytes(pids: Iterable[int], field: str) -> float:
+    kilobytes = sum(
+        int(line.split()[1])
+        for pid in pids
+        for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
+        if line.startswith(f"{field}:")
+    )
+    return round(kilobytes / 1024, 1)
