@@ -12,6 +12,7 @@ from scripts.benchmarks import (
     binds,
     build,
     dashboard,
+    deploy,
     endpoints,
     failover,
     hosts,
@@ -80,6 +81,7 @@ def main() -> int:
         ("binds", _add_binds_flags),
         ("backups", _add_backups_flags),
         ("dashboard", _add_dashboard_flags),
+        ("deploy", _add_deploy_flags),
         ("ingress", _add_ingress_flags),
         ("release", _add_release_flags),
         ("mesh", _add_mesh_flags),
@@ -161,6 +163,12 @@ def _add_dashboard_flags(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(f"--{flag}", type=number, default=default)
 
 
+def _add_deploy_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description = deploy.__doc__
+    parser.add_argument("--files", type=partial(_number_in, range(1, 100_001)), default=5000)
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
+
+
 def _add_rounds(add_parser: Callable[[str], argparse.ArgumentParser], **rounds: int) -> None:
     for name, default in rounds.items():
         add_parser(name).add_argument("--rounds", type=int, default=default)
@@ -202,6 +210,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "ingress": lambda arguments: ingress.ingress(
         arguments.deploys, arguments.routes, arguments.websockets, arguments.rate
     ),
+    "deploy": lambda arguments: deploy.deploy(arguments.files, arguments.rounds),
     "redeploys": lambda arguments: redeploys.redeploys(arguments.rounds),
     "release": lambda arguments: release.release(
         arguments.parts, arguments.rounds, arguments.runs
