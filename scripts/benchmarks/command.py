@@ -70,7 +70,7 @@ def main() -> int:
     for flag, default in (("configs", 300), ("rounds", 3)):
         store_parser.add_argument(f"--{flag}", type=int, default=default)
     build_parser = benchmarks.add_parser("build")
-    for flag, default in (("files", 5000), ("rounds", 9)):
+    for flag, default in (("files", 5000), ("first-files", 50_000), ("rounds", 5)):
         build_parser.add_argument(f"--{flag}", type=int, default=default)
     benchmarks.add_parser("stalls").add_argument(
         "--parts", nargs="+", choices=stalls.PARTS, default=list(stalls.PARTS)
@@ -228,7 +228,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "volume": lambda arguments: volume.volume(arguments.parts, arguments.rounds),
     "stalls": lambda arguments: stalls.stalls(arguments.parts),
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),
-    "build": lambda arguments: build.build(arguments.files, arguments.rounds),
+    "build": lambda arguments: build.build(
+        arguments.files, arguments.first_files, arguments.rounds
+    ),
     "image": lambda arguments: image.image(arguments.replicas, arguments.megabytes),
     "hosts": lambda arguments: hosts.hosts(arguments.sizes),
     "backups": lambda arguments: backups.backups(arguments.parts, arguments.megabytes),
