@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import cache
+from itertools import islice
 
 import structlog
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from manager.dispatcher.assignments import (
     shared_assignments,
     split_difference,
 )
+from manager.dispatcher.deferred_changes import SMALL_CLUSTER, Urgency
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.mesh_topology import TopologyAssignments
 from manager.dispatcher.messages import acknowledgement, welcome
@@ -27,6 +29,8 @@ from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import to_message
 from shoal.common.aio.pacing import paced
+from shoal.common.aio.waiting import wait_for_event
+from shoal.common.clock import monotonic
 from shoal.model.assignment import Difference, Stamp
 from shoal.model.changes import Event, Failure
 from shoal.model.defaults import heartbeat_interval, ingress_ports
@@ -58,6 +62,7 @@ class AssignmentSender:
         self._sessions = sessions
         self._decrypted = decrypted
         self._shared: SharedAssignments | None = None
+        self._has_deferred_backends = False
         self._draining = draining
         self._networks = networks
         self._volumes = VolumeAssignments()
@@ -68,46 +73,67 @@ class AssignmentSender:
 
     def _on_events(self, events: Sequence[Event]) -> None:
         affected: set[NetworkID] = set()
+        deferred: set[NetworkID] = set()
+        defers_backends = False
+        is_large = any(islice(self._memory.nodes(), SMALL_CLUSTER, None))
+        urgency = Urgency(self._memory, events)
         for event in events:
             if isinstance(event.object, ServiceVersion):
                 continue  # agents get specs with their tasks
-            affected.update(self._networks.note(event, self._memory))
-            self._draining.note(event)
-            self._volumes.note(event)
-            ingress_changed = self._ingress is not None and self._ingress.note(event)
-            if self._topologies.note(event) or ingress_changed:
-                self._wake_all()
-            match event.object:
-                case Task():
-                    self._on_task(event)
-                case Node() | Service() | Cluster():
-                    self._on_cluster(event)
-                case Network() as network if network.spec.ingress:
-                    self._on_cluster(event)
-                case _:
-                    continue
+            networks = self._networks.note(event, self._memory)
+            can_wait = is_large and urgency.can_wait(event)
+            self._on_event(event, can_wait=can_wait)
+            (deferred if can_wait else affected).update(networks)
+            defers_backends |= can_wait and self._may_change_backends(event)
+        self._has_deferred_backends |= defers_backends
         if self._shared is None:
             self._wake_all()
         for session in self._sessions.open():
             sent = session.last_sent
-            if sent is not None and (
-                not affected.isdisjoint(sent.networks)
-                or self._volumes.may_have_changed(session.node)
-            ):
+            if sent is None:
+                continue
+            volumes_changed = self._volumes.may_have_changed(session.node)
+            if volumes_changed or not affected.isdisjoint(sent.networks):
+                session.wake()
+            elif defers_backends or not deferred.isdisjoint(sent.networks):
+                session.wake_later()
+
+    def _on_event(self, event: Event, *, can_wait: bool) -> None:
+        self._draining.note(event)
+        self._volumes.note(event)
+        ingress_changed = self._ingress is not None and self._ingress.note(event)
+        if self._topologies.note(event) or ingress_changed:
+            self._wake_all()
+        match event.object:
+            case Task():
+                self._wake_node_of_task(event)
+                if not can_wait and self._may_change_backends(event):
+                    self._shared = None
+            case Node() | Service() | Cluster() if not can_wait:
+                self._on_cluster(event)
+            case Network() as network if network.spec.ingress:
+                self._on_cluster(event)
+            case _:
+                return
+
+    def _wake_node_of_task(self, event: Event) -> None:
+        for task in (event.before, event.after):
+            node = task.node_id if isinstance(task, Task) else None
+            if node is not None and (session := self._sessions.of(node)):
                 session.wake()
 
-    def _on_task(self, event: Event) -> None:
+    def _may_change_backends(self, event: Event) -> bool:
+        """Whether a published port may lead to the event's task."""
         for task in (event.before, event.after):
             if not isinstance(task, Task):
                 continue
-            if task.node_id is not None and (session := self._sessions.of(task.node_id)):
-                session.wake()
             endpoint = task.service_spec.endpoint_spec
             service = self._memory.service(task.service_id)
             # The service's current ports also lead to tasks of an older spec.
             now = service is not None and service.endpoint.ports
             if (endpoint is not None and endpoint.ports) or now:
-                self._shared = None
+                return True
+        return False
 
     def _on_cluster(self, event: Event) -> None:
         if isinstance(event.object, Node):
@@ -148,7 +174,10 @@ class AssignmentSender:
             self._draining.wake()
             for message in await self._messages_to_send(session):
                 await write(message)
-            await session.woken.wait()
+            if (seconds := session.deferred.seconds_left(monotonic())) is None:
+                await session.woken.wait()
+            elif not seconds or not await wait_for_event(session.woken, seconds):
+                session.stale = True
             session.woken.clear()
 
     async def _prepare(self, session: AgentSession) -> None:
@@ -173,7 +202,9 @@ class AssignmentSender:
         if not session.stale:
             return messages
         session.stale = False
-        if self._shared is None:
+        session.deferred.clear()
+        if self._shared is None or self._has_deferred_backends:
+            self._has_deferred_backends = False
             self._shared = shared_assignments(self._memory)
             _log_failures(self._shared.failures)
         current = assignments_for(
@@ -204,6 +235,7 @@ class AssignmentSender:
         if change is None:
             return messages
         session.last_sent = current
+        session.deferred.sent(monotonic())
         session.sequence = 0 if is_complete else session.sequence
         return messages + await self._encode(session, change)
 

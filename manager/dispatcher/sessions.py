@@ -18,6 +18,7 @@ import structlog
 
 from manager.dispatcher.assignments import TaskAssignments
 from manager.dispatcher.connection_draining import AppliedProgress
+from manager.dispatcher.deferred_changes import DeferredChanges
 from manager.dispatcher.manager_lease import ManagerLease
 from manager.store.codec import RoutesRecord, encode
 from manager.store.keys import (
@@ -95,6 +96,7 @@ class AgentSession:
         self.last_sent: Assignments | None = None
         self.sequence = 0
         self.progress = AppliedProgress()
+        self.deferred = DeferredChanges()
         self.tasks = TaskAssignments()
         self.acknowledged: list[int] = []
         self.stale = True
@@ -120,6 +122,19 @@ class AgentSession:
         """Note that this node's assignments may have changed."""
         self.stale = True
         self.woken.set()
+
+    def wake_later(self) -> None:
+        """Note a change of this node's assignments that can wait."""
+        if self.deferred.add(monotonic()):
+            self.woken.set()
+
+    def note_applied(self, sequence: int) -> None:
+        """Record that the agent's network has applied the messages up to `sequence`."""
+        self.progress.applied(sequence)
+        if self.progress.sequence == self.sequence:
+            self.deferred.applied(now := monotonic())
+            if self.deferred.seconds_left(now) is not None:
+                self.woken.set()
 
     def acknowledge(self, sequence: int) -> None:
         """Acknowledge a stored status update, or a heartbeat (sequence 0)."""
