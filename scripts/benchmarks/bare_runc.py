@@ -1,4 +1,4 @@
-"""The baseline for container starts: the same bundles, run by bare runc, four at a time.
+"""The baseline for container starts: the same bundles, run by the bare runtime, four at a time.
 
 The bundles have the configuration of a running task, the same read-only files, and an empty
 network namespace each.
@@ -6,6 +6,7 @@ network namespace each.
 
 import json
 import os
+import resource
 import shutil
 import subprocess
 import tempfile
@@ -13,29 +14,40 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from scripts.benchmarks.processor_time import process_seconds
 from shoal.cli.sandbox import cgroups
 
 AT_ONCE = 4
 _GROUP = f"shoal-floor-{os.getpid()}"
 
 
-def bare_start_seconds(config: dict[str, Any], root: Path, count: int) -> float:
-    """Return the seconds to create and start `count` containers with this OCI configuration."""
+def bare_start(
+    runtime: str, config: dict[str, Any], root: Path, count: int
+) -> tuple[float, float]:
+    """Start `count` containers with this OCI configuration; return wall and processor time."""
     with tempfile.TemporaryDirectory(prefix="shoal-floor-") as directory:
         place = Path(directory)
         bundles = [_bundle(place, config, root, number) for number in range(count)]
+        call = partial(_call, runtime, place)
         try:
-            began = time.monotonic()
+            began, used = time.monotonic(), _children_seconds()
             with ThreadPoolExecutor(AT_ONCE) as pool:
-                list(pool.map(lambda each: _runc(place, "run", "-d", "-b", *each), bundles))
-            return time.monotonic() - began
+                list(pool.map(lambda each: call("run", "-d", "-b", *each), bundles))
+            seconds, used = time.monotonic() - began, _children_seconds() - used
+            return seconds, used + sum(map(process_seconds, cgroups.members(_GROUP)))
         finally:
             for _, name in bundles:
-                _runc(place, "delete", "--force", name)
-            cgroups.remove(_GROUP)  # runc removes a container's cgroup, but not its parent
+                call("delete", "--force", name)
+            cgroups.remove(_GROUP)  # a runtime removes a container's cgroup, but not its parent
+
+
+def _children_seconds() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
 @contextmanager
@@ -45,7 +57,7 @@ def bare_run(config: dict[str, Any], root: Path) -> Iterator[Callable[[], None]]
         place = Path(directory)
         bundle = _bundle(place, config, root, 0)
         try:
-            yield lambda: _runc(place, "run", "-b", *bundle)
+            yield lambda: _call("runc", place, "run", "-b", *bundle)
         finally:
             cgroups.remove(_GROUP)
 
@@ -67,10 +79,10 @@ def _bundle(place: Path, config: dict[str, Any], root: Path, number: int) -> tup
     return str(bundle), name
 
 
-def _runc(place: Path, *words: str) -> None:
+def _call(runtime: str, place: Path, *words: str) -> None:
     with (place / "out").open("ab") as out:
         subprocess.run(
-            ["runc", "--root", str(place / "state"), *words],
+            [runtime, "--root", str(place / "state"), *words],
             stdin=subprocess.DEVNULL,
             stdout=out,
             stderr=out,

@@ -30,6 +30,7 @@ from scripts.benchmarks import (
     schedule,
     services,
     stalls,
+    start,
     store,
     volume,
 )
@@ -39,7 +40,7 @@ def main() -> int:
     """Run one benchmark and print its result as a JSON object."""
     parser = argparse.ArgumentParser(prog="scripts/bench", description=__doc__)
     benchmarks = parser.add_subparsers(dest="what", required=True)
-    for name, replicas in (("start", 50), ("remove", 50), ("update", 20)):
+    for name, replicas in (("remove", 50), ("update", 20)):
         benchmarks.add_parser(name).add_argument("--replicas", type=int, default=replicas)
     _add_idle_benchmarks(benchmarks.add_parser("idle"), benchmarks.add_parser("memory"))
     schedule_parser = benchmarks.add_parser("schedule")
@@ -76,6 +77,7 @@ def main() -> int:
         "--parts", nargs="+", choices=stalls.PARTS, default=list(stalls.PARTS)
     )
     for name, add_flags in (
+        ("start", _add_start_flags),
         ("image", _add_image_flags),
         ("hosts", _add_hosts_flags),
         ("binds", _add_binds_flags),
@@ -147,6 +149,12 @@ def _add_hosts_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--sizes", nargs="+", type=size, default=[5, 50])
 
 
+def _add_start_flags(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--replicas", type=partial(_number_in, range(1, 1001)), default=50)
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
+    parser.add_argument("--runtimes", nargs="+", choices=start.RUNTIMES, default=start.RUNTIMES)
+
+
 def _add_image_flags(parser: argparse.ArgumentParser) -> None:
     for flag, default in (("replicas", 20), ("megabytes", 200)):
         parser.add_argument(f"--{flag}", type=int, default=default)
@@ -193,7 +201,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.commit,
         with_swarm=arguments.swarm,
     ),
-    "start": lambda arguments: services.start(arguments.replicas),
+    "start": lambda arguments: start.start(
+        arguments.replicas, arguments.rounds, arguments.runtimes
+    ),
     "run": lambda arguments: run.run(arguments.rounds),
     "remove": lambda arguments: services.remove(arguments.replicas),
     "update": lambda arguments: services.update(arguments.replicas),

@@ -1,40 +1,18 @@
-"""Measure start, removal and update of a service on one host."""
+"""Measure removal and update of a service on one host."""
 
 import json
-import shutil
 import time
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.bare_runc import bare_start_seconds, copy_root
 from scripts.benchmarks.host import Host, one_host, wait_until
 
 IMAGE = "demo/sleep:1"
 
 
-def start(replicas: int) -> dict[str, Any]:
-    """Measure from `service create` until all tasks run, compared with bare runc."""
-    with one_host() as host:
-        seconds = _start(host, replicas)
-        config, pid = oci_configuration(host)
-        root = copy_root(pid)
-        try:
-            floor = bare_start_seconds(config, root, replicas)
-        finally:
-            shutil.rmtree(root)
-    return {
-        "replicas": replicas,
-        "seconds": round(seconds, 3),
-        "floor_seconds": round(floor, 3),
-        "ratio": round(seconds / floor, 2),
-    }
-
-
-def _start(host: Host, replicas: int) -> float:
-    began = time.monotonic()
+def _start(host: Host, replicas: int) -> None:
     host.create("bench", replicas, IMAGE)
     wait_until(lambda: host.running("bench") == replicas, f"{replicas} running tasks")
-    return time.monotonic() - began
 
 
 def oci_configuration(host: Host) -> tuple[dict[str, Any], int]:
