@@ -27,6 +27,7 @@ from scripts.benchmarks import (
     redeploys,
     release,
     run,
+    scale,
     schedule,
     services,
     stalls,
@@ -87,6 +88,7 @@ def main() -> int:
         ("ingress", _add_ingress_flags),
         ("release", _add_release_flags),
         ("mesh", _add_mesh_flags),
+        ("scale", _add_scale_flags),
         ("volume", _add_volume_flags),
     ):
         add_flags(benchmarks.add_parser(name))
@@ -126,6 +128,13 @@ def _add_release_flags(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=1)
     parser.add_argument("--runs", type=partial(_number_in, range(1000, 100_001)), default=2000)
+
+
+def _add_scale_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = scale.__doc__, argparse.RawTextHelpFormatter
+    size = partial(_number_in, range(1, 5001))
+    parser.add_argument("--nodes", nargs="+", type=size, default=[100, 1000])
+    parser.add_argument("--idle-seconds", type=partial(_number_in, range(1, 601)), default=10)
 
 
 def _add_volume_flags(parser: argparse.ArgumentParser) -> None:
@@ -236,6 +245,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.parts, arguments.rounds, arguments.loss_seconds
     ),
     "volume": lambda arguments: volume.volume(arguments.parts, arguments.rounds),
+    "scale": lambda arguments: scale.scale(arguments.nodes, arguments.idle_seconds),
     "stalls": lambda arguments: stalls.stalls(arguments.parts),
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),
     "build": lambda arguments: build.build(

@@ -12,62 +12,25 @@ from contextlib import closing
 
 from agent.cluster.session import Session
 from agent.cluster.session_stream import connect_to_manager
-from agent.cluster.status_report import Reports
 from scripts.benchmarks.host import ROOT, wait_until
+from scripts.benchmarks.simulated_agents import SimulatedWorker, join_patiently
 from scripts.benchmarks.stall_client import V1, Client, variables_of
-from shoal.common.clock import SystemClock
-from shoal.common.cluster.join_client import JoiningHost, join
-from shoal.common.pki.certificates import new_key_pem
+from shoal.common.cluster.join_client import JoiningHost
 from shoal.common.pki.identity import Identity
-from shoal.model.assignment import Assignments, Stamp
-from shoal.model.errors import ResourceExhausted, Unavailable
-from shoal.model.ids import TaskID
-from shoal.model.objects import NodeDescription, NodeReport, TaskStatus
-from shoal.model.states import TaskState
+from shoal.model.errors import Unavailable
 
 _NODES = 100
 
 
-class _Worker:
-    """Reports each task as being in its desired state."""
-
-    network_applied = True
-
-    def __init__(self, host: JoiningHost) -> None:
-        self.stamp = Stamp(incarnation=0, epoch=0, revision=0)
-        self._report = NodeReport(
-            description=NodeDescription(hostname=host.hostname), addr=host.address
-        )
-        self._reports = Reports()
-        self._states: dict[TaskID, TaskState] = {}
-
-    async def apply(self, stamp: Stamp, assignments: Assignments) -> None:
-        self.stamp = stamp
-        for task in assignments.tasks.values():
-            state = min(task.desired_state, TaskState.SHUTDOWN)
-            if self._states.get(task.id) != state:
-                self._states[task.id] = state
-                self._reports.put(
-                    task.id, TaskStatus(state=state, timestamp=SystemClock().now())
-                )
-
-    async def run(self, manager: str, identity: Identity) -> None:
-        while True:
-            try:
-                async with connect_to_manager(manager, identity, 30) as stream:
-                    await Session(
-                        stream, self, self._reports, lambda: self._report, lambda _: None, 30
-                    ).run()
-            except Unavailable:
-                await asyncio.sleep(1)
-
-
-async def _join(manager: str, token: str, host: JoiningHost) -> Identity:
-    key = new_key_pem()
+async def _run_worker(manager: str, host: JoiningHost, identity: Identity) -> None:
+    worker = SimulatedWorker(host)
     while True:
         try:
-            return (await join(manager, token, host, key)).identity
-        except (ResourceExhausted, Unavailable):
+            async with connect_to_manager(manager, identity, 30) as stream:
+                await Session(
+                    stream, worker, worker.reports, lambda: worker.report, lambda _: None, 30
+                ).run()
+        except Unavailable:
             await asyncio.sleep(1)
 
 
@@ -76,7 +39,8 @@ async def _run_workers(address: str, token: str) -> None:
     async with asyncio.TaskGroup() as group:
         for number in range(_NODES):
             host = JoiningHost(hostname=f"w{number}", address=f"{network}.{150 + number}")
-            group.create_task(_Worker(host).run(manager, await _join(manager, token, host)))
+            identity = await join_patiently(manager, token, host)
+            group.create_task(_run_worker(manager, host, identity))
 
 
 def nodes(client: Client) -> Iterator[str]:
