@@ -265,8 +265,11 @@ class Register(_message.Message):
     SHARES_IMAGES_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
     MESH_FIELD_NUMBER: _builtins.int
+    MERGES_PEERS_FIELD_NUMBER: _builtins.int
     shares_images: _builtins.bool
     """The host gets images from other hosts. Earlier versions know registries only."""
+    merges_peers: _builtins.bool
+    """The agent reads a difference's peers and removed_peers. Since version 0.3."""
     @_builtins.property
     def report(self) -> _types_pb2.NodeReport: ...
     @_builtins.property
@@ -292,10 +295,11 @@ class Register(_message.Message):
         shares_images: _builtins.bool = ...,
         volumes: Global___VolumeReport | None = ...,
         mesh: _types_pb2.MeshReport | None = ...,
+        merges_peers: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "mesh", b"mesh", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "mesh", b"mesh", "report", b"report", "routes", b"routes", "shares_images", b"shares_images", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "merges_peers", b"merges_peers", "mesh", b"mesh", "report", b"report", "routes", b"routes", "shares_images", b"shares_images", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1758,6 +1758,8 @@ class Difference(_message.Message):
     REMOVED_SERVICES_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
     MESH_TOPOLOGY_FIELD_NUMBER: _builtins.int
+    PEERS_FIELD_NUMBER: _builtins.int
+    REMOVED_PEERS_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     trust: _builtins.str
     @_builtins.property
@@ -1794,6 +1796,12 @@ class Difference(_message.Message):
     def volumes(self) -> Global___AssignedVolumes: ...
     @_builtins.property
     def mesh_topology(self) -> Global___MeshTopology: ...
+    @_builtins.property
+    def peers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Peer]:
+        """Instead of mesh, if only its peers changed and the agent registered with merges_peers."""
+
+    @_builtins.property
+    def removed_peers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -1816,10 +1824,12 @@ class Difference(_message.Message):
         removed_services: _abc.Iterable[_builtins.str] | None = ...,
         volumes: Global___AssignedVolumes | None = ...,
         mesh_topology: Global___MeshTopology | None = ...,
+        peers: _abc.Iterable[Global___Peer] | None = ...,
+        removed_peers: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "mesh_topology", b"mesh_topology", "role", b"role", "trust", b"trust", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "configs", b"configs", "endpoints", b"endpoints", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "mesh_topology", b"mesh_topology", "networks", b"networks", "removed_configs", b"removed_configs", "removed_endpoints", b"removed_endpoints", "removed_networks", b"removed_networks", "removed_secrets", b"removed_secrets", "removed_services", b"removed_services", "removed_tasks", b"removed_tasks", "role", b"role", "secrets", b"secrets", "services", b"services", "tasks", b"tasks", "trust", b"trust", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "configs", b"configs", "endpoints", b"endpoints", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "mesh_topology", b"mesh_topology", "networks", b"networks", "peers", b"peers", "removed_configs", b"removed_configs", "removed_endpoints", b"removed_endpoints", "removed_networks", b"removed_networks", "removed_peers", b"removed_peers", "removed_secrets", b"removed_secrets", "removed_services", b"removed_services", "removed_tasks", b"removed_tasks", "role", b"role", "secrets", b"secrets", "services", b"services", "tasks", b"tasks", "trust", b"trust", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__role: _TypeAlias = _typing.Literal["role"]  # noqa: Y015
     _WhichOneofArgType__role: _TypeAlias = _typing.Literal["_role", b"_role"]  # noqa: Y015

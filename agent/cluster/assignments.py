@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import msgspec
 
-from shoal.model.assignment import Assignments, Difference, Payload
+from shoal.model.assignment import Assignments, Difference, MeshPart, Payload
 from shoal.model.ids import TaskID
 
 NOTHING = Assignments()
@@ -34,7 +34,7 @@ def merge(before: Assignments, difference: Difference, *, complete: bool) -> Ass
         ),
         secrets=_merged(base.secrets, _by_id(difference.secrets), difference.removed_secrets),
         configs=_merged(base.configs, _by_id(difference.configs), difference.removed_configs),
-        mesh=difference.mesh if difference.mesh is not None else base.mesh,
+        mesh=_merged_mesh(base.mesh, difference),
         ingress=difference.ingress if difference.ingress is not None else base.ingress,
         managers=difference.managers if difference.managers is not None else base.managers,
         role=difference.role if difference.role is not None else base.role,
@@ -70,6 +70,19 @@ def changes(before: Assignments, now: Assignments) -> Changes:
         ),
         gone=tuple(key for key in before.tasks if key not in now.tasks),
     )
+
+
+def _merged_mesh(before: MeshPart, difference: Difference) -> MeshPart:
+    if difference.mesh is not None:
+        return difference.mesh
+    if not difference.peers and not difference.removed_peers:
+        return before
+    peers = _merged(
+        {peer.node_id: peer for peer in before.peers},
+        {peer.node_id: peer for peer in difference.peers},
+        difference.removed_peers,
+    )
+    return msgspec.structs.replace(before, peers=tuple(peers[node] for node in sorted(peers)))
 
 
 def _by_id(payloads: Iterable[Payload]) -> dict[str, Payload]:

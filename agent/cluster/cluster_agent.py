@@ -39,6 +39,11 @@ WELCOME_LIMIT = Backoff(first=0.75, factor=2.0, cap=12.0, jitter=0.0)
 It starts low: a manager that just lost its store blocks callers, and a node may be without a
 session for only 3.5 s. It ends high, since managers can be far away or under load.
 """
+WELCOME_GROWS_ABOVE_NODES = 200
+"""In larger clusters the timeout grows in proportion, up to its cap.
+
+All agents of a failed manager register at once, and one that gives up has to queue again.
+"""
 MOST_DENIALS = 2
 """The node considers itself removed after this many consecutive denials by managers."""
 
@@ -46,6 +51,12 @@ Connect = Callable[[str, Identity, float], AbstractAsyncContextManager[MessageSt
 """Connects to the manager at an address; raises Unavailable after the timeout."""
 
 LocalState = Literal["pending", "active", "error"]
+
+
+def welcome_limits(nodes: int, rng: random.Random) -> Iterator[float]:
+    """Return the timeouts of consecutive attempts to open a session."""
+    factor = max(1.0, nodes / WELCOME_GROWS_ABOVE_NODES)
+    return (min(limit * factor, WELCOME_LIMIT.cap) for limit in WELCOME_LIMIT.delays(rng))
 
 
 class NodeView(msgspec.Struct, frozen=True, kw_only=True):
@@ -231,7 +242,8 @@ class ClusterAgent:
 
     def _new_delays(self) -> tuple[Iterator[float], Iterator[float]]:
         """Return fresh sequences of reconnect delays and per-attempt timeouts."""
-        return RECONNECT.delays(self._rng), WELCOME_LIMIT.delays(self._rng)
+        nodes = len(self._worker.assignments.mesh.peers) + 1
+        return RECONNECT.delays(self._rng), welcome_limits(nodes, self._rng)
 
     async def _run_session(self, address: str, identity: Identity, time_limit: float) -> bool:
         """Run one session until it ends or the identity changes; return whether it opened.

@@ -151,6 +151,7 @@ class Session:
         register = dispatcher_pb2.Register(
             routes=routes,
             shares_images=True,
+            merges_peers=True,
             volumes=_volumes_message(volumes),
             mesh=_mesh_message(mesh),
         )

@@ -15,13 +15,15 @@ from manager.dispatcher.assignments import (
     complete_difference,
     difference,
     shared_assignments,
+    shared_fields,
     split_difference,
 )
 from manager.dispatcher.deferred_changes import SMALL_CLUSTER, Urgency
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.mesh_topology import TopologyAssignments
-from manager.dispatcher.messages import acknowledgement, welcome
+from manager.dispatcher.messages import encode_difference, welcome
 from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.peers import with_peer_changes
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.volumes import VolumeAssignments
 from manager.ingress.delivery import IngressDelivery
@@ -31,7 +33,7 @@ from proto.convert import to_message
 from shoal.common.aio.pacing import paced
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
-from shoal.model.assignment import Difference, Stamp
+from shoal.model.assignment import Difference, Peer, Stamp
 from shoal.model.changes import Event, Failure
 from shoal.model.defaults import heartbeat_interval, ingress_ports
 from shoal.model.ids import NetworkID
@@ -63,6 +65,7 @@ class AssignmentSender:
         self._decrypted = decrypted
         self._shared: SharedAssignments | None = None
         self._has_deferred_backends = False
+        self._peers: tuple[Peer, ...] = ()
         self._draining = draining
         self._networks = networks
         self._volumes = VolumeAssignments()
@@ -140,6 +143,10 @@ class AssignmentSender:
             if _only_applied_changed(event):
                 return
             self._end_superseded(event.object)
+            if _concerns_only_its_node(event):
+                if (session := self._sessions.of(event.object.id)) is not None:
+                    session.wake()
+                return
         if isinstance(event.object, Service) and is_sent_with_tasks(event):
             for task in self._memory.tasks_of_service(event.object.id):
                 session = self._sessions.of(task.node_id) if task.node_id else None
@@ -194,9 +201,8 @@ class AssignmentSender:
     async def _messages_to_send(
         self, session: AgentSession
     ) -> list[dispatcher_pb2.ManagerMessage]:
-        """Return what to send now: acknowledgements and changed assignments."""
-        messages = [acknowledgement(sequence) for sequence in session.acknowledged]
-        session.acknowledged.clear()
+        """Return what to send now: a changed heartbeat interval and changed assignments."""
+        messages = []
         if session.set_heartbeat(self.heartbeat()):
             messages.append(welcome(session))
         if not session.stale:
@@ -205,7 +211,8 @@ class AssignmentSender:
         session.deferred.clear()
         if self._shared is None or self._has_deferred_backends:
             self._has_deferred_backends = False
-            self._shared = shared_assignments(self._memory)
+            self._shared = shared_assignments(self._memory, self._peers)
+            self._peers = self._shared.peers
             _log_failures(self._shared.failures)
         current = assignments_for(
             self._memory,
@@ -234,6 +241,8 @@ class AssignmentSender:
         )
         if change is None:
             return messages
+        if session.last_sent is not None and session.merges_peers:
+            change = with_peer_changes(change, session.last_sent.mesh)
         session.last_sent = current
         session.deferred.sent(monotonic())
         session.sequence = 0 if is_complete else session.sequence
@@ -252,7 +261,7 @@ class AssignmentSender:
             to_message(self._stamp(session), assignments.stamp)
             assignments.complete = session.sequence == 1
             assignments.sequence = session.sequence
-            to_message(part, assignments.difference)
+            encode_difference(part, assignments.difference)
             # An agent has reached the revision only with the last message of a set.
             revision = self._memory.revision if part is last else 0
             session.progress.sent(session.sequence, revision)
@@ -296,6 +305,14 @@ def _only_applied_changed(event: Event) -> bool:
     return before.applied != after.applied and replace(before, applied=None) == replace(
         after, applied=None
     )
+
+
+def _concerns_only_its_node(event: Event) -> bool:
+    """Whether a node changed in nothing that other nodes share, as when it reconnects."""
+    before, after = event.before, event.after
+    if not isinstance(before, Node) or not isinstance(after, Node):
+        return False
+    return shared_fields(before) == shared_fields(after)
 
 
 def is_sent_with_tasks(event: Event) -> bool:

@@ -19,13 +19,14 @@ from manager.dispatcher.networks import (
     networks_of_node,
     task_networks,
 )
+from manager.dispatcher.peers import peers_in, peers_of
 from manager.dispatcher.secrets_and_configs import (
     OpenSecret,
     ResolvedContainer,
     resolve_secrets_and_configs,
 )
 from manager.ingress.backends import is_routed, routed_ports
-from manager.serving import gets_requests, is_last_to_stop
+from manager.serving import gets_requests, is_down, is_last_to_stop
 from manager.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
 from shoal.model.assignment import (
@@ -79,22 +80,13 @@ class SharedAssignments(msgspec.Struct, frozen=True, kw_only=True):
     trust: str = ""
 
 
-def shared_assignments(view: View) -> SharedAssignments:
+def shared_assignments(view: View, known_peers: tuple[Peer, ...] = ()) -> SharedAssignments:
     """Return the published ports with their running tasks, the mesh and the managers."""
     cluster, mesh = view.cluster(), ingress_of(view)
     failures: list[Failure] = []
     return SharedAssignments(
         ingress=IngressSet(ports=tuple(_ingress(view, failures))),
-        peers=tuple(
-            Peer(
-                node_id=node.id,
-                address=node.data_path_addr or node.addr,
-                subnet=node.subnet,
-                tunnel=node.tunnel,
-            )
-            for node in view.nodes()
-            if node.subnet and (node.data_path_addr or node.addr)
-        ),
+        peers=peers_in(view, known_peers),
         managers=ManagerSet(
             managers=tuple(
                 ManagerAddress(node_id=node, address=address)
@@ -107,6 +99,12 @@ def shared_assignments(view: View) -> SharedAssignments:
         network=assigned_network(mesh) if mesh is not None and mesh.allocated else None,
         failures=tuple(failures),
     )
+
+
+def shared_fields(node: Node) -> tuple[object, ...]:
+    """Return what `shared_assignments` takes from a node."""
+    peer = node.subnet, node.data_path_addr or node.addr, node.tunnel
+    return peer, node.manager, node.spec.role, is_down(node)
 
 
 def mesh_prefix6(cluster: ClusterID) -> str:
@@ -270,7 +268,7 @@ def assignments_for(
         mesh=MeshPart(
             subnet=found.subnet,
             port=shared.port,
-            peers=tuple(peer for peer in shared.peers if peer.node_id != node),
+            peers=peers_of(node, shared.peers),
             prefix6=shared.prefix6,
             ingress=shared.network,
         ),

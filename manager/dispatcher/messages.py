@@ -1,11 +1,18 @@
-"""Builds and reads the small messages of an agent's session."""
+"""Builds and reads the messages of an agent's session."""
+
+from functools import lru_cache
+
+from msgspec.structs import replace
 
 from manager.dispatcher.sessions import AgentSession
-from proto import dispatcher_pb2
-from proto.convert import from_message
+from proto import dispatcher_pb2, types_pb2
+from proto.convert import from_message, to_message
 from shoal import __version__
+from shoal.model.assignment import Difference, MeshPart, Peer
 from shoal.model.mesh import MeshReport
 from shoal.model.volumes.locations import HostVolumes
+
+_MOST_ENCODED_PEERS = 8192
 
 
 def welcome(session: AgentSession) -> dispatcher_pb2.ManagerMessage:
@@ -38,3 +45,17 @@ def mesh_report_in(
     message: dispatcher_pb2.Register | dispatcher_pb2.Described,
 ) -> MeshReport | None:
     return from_message(message.mesh, MeshReport) if message.HasField("mesh") else None
+
+
+def encode_difference(change: Difference, message: types_pb2.Difference) -> None:
+    """Like `to_message`, but with each peer's encoding shared by all sessions."""
+    if change.mesh is None:
+        to_message(change, message)
+        return
+    to_message(replace(change, mesh=replace(change.mesh, peers=())), message)
+    message.mesh.MergeFromString(b"".join(map(_encoded, change.mesh.peers)))
+
+
+@lru_cache(maxsize=_MOST_ENCODED_PEERS)
+def _encoded(peer: Peer) -> bytes:
+    return to_message(MeshPart(port=0, peers=(peer,)), types_pb2.MeshPart()).SerializeToString()

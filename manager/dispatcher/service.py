@@ -18,7 +18,7 @@ from manager.control.wait_until import wait_until
 from manager.control.waking import Waker
 from manager.dispatcher.assignment_sender import AssignmentSender, Write
 from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.messages import mesh_report_in, volumes_in, welcome
+from manager.dispatcher.messages import acknowledgement, mesh_report_in, volumes_in, welcome
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.status import Report, StatusWriter
 from manager.store.memory import Memory
@@ -164,7 +164,7 @@ class Dispatcher(DispatcherServicer):
                 first = await anext(requests)
                 if first.WhichOneof("said") != "register":
                     raise InvalidArgument("a session begins with Register", field="register")
-                return await self._sessions.register(
+                session = await self._sessions.register(
                     node,
                     from_message(first.register.report, NodeReport),
                     from_message(first.register.applied, Stamp),
@@ -173,6 +173,8 @@ class Dispatcher(DispatcherServicer):
                     volumes=volumes_in(first.register),
                     mesh=mesh_report_in(first.register),
                 )
+                session.merges_peers = first.register.merges_peers
+                return session
         except StopAsyncIteration as error:
             raise InvalidArgument(
                 "the stream ended before Register", field="register"
@@ -182,15 +184,31 @@ class Dispatcher(DispatcherServicer):
 
     async def _serve(self, session: AgentSession, requests: Requests, write: Write) -> None:
         """Read and write at the same time, until the session ends."""
+        writing = asyncio.Lock()
+
+        async def write_in_turn(message: dispatcher_pb2.ManagerMessage) -> None:
+            async with writing:
+                await write(message)
+
         async with asyncio.TaskGroup() as group:
             workers = [
                 group.create_task(self._read_messages(session, requests), name="read"),
-                group.create_task(self._sender.send(session, write), name="send"),
+                group.create_task(self._sender.send(session, write_in_turn), name="send"),
+                group.create_task(self._acknowledge(session, write_in_turn), name="ack"),
                 group.create_task(self._watch_silence(session), name="silence"),
             ]
             await session.ended.wait()
             for worker in workers:
                 worker.cancel()
+
+    async def _acknowledge(self, session: AgentSession, write: Write) -> None:
+        """Send acknowledgements without waiting for assignments, which all sessions queue for.
+
+        An agent ends its session if two heartbeats stay unanswered.
+        """
+        while True:
+            await write(acknowledgement(await session.acknowledged.get()))
+            self._draining.wake()
 
     async def _read_messages(self, session: AgentSession, requests: Requests) -> None:
         try:

@@ -76,6 +76,7 @@ class AgentSession:
     Attributes:
         applied: the assignment version that the agent had at registration, from any manager.
         shares_images: the agent gets images from other hosts.
+        merges_peers: the agent accepts changed peers instead of the whole list.
         reported: the store writes for the node's last description, to skip unchanged ones.
         last_sent: the last assignments that were sent.
         stale: whether the assignments may have changed since.
@@ -92,13 +93,14 @@ class AgentSession:
         self.last_heard = heard
         self.applied: Stamp | None = None
         self.shares_images = False
+        self.merges_peers = False
         self.reported: Sequence[Put] = ()
         self.last_sent: Assignments | None = None
         self.sequence = 0
         self.progress = AppliedProgress()
         self.deferred = DeferredChanges()
         self.tasks = TaskAssignments()
-        self.acknowledged: list[int] = []
+        self.acknowledged: asyncio.Queue[int] = asyncio.Queue()
         self.stale = True
         self.heartbeat = 0.0
         self.heartbeat_changed = asyncio.Event()
@@ -138,8 +140,7 @@ class AgentSession:
 
     def acknowledge(self, sequence: int) -> None:
         """Acknowledge a stored status update, or a heartbeat (sequence 0)."""
-        self.acknowledged.append(sequence)
-        self.woken.set()
+        self.acknowledged.put_nowait(sequence)
 
     def end_for_other_manager(self) -> None:
         """Close the session for balancing; its key stays while the agent reconnects."""
@@ -371,6 +372,8 @@ class Sessions:
         """Delete a key if it still has this value; return False if a retry is needed."""
         if stored_key.lease != self._manager_lease.lease:
             return True  # the store deletes it with the old lease
+        if monotonic() < stored_key.until and not self._is_in_memory(stored_key):
+            return False  # in a storm of reconnects, polling the store would slow it further
         guard = ValueIs(stored_key.key, stored_key.value)
         try:
             async with asyncio.timeout(DELETE_SECONDS):
@@ -379,6 +382,10 @@ class Sessions:
             _log.info("session key not deleted yet", reason=str(error))
             return False
         return result.succeeded or monotonic() >= stored_key.until
+
+    def _is_in_memory(self, stored_key: StoredKey) -> bool:
+        part = self._memory.part(stored_key.key.decode())
+        return part is not None and encode(part.record) == stored_key.value
 
     def record_message(self, session: AgentSession) -> None:
         """Record that the agent sent a message."""

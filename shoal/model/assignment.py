@@ -312,7 +312,8 @@ class Assignments(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class Difference(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A diff between two sets of a node's assignments; a full set is a diff from nothing.
 
-    None in a field means that it is unchanged.
+    None in a field means that it is unchanged. `peers` and `removed_peers` change the peers of
+    an otherwise unchanged `mesh`.
     """
 
     tasks: tuple[AssignedTask, ...] = ()
@@ -334,6 +335,8 @@ class Difference(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     removed_services: tuple[str, ...] = ()
     volumes: AssignedVolumes | None = None
     mesh_topology: MeshTopology | None = None
+    peers: tuple[Peer, ...] = ()
+    removed_peers: tuple[NodeID, ...] = ()
 
 
 class Stamp(msgspec.Struct, frozen=True, kw_only=True, order=True):

@@ -143,9 +143,12 @@ class Agent:
         self.assignments = NOTHING
         self.applied: Stamp | None = None
         self.stamps: list[Stamp] = []
+        self.differences: list[Difference] = []
+        self.merges_peers = True
         self.kernel = NOTHING
         self.manager: Manager | None = None
         self.heartbeat = 0.0
+        self.heartbeat_acks = 0
         self.drained_at: dict[TaskID, float] = {}
         self.on_drained: Callable[[Agent, TaskID], None] = lambda agent, task: None
         self._open = asyncio.Event()
@@ -181,6 +184,7 @@ class Agent:
     def receive(self, assignments: dispatcher_pb2.AssignmentsMessage) -> Assignments:
         self.stamps.append(from_message(assignments.stamp, Stamp))
         difference = from_message(assignments.difference, Difference)
+        self.differences.append(difference)
         self.assignments = merge(self.assignments, difference, complete=assignments.complete)
         for which in self.assignments.tasks.values():
             if which.drained and which.id not in self.drained_at:
@@ -200,7 +204,7 @@ class Session:
         self.ended = asyncio.Event()
 
     async def run(self) -> None:
-        register = dispatcher_pb2.Register()
+        register = dispatcher_pb2.Register(merges_peers=self._agent.merges_peers)
         if self._agent.applied is not None:
             to_message(self._agent.applied, register.applied)
         self._send(register=register)
@@ -232,6 +236,8 @@ class Session:
             case "assignments":
                 assignments = message.assignments
                 self._news.put_nowait((assignments.sequence, self._agent.receive(assignments)))
+            case "heartbeat_ack":
+                self._agent.heartbeat_acks += 1
             case _:
                 pass
 

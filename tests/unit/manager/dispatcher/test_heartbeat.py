@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from manager.dispatcher.assignment_sender import AssignmentSender
 from shoal.model.objects import Cluster
 from shoal.model.spec.cluster import ClusterSpec, DispatcherConfig
 from tests.unit.manager.dispatcher.simulated_managers import Agent, World, until, world
@@ -49,3 +50,16 @@ async def test_session_ends_if_agent_misses_shortened_heartbeat() -> None:
         await set_heartbeat(made, 1)
         await until(lambda: session.ended.is_set())  # the next heartbeat would come in 15 s
         assert asyncio.get_running_loop().time() - began < 3
+
+
+async def test_heartbeats_are_answered_while_assignments_wait(monkeypatch) -> None:
+    async with world(1, 1) as made:
+        agent = Agent("n1")
+        await made.add(agent, "m1")
+        monkeypatch.setattr(AssignmentSender, "_prepare", lambda *_: asyncio.sleep(60))
+        await made.task("t1", "n1")
+        await asyncio.sleep(0.5)
+        before = agent.heartbeat_acks
+        await asyncio.sleep(3)
+        assert not agent.assignments.tasks
+        assert agent.heartbeat_acks == before + 3

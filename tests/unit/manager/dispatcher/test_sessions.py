@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 
@@ -119,6 +120,18 @@ async def test_registration_with_unknown_outcome_leaves_no_key(faults: Faults) -
         await asyncio.sleep(3)
         assert not lab.held
         assert lab.sessions.of(NODE) is None
+
+
+async def test_failed_registration_does_not_poll_the_store(monkeypatch) -> None:
+    async with running() as lab:
+        lab.etcd.faults = Faults(lost_request=1.0)
+        with pytest.raises(ClusterError):
+            await lab.sessions.register(NODE, NodeReport(), NEVER)
+        lab.etcd.faults = Faults()
+        transactions = Mock(wraps=lab.etcd.txn)
+        monkeypatch.setattr(lab.etcd, "txn", transactions)
+        await asyncio.sleep(15)
+        assert transactions.call_count == 1
 
 
 async def test_leave_is_idempotent_and_undone_by_registering() -> None:
