@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 from contextlib import ExitStack
+from functools import lru_cache
 
 from manager.agents.connector import AgentConnection
 from manager.store.memory import Memory
@@ -26,12 +27,13 @@ class AgentConnections:
         self._memory = memory
         self._current = current
         self._config = config
+        self._context = lru_cache(maxsize=1)(client_context)  # building one takes milliseconds
 
     async def connect(self, node: NodeID) -> AgentConnection:
         found = self._memory.node(node)
         if found is None or not found.addr:
             raise NotFound(f"node {node} has no address in this cluster")
-        context = client_context(self._current.get())
+        context = self._context(self._current.get())
         name = found.hostname or node
         address = (self._config.direct(found.addr), self._config.agent_port)
         return await connect_to_agent(node, name, address, context)

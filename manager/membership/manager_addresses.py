@@ -67,9 +67,12 @@ class ManagerAddresses:
         async with asyncio.TaskGroup() as group:  # lost hosts must not delay the others
             for node in without_session:
                 group.create_task(self._send_addresses(node), name="manager addresses")
+                await asyncio.sleep(0)  # a thousand at once would block the event loop
         return SEND_SECONDS if without_session else None
 
     async def _send_addresses(self, node: NodeID) -> None:
+        if (known := self._memory.node(node)) is None or not _lacks_session(known):
+            return
         managers = tuple(
             RemoteManager(node_id=manager, addr=address)
             for manager, address in managers_in(self._memory).items()

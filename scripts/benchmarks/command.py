@@ -134,6 +134,7 @@ def _add_scale_flags(parser: argparse.ArgumentParser) -> None:
     parser.description, parser.formatter_class = scale.__doc__, argparse.RawTextHelpFormatter
     size = partial(_number_in, range(1, 5001))
     parser.add_argument("--nodes", nargs="+", type=size, default=[100, 1000])
+    parser.add_argument("--heartbeat", type=partial(_number_in, range(1, 61)), default=5)
     parser.add_argument("--idle-seconds", type=partial(_number_in, range(1, 601)), default=10)
 
 
@@ -245,7 +246,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.parts, arguments.rounds, arguments.loss_seconds
     ),
     "volume": lambda arguments: volume.volume(arguments.parts, arguments.rounds),
-    "scale": lambda arguments: scale.scale(arguments.nodes, arguments.idle_seconds),
+    "scale": lambda arguments: scale.scale(
+        arguments.nodes, arguments.heartbeat, arguments.idle_seconds
+    ),
     "stalls": lambda arguments: stalls.stalls(arguments.parts),
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),
     "build": lambda arguments: build.build(

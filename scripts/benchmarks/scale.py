@@ -32,9 +32,9 @@ QUIET_SECONDS = 4.0
 """Sessions are balanced when none has moved for this long."""
 
 
-def scale(sizes: Sequence[int], idle_seconds: float) -> dict[str, Any]:
+def scale(sizes: Sequence[int], heartbeat: int, idle_seconds: float) -> dict[str, Any]:
     """Return the figures of each size, and how they grow."""
-    results = {nodes: _measure(nodes, idle_seconds) for nodes in sorted(sizes)}
+    results = {nodes: _measure(nodes, heartbeat, idle_seconds) for nodes in sorted(sizes)}
     small, large = results[min(sizes)], results[max(sizes)]
     growth = {
         step: {
@@ -42,12 +42,17 @@ def scale(sizes: Sequence[int], idle_seconds: float) -> dict[str, Any]:
         }
         for step, row in small.items()
     }
-    return {"nodes": results, "growth": {"nodes": max(sizes) / min(sizes), **growth}}
+    return {
+        "heartbeat_s": heartbeat,
+        "nodes": results,
+        "growth": {"nodes": max(sizes) / min(sizes), **growth},
+    }
 
 
-def _measure(nodes: int, idle_seconds: float) -> dict[str, dict[str, float]]:
+def _measure(nodes: int, heartbeat: int, idle_seconds: float) -> dict[str, dict[str, float]]:
     with sandbox(3, 1) as hosts, ExitStack() as processes:
         cluster = _Cluster(hosts, processes)
+        cluster.set_heartbeat(heartbeat)
         steps: dict[str, Callable[[], dict[str, float]]] = {
             "join": lambda: cluster.join(nodes),
             "connect": cluster.connect,
@@ -79,6 +84,11 @@ class _Cluster:
         _add_route(self._worker, "local", str(SUBNET), "dev", "lo")
         for host in managers:
             _add_route(host, str(SUBNET), "via", self._worker.address)
+
+    def set_heartbeat(self, seconds: int) -> None:
+        swarm = self._at.ask("GET", "/swarm")
+        spec = {**swarm["Spec"], "Dispatcher": {"HeartbeatPeriod": seconds * 10**9}}
+        self._at.ask("POST", f"/swarm/update?version={swarm['Version']['Index']}", spec)
 
     def join(self, nodes: int) -> dict[str, float]:
         with _Timer(self._processor_seconds) as figures:

@@ -24,9 +24,9 @@ from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
 from shoal.common.clock import SystemClock
-from shoal.common.cluster.join_client import JoiningHost, join
+from shoal.common.cluster.join_client import Joined, JoiningHost, join
 from shoal.common.pki.certificates import new_key_pem
-from shoal.common.pki.identity import CurrentIdentity, Identity
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import Assignments, ManagerAddress, Stamp
 from shoal.model.errors import ResourceExhausted, Unavailable
 from shoal.model.ids import NodeID, TaskID
@@ -83,15 +83,15 @@ class SimulatedWorker:
 class _Agent:
     """A real `ClusterAgent` around a simulated worker."""
 
-    def __init__(self, manager: str, host: JoiningHost, identity: Identity) -> None:
+    def __init__(self, host: JoiningHost, joined: Joined) -> None:
         self.worker = SimulatedWorker(host)
         self.attempts = 0
         self._applied_in_attempt = 0
         self.agent = ClusterAgent(
-            CurrentIdentity(identity),
+            CurrentIdentity(joined.identity),
             cast("Worker", self.worker),
             connect_to_manager,
-            [ManagerAddress(node_id=NodeID(""), address=manager)],
+            [ManagerAddress(node_id=NodeID(""), address=to) for to in joined.managers],
             lambda: self.worker.report,
             random.Random(),  # noqa: S311 - jitter
             self._on_assignments,
@@ -109,11 +109,11 @@ class _Agent:
         return self.agent.state().manager if self._applied_in_attempt == self.attempts else ""
 
 
-async def join_patiently(manager: str, token: str, host: JoiningHost) -> Identity:
+async def join_patiently(manager: str, token: str, host: JoiningHost) -> Joined:
     key = new_key_pem()
     while True:
         try:
-            return (await join(manager, token, host, key)).identity
+            return await join(manager, token, host, key)
         except (ResourceExhausted, Unavailable):
             await asyncio.sleep(1)
 
@@ -122,8 +122,7 @@ async def _joined_agent(address: str, token: str, number: int) -> _Agent:
     host = JoiningHost(hostname=f"sim{number}", address=str(SUBNET[number + 1]))
     route = ["ip", "route", "replace", address, "dev", "eth0", "src", host.address]
     await asyncio.to_thread(subprocess.run, route, check=True)
-    manager = f"{address}:2377"
-    return _Agent(manager, host, await join_patiently(manager, token, host))
+    return _Agent(host, await join_patiently(f"{address}:2377", token, host))
 
 
 def _counts(agents: list[_Agent]) -> Counts:

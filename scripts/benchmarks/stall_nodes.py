@@ -39,8 +39,8 @@ async def _run_workers(address: str, token: str) -> None:
     async with asyncio.TaskGroup() as group:
         for number in range(_NODES):
             host = JoiningHost(hostname=f"w{number}", address=f"{network}.{150 + number}")
-            identity = await join_patiently(manager, token, host)
-            group.create_task(_run_worker(manager, host, identity))
+            joined = await join_patiently(manager, token, host)
+            group.create_task(_run_worker(manager, host, joined.identity))
 
 
 def nodes(client: Client) -> Iterator[str]:
