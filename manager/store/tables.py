@@ -38,25 +38,30 @@ _ID = attrgetter("id")
 class Bucket:
     """Objects by id. They are sorted when read, not when written."""
 
-    __slots__ = ("_ordered", "items")
+    __slots__ = ("_ids", "_ordered", "items")
 
     def __init__(self, items: dict[str, Any]) -> None:
         self.items = items
+        self._ids: list[str] | None = None
+        """Sorted; kept while objects are only replaced, as nodes are at each reconnect."""
         self._ordered: tuple[Any, ...] | None = None
 
     def put(self, identity: str, obj: Any) -> None:
+        if identity not in self.items:
+            self._ids = None
         self.items[identity] = obj
         self._ordered = None
 
     def drop(self, identity: str) -> None:
         self.items.pop(identity, None)
-        self._ordered = None
+        self._ids = self._ordered = None
 
     def ordered(self) -> tuple[Any, ...]:
         """Return all objects, sorted by id."""
         if self._ordered is None:
-            items = self.items
-            self._ordered = tuple([items[identity] for identity in sorted(items)])
+            if self._ids is None:
+                self._ids = sorted(self.items)
+            self._ordered = tuple(map(self.items.__getitem__, self._ids))
         return self._ordered
 
 

@@ -3,7 +3,7 @@
 import msgspec
 
 from manager.store.draft import Draft
-from manager.store.tables import Tables
+from manager.store.tables import Bucket, Tables
 from manager.view import NO_TOTALS, NodeTotals
 from shoal.model.changes import Create, Delete, Event, Update
 from shoal.model.ids import (
@@ -145,3 +145,18 @@ def test_an_object_moves_between_indexes() -> None:
     view.put(placed)
     assert not view.pending_tasks()
     assert view.tasks_of_node(N1) == (placed,)
+
+
+def test_bucket_is_sorted_again_only_for_other_ids(monkeypatch) -> None:
+    sorts = []
+    monkeypatch.setattr(
+        "manager.store.tables.sorted", lambda ids: sorts.append(1) or sorted(ids), raising=False
+    )
+    bucket = Bucket({"c": 3, "a": 1})
+    assert bucket.ordered() == (1, 3)
+    bucket.put("c", 4)
+    assert (bucket.ordered(), len(sorts)) == ((1, 4), 1)
+    bucket.put("b", 2)
+    assert bucket.ordered() == (1, 2, 4)
+    bucket.drop("a")
+    assert bucket.ordered() == (2, 4)
