@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dproto/buildkit/filesync.proto\x12\x10moby.filesync.v1\"\x1c\n\x0c\x42ytesMessage\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"\xdb\x01\n\x06Packet\x12\x31\n\x04type\x18\x01 \x01(\x0e\x32#.moby.filesync.v1.Packet.PacketType\x12$\n\x04stat\x18\x02 \x01(\x0b\x32\x16.moby.filesync.v1.Stat\x12\n\n\x02ID\x18\x03 \x01(\r\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\"^\n\nPacketType\x12\x0f\n\x0bPACKET_STAT\x10\x00\x12\x0e\n\nPACKET_REQ\x10\x01\x12\x0f\n\x0bPACKET_DATA\x10\x02\x12\x0e\n\nPACKET_FIN\x10\x03\x12\x0e\n\nPACKET_ERR\x10\x04\"\x83\x01\n\tStatBatch\x12\x31\n\x04type\x18\x01 \x01(\x0e\x32#.moby.filesync.v1.Packet.PacketType\x12$\n\x04stat\x18\x02 \x03(\x0b\x32\x16.moby.filesync.v1.Stat\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x12\x0f\n\x07padding\x18\x0f \x01(\x07\"\xf4\x01\n\x04Stat\x12\x0c\n\x04path\x18\x01 \x01(\t\x12\x0c\n\x04mode\x18\x02 \x01(\r\x12\x0b\n\x03uid\x18\x03 \x01(\r\x12\x0b\n\x03gid\x18\x04 \x01(\r\x12\x0c\n\x04size\x18\x05 \x01(\x03\x12\x0f\n\x07modTime\x18\x06 \x01(\x03\x12\x10\n\x08linkname\x18\x07 \x01(\t\x12\x10\n\x08\x64\x65vmajor\x18\x08 \x01(\x03\x12\x10\n\x08\x64\x65vminor\x18\t \x01(\x03\x12\x32\n\x06xattrs\x18\n \x03(\x0b\x32\".moby.filesync.v1.Stat.XattrsEntry\x1a-\n\x0bXattrsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c:\x02\x38\x01\"\"\n\x12\x43redentialsRequest\x12\x0c\n\x04Host\x18\x01 \x01(\t\"7\n\x13\x43redentialsResponse\x12\x10\n\x08Username\x18\x01 \x01(\t\x12\x0e\n\x06Secret\x18\x02 \x01(\t\"c\n\x11\x46\x65tchTokenRequest\x12\x10\n\x08\x43lientID\x18\x01 \x01(\t\x12\x0c\n\x04Host\x18\x02 \x01(\t\x12\r\n\x05Realm\x18\x03 \x01(\t\x12\x0f\n\x07Service\x18\x04 \x01(\t\x12\x0e\n\x06Scopes\x18\x05 \x03(\t\"H\n\x12\x46\x65tchTokenResponse\x12\r\n\x05Token\x18\x01 \x01(\t\x12\x11\n\tExpiresIn\x18\x02 \x01(\x03\x12\x10\n\x08IssuedAt\x18\x03 \x01(\x03\x32N\n\x08\x46ileSync\x12\x42\n\x08\x44iffCopy\x12\x18.moby.filesync.v1.Packet\x1a\x18.moby.filesync.v1.Packet(\x01\x30\x01\x32Z\n\x08\x46ileSend\x12N\n\x08\x44iffCopy\x12\x1e.moby.filesync.v1.BytesMessage\x1a\x1e.moby.filesync.v1.BytesMessage(\x01\x30\x01\x32\xbb\x01\n\x04\x41uth\x12Z\n\x0b\x43redentials\x12$.moby.filesync.v1.CredentialsRequest\x1a%.moby.filesync.v1.CredentialsResponse\x12W\n\nFetchToken\x12#.moby.filesync.v1.FetchTokenRequest\x1a$.moby.filesync.v1.FetchTokenResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dproto/buildkit/filesync.proto\x12\x10moby.filesync.v1\"\x1c\n\x0c\x42ytesMessage\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"\xdb\x01\n\x06Packet\x12\x31\n\x04type\x18\x01 \x01(\x0e\x32#.moby.filesync.v1.Packet.PacketType\x12$\n\x04stat\x18\x02 \x01(\x0b\x32\x16.moby.filesync.v1.Stat\x12\n\n\x02ID\x18\x03 \x01(\r\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\"^\n\nPacketType\x12\x0f\n\x0bPACKET_STAT\x10\x00\x12\x0e\n\nPACKET_REQ\x10\x01\x12\x0f\n\x0bPACKET_DATA\x10\x02\x12\x0e\n\nPACKET_FIN\x10\x03\x12\x0e\n\nPACKET_ERR\x10\x04\"8\n\x0bPacketBatch\x12)\n\x07packets\x18\x01 \x03(\x0b\x32\x18.moby.filesync.v1.Packet\"\x83\x01\n\tStatBatch\x12\x31\n\x04type\x18\x01 \x01(\x0e\x32#.moby.filesync.v1.Packet.PacketType\x12$\n\x04stat\x18\x02 \x03(\x0b\x32\x16.moby.filesync.v1.Stat\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x12\x0f\n\x07padding\x18\x0f \x01(\x07\"\xf4\x01\n\x04Stat\x12\x0c\n\x04path\x18\x01 \x01(\t\x12\x0c\n\x04mode\x18\x02 \x01(\r\x12\x0b\n\x03uid\x18\x03 \x01(\r\x12\x0b\n\x03gid\x18\x04 \x01(\r\x12\x0c\n\x04size\x18\x05 \x01(\x03\x12\x0f\n\x07modTime\x18\x06 \x01(\x03\x12\x10\n\x08linkname\x18\x07 \x01(\t\x12\x10\n\x08\x64\x65vmajor\x18\x08 \x01(\x03\x12\x10\n\x08\x64\x65vminor\x18\t \x01(\x03\x12\x32\n\x06xattrs\x18\n \x03(\x0b\x32\".moby.filesync.v1.Stat.XattrsEntry\x1a-\n\x0bXattrsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c:\x02\x38\x01\"\"\n\x12\x43redentialsRequest\x12\x0c\n\x04Host\x18\x01 \x01(\t\"7\n\x13\x43redentialsResponse\x12\x10\n\x08Username\x18\x01 \x01(\t\x12\x0e\n\x06Secret\x18\x02 \x01(\t\"c\n\x11\x46\x65tchTokenRequest\x12\x10\n\x08\x43lientID\x18\x01 \x01(\t\x12\x0c\n\x04Host\x18\x02 \x01(\t\x12\r\n\x05Realm\x18\x03 \x01(\t\x12\x0f\n\x07Service\x18\x04 \x01(\t\x12\x0e\n\x06Scopes\x18\x05 \x03(\t\"H\n\x12\x46\x65tchTokenResponse\x12\r\n\x05Token\x18\x01 \x01(\t\x12\x11\n\tExpiresIn\x18\x02 \x01(\x03\x12\x10\n\x08IssuedAt\x18\x03 \x01(\x03\x32\xa3\x01\n\x08\x46ileSync\x12\x42\n\x08\x44iffCopy\x12\x18.moby.filesync.v1.Packet\x1a\x18.moby.filesync.v1.Packet(\x01\x30\x01\x12S\n\x0f\x44iffCopyBatches\x12\x1d.moby.filesync.v1.PacketBatch\x1a\x1d.moby.filesync.v1.PacketBatch(\x01\x30\x01\x32Z\n\x08\x46ileSend\x12N\n\x08\x44iffCopy\x12\x1e.moby.filesync.v1.BytesMessage\x1a\x1e.moby.filesync.v1.BytesMessage(\x01\x30\x01\x32\xbb\x01\n\x04\x41uth\x12Z\n\x0b\x43redentials\x12$.moby.filesync.v1.CredentialsRequest\x1a%.moby.filesync.v1.CredentialsResponse\x12W\n\nFetchToken\x12#.moby.filesync.v1.FetchTokenRequest\x1a$.moby.filesync.v1.FetchTokenResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,24 +39,26 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PACKET']._serialized_end=301
   _globals['_PACKET_PACKETTYPE']._serialized_start=207
   _globals['_PACKET_PACKETTYPE']._serialized_end=301
-  _globals['_STATBATCH']._serialized_start=304
-  _globals['_STATBATCH']._serialized_end=435
-  _globals['_STAT']._serialized_start=438
-  _globals['_STAT']._serialized_end=682
-  _globals['_STAT_XATTRSENTRY']._serialized_start=637
-  _globals['_STAT_XATTRSENTRY']._serialized_end=682
-  _globals['_CREDENTIALSREQUEST']._serialized_start=684
-  _globals['_CREDENTIALSREQUEST']._serialized_end=718
-  _globals['_CREDENTIALSRESPONSE']._serialized_start=720
-  _globals['_CREDENTIALSRESPONSE']._serialized_end=775
-  _globals['_FETCHTOKENREQUEST']._serialized_start=777
-  _globals['_FETCHTOKENREQUEST']._serialized_end=876
-  _globals['_FETCHTOKENRESPONSE']._serialized_start=878
-  _globals['_FETCHTOKENRESPONSE']._serialized_end=950
-  _globals['_FILESYNC']._serialized_start=952
-  _globals['_FILESYNC']._serialized_end=1030
-  _globals['_FILESEND']._serialized_start=1032
-  _globals['_FILESEND']._serialized_end=1122
-  _globals['_AUTH']._serialized_start=1125
-  _globals['_AUTH']._serialized_end=1312
+  _globals['_PACKETBATCH']._serialized_start=303
+  _globals['_PACKETBATCH']._serialized_end=359
+  _globals['_STATBATCH']._serialized_start=362
+  _globals['_STATBATCH']._serialized_end=493
+  _globals['_STAT']._serialized_start=496
+  _globals['_STAT']._serialized_end=740
+  _globals['_STAT_XATTRSENTRY']._serialized_start=695
+  _globals['_STAT_XATTRSENTRY']._serialized_end=740
+  _globals['_CREDENTIALSREQUEST']._serialized_start=742
+  _globals['_CREDENTIALSREQUEST']._serialized_end=776
+  _globals['_CREDENTIALSRESPONSE']._serialized_start=778
+  _globals['_CREDENTIALSRESPONSE']._serialized_end=833
+  _globals['_FETCHTOKENREQUEST']._serialized_start=835
+  _globals['_FETCHTOKENREQUEST']._serialized_end=934
+  _globals['_FETCHTOKENRESPONSE']._serialized_start=936
+  _globals['_FETCHTOKENRESPONSE']._serialized_end=1008
+  _globals['_FILESYNC']._serialized_start=1011
+  _globals['_FILESYNC']._serialized_end=1174
+  _globals['_FILESEND']._serialized_start=1176
+  _globals['_FILESEND']._serialized_end=1266
+  _globals['_AUTH']._serialized_start=1269
+  _globals['_AUTH']._serialized_end=1456
 # @@protoc_insertion_point(module_scope)

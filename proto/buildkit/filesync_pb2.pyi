@@ -87,6 +87,26 @@ class Packet(_message.Message):
 Global___Packet: _TypeAlias = Packet  # noqa: Y015
 
 @_typing.final
+class PacketBatch(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PACKETS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def packets(self) -> _containers.RepeatedCompositeFieldContainer[Global___Packet]: ...
+    def __init__(
+        self,
+        *,
+        packets: _abc.Iterable[Global___Packet] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["packets", b"packets"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PacketBatch: _TypeAlias = PacketBatch  # noqa: Y015
+
+@_typing.final
 class StatBatch(_message.Message):
     """Shoal's own reading of one or several packets of a list: see agent.build.buildkit.list_batching."""
 

@@ -40,6 +40,11 @@ class FileSyncStub:
                 request_serializer=proto_dot_buildkit_dot_filesync__pb2.Packet.SerializeToString,
                 response_deserializer=proto_dot_buildkit_dot_filesync__pb2.Packet.FromString,
                 _registered_method=True)
+        self.DiffCopyBatches = channel.stream_stream(
+                '/moby.filesync.v1.FileSync/DiffCopyBatches',
+                request_serializer=proto_dot_buildkit_dot_filesync__pb2.PacketBatch.SerializeToString,
+                response_deserializer=proto_dot_buildkit_dot_filesync__pb2.PacketBatch.FromString,
+                _registered_method=True)
 
 
 class FileSyncServicer:
@@ -52,6 +57,13 @@ class FileSyncServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DiffCopyBatches(self, request_iterator, context):
+        """Shoal's own: the same packets, many in each message.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_FileSyncServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -59,6 +71,11 @@ def add_FileSyncServicer_to_server(servicer, server):
                     servicer.DiffCopy,
                     request_deserializer=proto_dot_buildkit_dot_filesync__pb2.Packet.FromString,
                     response_serializer=proto_dot_buildkit_dot_filesync__pb2.Packet.SerializeToString,
+            ),
+            'DiffCopyBatches': grpc.stream_stream_rpc_method_handler(
+                    servicer.DiffCopyBatches,
+                    request_deserializer=proto_dot_buildkit_dot_filesync__pb2.PacketBatch.FromString,
+                    response_serializer=proto_dot_buildkit_dot_filesync__pb2.PacketBatch.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -89,6 +106,33 @@ class FileSync:
             '/moby.filesync.v1.FileSync/DiffCopy',
             proto_dot_buildkit_dot_filesync__pb2.Packet.SerializeToString,
             proto_dot_buildkit_dot_filesync__pb2.Packet.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DiffCopyBatches(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/moby.filesync.v1.FileSync/DiffCopyBatches',
+            proto_dot_buildkit_dot_filesync__pb2.PacketBatch.SerializeToString,
+            proto_dot_buildkit_dot_filesync__pb2.PacketBatch.FromString,
             options,
             channel_credentials,
             insecure,

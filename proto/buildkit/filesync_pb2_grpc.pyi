@@ -34,6 +34,8 @@ class FileSyncStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> FileSyncAsyncStub: ...
     DiffCopy: _grpc.StreamStreamMultiCallable[_filesync_pb2.Packet, _filesync_pb2.Packet]
+    DiffCopyBatches: _grpc.StreamStreamMultiCallable[_filesync_pb2.PacketBatch, _filesync_pb2.PacketBatch]
+    """Shoal's own: the same packets, many in each message."""
 
 @_typing.type_check_only
 class FileSyncAsyncStub(FileSyncStub):
@@ -41,6 +43,8 @@ class FileSyncAsyncStub(FileSyncStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     DiffCopy: _aio.StreamStreamMultiCallable[_filesync_pb2.Packet, _filesync_pb2.Packet]  # type: ignore[assignment]
+    DiffCopyBatches: _aio.StreamStreamMultiCallable[_filesync_pb2.PacketBatch, _filesync_pb2.PacketBatch]  # type: ignore[assignment]
+    """Shoal's own: the same packets, many in each message."""
 
 class FileSyncServicer(metaclass=_abc_1.ABCMeta):
     """Served by the client: its directories, by name."""
@@ -51,6 +55,14 @@ class FileSyncServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_filesync_pb2.Packet],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_filesync_pb2.Packet], _abc.AsyncIterator[_filesync_pb2.Packet]]: ...
+
+    @_abc_1.abstractmethod
+    def DiffCopyBatches(
+        self,
+        request_iterator: _MaybeAsyncIterator[_filesync_pb2.PacketBatch],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_filesync_pb2.PacketBatch], _abc.AsyncIterator[_filesync_pb2.PacketBatch]]:
+        """Shoal's own: the same packets, many in each message."""
 
 def add_FileSyncServicer_to_server(servicer: FileSyncServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

@@ -11,3 +11,9 @@ BUILD_GROUP = "shoal.build-group"
 
 A builder that accepts it has a worker label of the same name.
 """
+
+DIFF_COPY_BATCHES = "/moby.filesync.v1.FileSync/DiffCopyBatches"
+"""A session method of `shoal deploy`: BuildKit's `DiffCopy` with many packets per message.
+
+gRPC for Python takes about as long for a message as for reading ten small files.
+"""

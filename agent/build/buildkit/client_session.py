@@ -21,6 +21,7 @@ from proto.buildkit import (
     ssh_pb2_grpc,
 )
 from shoal.common.cluster.rpc import from_status
+from shoal.model.build_protocol import DIFF_COPY_BATCHES
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN
 from shoal.model.formats.registry_auth import RegistryAuth
@@ -82,9 +83,11 @@ class ClientSession:
             *_header("followpaths", only),
             *_header("exclude-patterns", exclude),
         ]
-        call = self._channel.stream_stream(_DIFF_COPY)(metadata=metadata)
+        has_batches = DIFF_COPY_BATCHES in self.methods
+        method = DIFF_COPY_BATCHES if has_batches else _DIFF_COPY
+        call = self._channel.stream_stream(method)(metadata=metadata)
         try:
-            transfer = FileTransfer(call)
+            transfer = FileTransfer(call, has_batches=has_batches)
             yield transfer
             await transfer.finish()
         except grpc.aio.AioRpcError as error:

@@ -94,8 +94,13 @@ def _create(root: Path, file: ListedFile) -> None:
 
 def _append(root: Path, chunks: Chunks) -> None:
     for file, data in chunks:
-        with open(f"{root}/{file.path}", "ab") as target:
-            target.write(data)
+        target = os.open(f"{root}/{file.path}", os.O_WRONLY | os.O_APPEND)
+        try:
+            written = 0
+            while written < len(data):
+                written += os.write(target, data[written:])
+        finally:
+            os.close(target)
 
 
 def _set_attributes(root: Path, files: Sequence[ListedFile]) -> None:

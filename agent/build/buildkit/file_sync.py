@@ -5,7 +5,8 @@ writes them.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections import deque
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -18,6 +19,7 @@ from shoal.model.build_protocol import CAPABILITY, CHANGE_ID
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _Packet = filesync_pb2.Packet
+_REQUEST, _DATA, _ERROR = _Packet.PACKET_REQ, _Packet.PACKET_DATA, _Packet.PACKET_ERR
 _MAX_FILES = 1_000_000
 _BATCH_BYTES = 2 << 20
 _BATCH_FILES = 256
@@ -27,27 +29,38 @@ Chunks = list[tuple[ListedFile, bytes]]
 
 
 class FileTransfer:
-    """An open `DiffCopy` stream whose messages are bytes. Methods raise `ClusterError`s."""
+    """An open `DiffCopy` stream whose messages are bytes. Methods raise `ClusterError`s.
 
-    def __init__(self, call: Any) -> None:
+    With `has_batches` it is a `DiffCopyBatches` stream.
+    """
+
+    def __init__(self, call: Any, *, has_batches: bool = False) -> None:
         self._call = call
+        self._has_batches = has_batches
+        self._unread: deque[Any] = deque()
 
     async def read_list(self) -> list[ListedFile]:
         """Return the client's file list, not yet validated."""
         found: list[ListedFile] = []
-        while batch := (await self._read(filesync_pb2.StatBatch)).stat:
+        while batch := await self._read_entries():
             found += map(_listed_file, batch)
             if len(found) > _MAX_FILES:
                 raise InvalidArgument(f"the directory has more than {_MAX_FILES} files")
         return found
+
+    async def _read_entries(self) -> Sequence[Any]:
+        """Return the next entries of the list; none at its end."""
+        packet = await self._read(filesync_pb2.StatBatch)
+        if not self._has_batches:
+            return list(packet.stat)
+        return [packet.stat] if packet.HasField("stat") else []
 
     async def read_contents(self, wanted: Mapping[int, ListedFile]) -> AsyncIterator[Chunks]:
         """Request files by index, and yield their chunks in batches."""
         numbers = list(wanted)
         for start in range(0, len(numbers), _BATCH_FILES):
             sizes = dict.fromkeys(numbers[start : start + _BATCH_FILES], 0)
-            for number in sizes:
-                await self._write(_Packet(type=_Packet.PACKET_REQ, ID=number))
+            await self._write([_Packet(type=_REQUEST, ID=number) for number in sizes])
             while sizes:
                 yield await self._read_batch(wanted, sizes)
 
@@ -64,7 +77,7 @@ class FileTransfer:
         while sizes and size < _BATCH_BYTES:
             packet = await self._read()
             number, data = packet.ID, packet.data
-            if packet.type != _Packet.PACKET_DATA or number not in sizes:
+            if packet.type != _DATA or number not in sizes:
                 raise InvalidArgument("the client sent a file that was not requested")
             if data:
                 chunks.append((files[number], data))
@@ -79,29 +92,39 @@ class FileTransfer:
 
     async def finish(self) -> None:
         """Tell the client that no more files are needed."""
-        await self._write(_Packet(type=_Packet.PACKET_FIN))
+        await self._write([_Packet(type=_Packet.PACKET_FIN)])
         await self._call.read()  # the client's own FIN
 
-    async def _write(self, packet: Any) -> None:
-        """Send a packet. If the client has ended the transfer, the next read raises why."""
+    async def _write(self, packets: Sequence[Any]) -> None:
+        """Send packets. If the client has ended the transfer, the next read raises why."""
+        messages = [filesync_pb2.PacketBatch(packets=packets)] if self._has_batches else packets
         with suppress(asyncio.InvalidStateError):
-            await self._call.write(packet.SerializeToString())
+            for message in messages:
+                await self._call.write(message.SerializeToString())
 
     async def _read(self, kind: Any = _Packet) -> Any:
+        """Return the next packet. One that is a message of its own is parsed as `kind`."""
+        while not self._unread:
+            self._unread += await self._read_message(kind)
+        packet = self._unread.popleft()
+        if packet.type == _ERROR:
+            reason = packet.data.decode(errors="replace")
+            raise InvalidArgument(f"the client cannot send its files: {reason}")
+        return packet
+
+    async def _read_message(self, kind: Any) -> Sequence[Any]:
         message = await self._call.read()
         if message is grpc.aio.EOF:
             raise Unavailable("the client has ended the transfer of its files")
         try:
-            packet = kind.FromString(message)
+            if self._has_batches:
+                return list(filesync_pb2.PacketBatch.FromString(message).packets)
+            return [kind.FromString(message)]
         except DecodeError as error:
             raise InvalidArgument(
                 "the name of a file in the context is not UTF-8: rename it, or add it to"
                 " .dockerignore. `find . | grep -axv '.*'` shows it"
             ) from error
-        if packet.type == _Packet.PACKET_ERR:
-            reason = packet.data.decode(errors="replace")
-            raise InvalidArgument(f"the client cannot send its files: {reason}")
-        return packet
 
 
 def _listed_file(stat: Any) -> ListedFile:

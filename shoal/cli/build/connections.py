@@ -16,6 +16,7 @@ import grpc
 from shoal.cli.client.api import Client
 from shoal.cli.client.relay import CHUNK
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.model.build_protocol import DIFF_COPY_BATCHES
 
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 _OPTIONS = (
@@ -27,6 +28,7 @@ _OPTIONS = (
 _HEADER = "X-Docker-Expose-Session-"
 _METHODS = (
     "/moby.filesync.v1.FileSync/DiffCopy",
+    DIFF_COPY_BATCHES,
     "/moby.filesync.v1.Auth/Credentials",
     "/moby.buildkit.secrets.v1.Secrets/GetSecret",
     "/moby.sshforward.v1.SSH/CheckAgent",

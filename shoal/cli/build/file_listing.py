@@ -26,6 +26,10 @@ class FileFilter:
             matched = self._patterns.match("/".join(prefix[: end + 1]), matched)
         self._results = {"": (matched, self._patterns.is_ignored(matched))}
 
+    @property
+    def has_patterns(self) -> bool:
+        return bool(self._patterns)
+
     def ignores(self, path: str) -> bool:
         """Whether a path is ignored; "" is the listed directory itself."""
         return self._result(path)[1]
@@ -53,6 +57,7 @@ def list_files(
     Raises:
         OSError: a directory cannot be read.
     """
+    filters = [file_filter for file_filter in filters if file_filter.has_patterns]
     selected = _select(root, only) if only else {""}
     on_the_way = {str(above) for path in selected for above in Path(path).parents}
     found: dict[str, os.stat_result] = {}
@@ -63,14 +68,17 @@ def list_files(
         is_selected = is_selected or path in selected
         if not (is_selected or path in on_the_way):
             continue
-        if any(file_filter.ignores_all_in(path) for file_filter in filters):
+        ignoring = [file_filter for file_filter in filters if file_filter.ignores(path)]
+        if ignoring and any(file_filter.ignores_all_in(path) for file_filter in ignoring):
             continue
         if (status := _status(f"{root}/{path}")) is None:
             continue
-        if any(file_filter.ignores(path) for file_filter in filters):
+        if ignoring:
             ignored[path] = status
         else:
-            found |= _take_parents(path, ignored) | {path: status}
+            if ignored:
+                found |= _take_parents(path, ignored)
+            found[path] = status
         if stat.S_ISDIR(status.st_mode):
             waiting += [(f"{path}/{name}", is_selected) for name in _names(root / path)]
     return found

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import stat
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -22,6 +22,28 @@ from shoal.model.formats import go_file_mode
 _Packet = filesync_pb2.Packet
 _CHUNK = 1 << 20
 _KINDS = {stat.S_IFDIR: go_file_mode.DIRECTORY, stat.S_IFLNK: go_file_mode.SYMLINK}
+_BATCH_ENTRIES = 500
+_Requests = asyncio.Queue[list[int] | None]
+
+
+class _Stream:
+    """Reads and writes packets, each as a message or in batches."""
+
+    def __init__(self, context: Any, *, has_batches: bool) -> None:
+        self._context = context
+        self._has_batches = has_batches
+
+    async def read(self) -> Sequence[Any]:
+        """Return the packets of the next message; none at the end of the stream."""
+        message = await self._context.read()
+        if message is grpc.aio.EOF:
+            return []
+        return list(message.packets) if self._has_batches else [message]
+
+    async def write(self, packets: Sequence[Any]) -> None:
+        messages = [filesync_pb2.PacketBatch(packets=packets)] if self._has_batches else packets
+        for message in messages:
+            await self._context.write(message)
 
 
 class FileService(filesync_pb2_grpc.FileSyncServicer):
@@ -33,6 +55,13 @@ class FileService(filesync_pb2_grpc.FileSyncServicer):
 
     @override
     async def DiffCopy(self, request_iterator: Any, context: Any) -> None:  # type: ignore[override]
+        await self._serve(context, _Stream(context, has_batches=False))
+
+    @override
+    async def DiffCopyBatches(self, request_iterator: Any, context: Any) -> None:  # type: ignore[override]
+        await self._serve(context, _Stream(context, has_batches=True))
+
+    async def _serve(self, context: Any, stream: _Stream) -> None:
         name = "".join(_header(context, "dir-name"))
         if name not in self._directories:
             await context.abort(grpc.StatusCode.NOT_FOUND, f"no access to the directory {name}")
@@ -41,16 +70,16 @@ class FileService(filesync_pb2_grpc.FileSyncServicer):
             filters.append(FileFilter(self._private))
         root, only = self._directories[name], _header(context, "followpaths")
         # The builder may send many requests before it reads, so read them concurrently.
-        wanted: asyncio.Queue[int | None] = asyncio.Queue()
+        wanted: _Requests = asyncio.Queue()
         async with asyncio.TaskGroup() as group:
-            reading = group.create_task(_read_requests(context, wanted), name="file requests")
+            reading = group.create_task(_read_requests(stream, wanted), name="file requests")
             try:
                 files = await asyncio.to_thread(_describe, root, filters, only)
-                await _send(context, root, files, wanted)
+                await _send(stream, root, files, wanted)
             except OSError as error:
-                await _send_error(context, f"cannot read {error.filename}: {error.strerror}")
+                await _send_error(stream, f"cannot read {error.filename}: {error.strerror}")
             except ClusterError as error:
-                await _send_error(context, str(error))
+                await _send_error(stream, str(error))
             reading.cancel()
 
 
@@ -62,11 +91,11 @@ def _header(context: Any, name: str) -> list[str]:
     ]
 
 
-async def _read_requests(context: Any, wanted: asyncio.Queue[int | None]) -> None:
-    while (packet := await context.read()) is not grpc.aio.EOF:
-        if packet.type != _Packet.PACKET_REQ:
+async def _read_requests(stream: _Stream, wanted: _Requests) -> None:
+    while packets := await stream.read():
+        if any(packet.type != _Packet.PACKET_REQ for packet in packets):
             break
-        wanted.put_nowait(packet.ID)
+        wanted.put_nowait([packet.ID for packet in packets])
     wanted.put_nowait(None)
 
 
@@ -103,35 +132,60 @@ def _attributes(path: str, status: os.stat_result) -> dict[str, bytes]:
     return found
 
 
-async def _send(
-    context: Any, root: Path, files: Sequence[Any], wanted: asyncio.Queue[int | None]
-) -> None:
-    for file in files:
-        await context.write(_Packet(type=_Packet.PACKET_STAT, stat=file))
-    await context.write(_Packet(type=_Packet.PACKET_STAT))
-    while (number := await wanted.get()) is not None:
+async def _send(stream: _Stream, root: Path, files: Sequence[Any], wanted: _Requests) -> None:
+    for start in range(0, len(files), _BATCH_ENTRIES):
+        entries = files[start : start + _BATCH_ENTRIES]
+        await stream.write([_Packet(type=_Packet.PACKET_STAT, stat=file) for file in entries])
+    await stream.write([_Packet(type=_Packet.PACKET_STAT)])
+    while (numbers := await wanted.get()) is not None:
+        batches = _contents(root, files, numbers)
+        while packets := await asyncio.to_thread(next, batches, None):
+            await stream.write(packets)
+    await stream.write([_Packet(type=_Packet.PACKET_FIN)])
+
+
+def _contents(root: Path, files: Sequence[Any], numbers: Sequence[int]) -> Iterator[list[Any]]:
+    """Yield the packets of the requested files, about one chunk's bytes at a time."""
+    packets, size = [], 0
+    for number in numbers:
         if number >= len(files) or files[number].mode & sum(_KINDS.values()):
             raise InvalidArgument(f"the builder requested entry {number}, which is not a file")
-        async for data in read_chunks(root / files[number].path):
-            await context.write(_Packet(type=_Packet.PACKET_DATA, ID=number, data=data))
-        await context.write(_Packet(type=_Packet.PACKET_DATA, ID=number))
-    await context.write(_Packet(type=_Packet.PACKET_FIN))
+        for data in _chunks(f"{root}/{files[number].path}"):
+            packets.append(_Packet(type=_Packet.PACKET_DATA, ID=number, data=data))
+            size += len(data)
+            if size >= _CHUNK:
+                yield packets
+                packets, size = [], 0
+        packets.append(_Packet(type=_Packet.PACKET_DATA, ID=number))
+    yield packets
 
 
-async def _send_error(context: Any, text: str) -> None:
-    await context.write(_Packet(type=_Packet.PACKET_ERR, data=text.encode(errors="replace")))
+async def _send_error(stream: _Stream, text: str) -> None:
+    await stream.write([_Packet(type=_Packet.PACKET_ERR, data=text.encode(errors="replace"))])
 
 
 async def read_chunks(path: Path, offset: int = 0) -> AsyncIterator[bytes]:
     """Yield a file's content. The file is closed between chunks, so callers may stop early."""
-    while data := await asyncio.to_thread(_read_chunk, path, offset):
+    chunks = _chunks(str(path), offset)
+    while data := await asyncio.to_thread(next, chunks, b""):
         yield data
-        if len(data) < _CHUNK:
-            return
-        offset += _CHUNK
 
 
-def _read_chunk(path: Path, offset: int) -> bytes:
-    with path.open("rb") as file:
-        file.seek(offset)
-        return file.read(_CHUNK)
+def _chunks(path: str, offset: int = 0) -> Iterator[bytes]:
+    has_more = True
+    while has_more:
+        data, has_more = _read_chunk(path, offset)
+        offset += len(data)
+        if data:
+            yield data
+
+
+def _read_chunk(path: str, offset: int) -> tuple[bytes, bool]:
+    """Return a chunk, and whether it has filled its buffer, so that more may follow."""
+    with open(path, "rb") as file:
+        left = os.fstat(file.fileno()).st_size - offset
+        size = min(left + 1, _CHUNK) if left > 0 else _CHUNK  # a large buffer costs an mmap
+        if offset:
+            file.seek(offset)
+        data = file.read(size)
+    return data, len(data) == size

@@ -7,6 +7,8 @@ _SPECIAL_BITS = ((1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000))
 
 def from_permissions(mode: int) -> int:
     """Return Go's bits for the permissions of a Unix mode, with setuid, setgid and sticky."""
+    if not mode & 0o7000:
+        return mode & 0o777
     return mode & 0o777 | sum(bit for bit, special in _SPECIAL_BITS if mode & special)
 
 
