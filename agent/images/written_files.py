@@ -47,7 +47,9 @@ def move_files(files: WrittenFiles, target: Path) -> tuple[int, int] | None:
         return None
     for path, status in found.items():
         seconds = files.packed_time(status.st_mtime_ns)
-        os.utime(f"{target}{path}", (seconds, seconds), follow_symlinks=False)
+        is_set = status.st_atime_ns == status.st_mtime_ns == seconds * 10**9
+        if not (is_set and stat.S_ISREG(status.st_mode)):  # listing has read the directories
+            os.utime(f"{target}{path}", (seconds, seconds), follow_symlinks=False)
     sizes = {st.st_ino: st.st_size for st in found.values() if stat.S_ISREG(st.st_mode)}
     return sum(sizes.values()), len(found)
 

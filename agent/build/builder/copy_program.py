@@ -25,9 +25,10 @@ from typing import Any, Final, NoReturn
 from agent.disk.confinement import confine
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-_FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+_FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _CHUNK: Final = 1 << 26
+_SMALL: Final = 1 << 15
 _MAX_DEPTH: Final = 400
 KEPT_ATTRIBUTES: Final = ("user.", "security.capability")
 _SHIFTS: Final = {"u": 6, "g": 3, "o": 0}
@@ -167,15 +168,19 @@ class Copier:
     ) -> None:
         if not stat.S_ISREG(status.st_mode):
             raise Failure("InvalidArgument", f"{name!r} is neither a file nor a directory")
-        self._remove_replaced(target_dir, name)
         key = (status.st_dev, status.st_ino)
         if status.st_nlink > 1 and key in self._hard_links:
+            self._remove_replaced(target_dir, name)
             first, known = self._hard_links[key]
             os.link(known, name, src_dir_fd=first, dst_dir_fd=target_dir, follow_symlinks=False)
             return
-        target = os.open(name, _NEW_FILE, 0o600, dir_fd=target_dir)
         try:
-            _copy_content(source, target)
+            target = os.open(name, _NEW_FILE, 0o600, dir_fd=target_dir)
+        except FileExistsError:
+            self._remove_replaced(target_dir, name)
+            target = os.open(name, _NEW_FILE, 0o600, dir_fd=target_dir)
+        try:
+            _copy_content(source, target, status.st_size)
             self._copy_attributes(source, target, status)
         finally:
             os.close(target)
@@ -240,9 +245,11 @@ def _permission_bits(mode: int, permissions: str, *, is_executable: bool) -> int
     return bits
 
 
-def _copy_content(source: int, target: int) -> None:
-    """Copy a file's content, preserving holes."""
-    size, at = os.fstat(source).st_size, 0
+def _copy_content(source: int, target: int, size: int) -> None:
+    """Copy a file's content, preserving holes unless it is small."""
+    if size <= _SMALL and os.pwrite(target, os.pread(source, size, 0), 0) == size:
+        return
+    at = 0
     os.ftruncate(target, size)
     while at < size:
         try:

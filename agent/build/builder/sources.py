@@ -27,6 +27,7 @@ from shoal.model.formats.path_patterns import PathPattern
 _BLOCK = 1 << 20
 _WILDCARD = re.compile(r"(?:[^\\]|^)(?:\\\\)*[*?\[]")
 _MAX_DEPTH = 400
+_ENTRY = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
 
 
 class Source(msgspec.Struct, frozen=True, kw_only=True):
@@ -176,19 +177,20 @@ class _TreeDigest:
     def _add_entries(self, directory: int, parent: str) -> None:
         if parent.count("/") > _MAX_DEPTH:
             raise InvalidArgument(f"directories are nested over {_MAX_DEPTH} deep")
-        for name in sorted(os.listdir(directory)):
+        with os.scandir(directory) as entries:
+            can_open = {entry.name: _is_file_or_directory(entry) for entry in entries}
+        for name in sorted(can_open):
             path = f"{parent}/{name}"
             if self._selected is not None and path[1:] not in self._selected:
                 continue
-            entry = os.stat(name, dir_fd=directory, follow_symlinks=False)
-            if stat.S_ISDIR(entry.st_mode) or stat.S_ISREG(entry.st_mode):
-                flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-                child = os.open(name, flags, dir_fd=directory)
+            if can_open[name]:
+                child = os.open(name, _ENTRY, dir_fd=directory)
                 try:
                     self.add(child, path)
                 finally:
                     os.close(child)
                 continue
+            entry = os.stat(name, dir_fd=directory, follow_symlinks=False)
             self._add_metadata(path, entry)
             is_link = stat.S_ISLNK(entry.st_mode)
             target = os.readlink(name, dir_fd=directory) if is_link else entry.st_rdev
@@ -198,17 +200,22 @@ class _TreeDigest:
         _hash_fields(self.digest, path, status.st_mode, status.st_uid, status.st_gid)
 
 
+def _is_file_or_directory(entry: os.DirEntry[str]) -> bool:
+    return entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False)
+
+
 def _content_digest(descriptor: int, size: int) -> str:
     """Return a file's digest, skipping blocks of zeros: sparse files can have huge holes."""
     digest, at = hashlib.sha256(), 0
     while at < size:
         try:
-            at = os.lseek(descriptor, at, os.SEEK_DATA) // _BLOCK * _BLOCK
+            if size > _BLOCK:
+                at = os.lseek(descriptor, at, os.SEEK_DATA) // _BLOCK * _BLOCK
         except OSError as error:
             if error.errno == errno.ENXIO:  # only a hole is left
                 break
             raise
-        block = os.pread(descriptor, _BLOCK, at)
+        block = os.pread(descriptor, min(_BLOCK, size), at)  # a large buffer costs an mmap
         if block.count(0) != len(block):
             digest.update(f"{at}\0".encode() + block)
         at += _BLOCK

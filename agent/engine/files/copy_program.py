@@ -47,6 +47,11 @@ _CAPABILITY: Final = "security.capability"
 _LAYER_XATTRS: Final = ("user.", _CAPABILITY)
 _OVERLAY_XATTRS: Final = "user.overlay."
 _PAX_XATTR: Final = "SCHILY.xattr."
+_NOT_PACKED: Final = frozenset(("trusted.overlay.origin", "security.selinux"))
+# A regular file's header has its name, these numbers, a checksum, and this constant end.
+_HEADER_NUMBERS: Final = b"%07o\0%07o\0%07o\0%011o\0%011o\0"
+_HEADER_END: Final = tarfile.TarInfo().tobuf(tarfile.PAX_FORMAT)[156:]
+_HEADER_END_SUM: Final = sum(b" " * 8 + _HEADER_END)  # the checksum itself counts as spaces
 _GO_MODE_BITS: Final = (
     (stat.S_ISUID, 1 << 23),
     (stat.S_ISGID, 1 << 22),
@@ -159,10 +164,50 @@ def layer(request: dict[str, Any]) -> dict[str, Any]:
     names = [os.fsdecode(name) for name in sys.stdin.buffer.read().split(b"\0")]
     with _archive_on_stdout() as archive:
         for name in names:
-            _add_change(archive, name, request)
+            if not _add_small_file(archive, name, request):
+                _add_change(archive, name, request)
             archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
     sys.stdout.buffer.flush()
     return {}
+
+
+def _add_small_file(archive: tarfile.TarFile, path: str, request: dict[str, Any]) -> bool:
+    """Add a path if it is a small file that needs no PAX header; return whether it was.
+
+    The bytes are the same as those of `_add_change`, where tarfile takes five times as long.
+    """
+    status, name = os.lstat(path), path.lstrip("/")
+    size, seconds = status.st_size, int(status.st_mtime)
+    if seconds == request["exact_second"]:
+        return False
+    if request["latest"] is not None:
+        seconds = min(seconds, request["latest"])
+    if not (
+        stat.S_ISREG(status.st_mode)
+        and status.st_nlink == 1
+        and size <= _TAR_BUFFER
+        and name.isascii()
+        and len(name) <= tarfile.LENGTH_NAME
+        and max(status.st_uid, status.st_gid) < 8**7
+        and 0 <= seconds < 8**11
+        and _NOT_PACKED.issuperset(_attributes(path))
+    ):
+        return False
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOATIME)
+    try:
+        content = os.read(descriptor, size)
+    finally:
+        os.close(descriptor)
+    if len(content) != size:
+        return False
+    numbers = (stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid, size, seconds)
+    start = name.encode().ljust(tarfile.LENGTH_NAME, b"\0") + _HEADER_NUMBERS % numbers
+    checksum = b"%06o\0 " % (sum(start) + _HEADER_END_SUM)
+    padding = bytes(-size % tarfile.BLOCKSIZE)
+    entry = b"".join((start, checksum, _HEADER_END, content, padding))
+    archive.fileobj.write(entry)  # type: ignore[union-attr]  # it is open
+    archive.offset += len(entry)
+    return True
 
 
 def _is_deleted(path: str) -> bool:

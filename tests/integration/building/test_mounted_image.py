@@ -1,7 +1,9 @@
 """ADD and COPY on real directory trees, some with malicious symlinks."""
 
+import io
 import os
 import stat
+import tarfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -10,6 +12,7 @@ import pytest
 from agent.build.builder import mounted_image, sources
 from agent.build.builder.mounted_image import CopyItem, MountedImage
 from agent.build.builder.sources import Source
+from agent.engine.files import copy_program
 from agent.images.new_image import Draft, ImageMaker
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig
@@ -174,3 +177,61 @@ async def test_moved_files_equal_those_that_another_host_unpacks(
         results.append((made.layer_sizes, set(found), facts))
     assert results[0] == results[1]
     assert (files.directory / "there").exists() is (name != "usual")
+
+
+@pytest.mark.parametrize(
+    ("latest", "exact_second"), [(None, None), (600, None), (None, 700), (600, 700)]
+)
+def test_small_files_are_packed_exactly_as_tarfile_packs_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, latest: int | None, exact_second: int
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    sizes = {f"size{size}": size for size in (0, 1, 511, 512, 513, 1 << 16)}
+    plain = [*sizes, "n" * 100, "setuid", "owner", "zero"]
+    unusual = ["n" * 101, "\u00fc", "large", "uid", "gid", "past", "xattr", "linked"]
+    for name in (*plain, *unusual, "fraction"):
+        Path(name).write_bytes(os.urandom((sizes | {"large": 70_000}).get(name, 3)))
+        seconds = {"zero": 0, "past": -1, "fraction": 700.5}.get(name, 800.5)
+        os.utime(name, (seconds, seconds))
+    for name, owner in {"owner": (8**7 - 1, 5), "uid": (8**7, 0), "gid": (0, 8**7)}.items():
+        os.chown(name, *owner)
+    Path("setuid").chmod(0o6751)
+    os.setxattr("xattr", "user.a", b"b")
+    os.link("linked", "twin")
+    os.symlink("size1", "symlink")
+    os.mkdir("directory")
+    request = {"latest": latest, "exact_second": exact_second}
+    quick, reference, taken = io.BytesIO(), io.BytesIO(), set()
+    with (
+        tarfile.open(fileobj=quick, mode="w|", format=tarfile.PAX_FORMAT) as archive,
+        tarfile.open(fileobj=reference, mode="w|", format=tarfile.PAX_FORMAT) as expected,
+    ):
+        for name in sorted(os.listdir()):
+            copy_program._add_change(expected, name, request)
+            if copy_program._add_small_file(archive, name, request):
+                taken.add(name)
+            else:
+                copy_program._add_change(archive, name, request)
+    assert quick.getvalue() == reference.getvalue()
+    assert taken == {*plain, *(() if exact_second else ("fraction",))}
+
+
+async def test_hashing_and_copying_write_nothing_to_the_sources(
+    context: Path, image: MountedImage
+) -> None:
+    os.utime(context / "a.txt", (5, 5))
+    await image.copy(copy_items(context, ".", "/new/"), (0, 0))
+    assert (context / "a.txt").stat().st_atime == 5
+
+
+async def test_copied_file_replaces_any_entry_without_writing_through_it(
+    context: Path, image: MountedImage
+) -> None:
+    for name in ("there", "out", "abroad"):
+        (context / name).write_text(name)
+    (context / "twin").hardlink_to(context / "a.txt")
+    (image.root / "twin").write_text("old")
+    await image.copy(copy_items(context, ".", "/"), (0, 0))
+    for name in ("there", "out", "abroad", "twin"):
+        assert not (image.root / name).is_symlink()
+        assert (image.root / name).read_text() == (context / name).read_text()
