@@ -19,6 +19,7 @@ import errno
 import hashlib
 import json
 import os
+import re
 import resource
 import stat
 import sys
@@ -45,6 +46,12 @@ _OPAQUE_XATTR: Final = "trusted.overlay.opaque"
 _KEPT_XATTRS: Final = ("user.", "security.capability")
 _GZIP: Final = b"\x1f\x8b"
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
+# A regular file's header as Shoal and Go write it: name, mode, uid, gid, size, time, checksum.
+_PLAIN_HEADER: Final = re.compile(
+    rb"(.{100})([0-7]{7})\0([0-7]{7})\0([0-7]{7})\0([0-7]{11})\0([0-7]{11})\0([0-7]{6})\0 "
+    rb"0\0{100}ustar\x0000\0{64}(?:\0{16}|0{7}\x000{7}\0)\0{167}",
+    re.DOTALL,
+)
 
 _CAPABILITY_VERSION_3: Final = 0x20080522
 # CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SYS_ADMIN (trusted attributes), MKNOD, SETFCAP
@@ -144,6 +151,19 @@ class Member(tarfile.TarInfo):
             raise Refused(f"its archive has a broken header: {error}") from error
         except (ValueError, LookupError, OverflowError) as error:
             raise Refused(f"its archive has an unreadable header: {error}") from error
+
+    @classmethod
+    def frombuf(  # type: ignore[explicit-override]  # `override` is no part of 3.11's typing
+        cls, buf: bytes | bytearray, encoding: str, errors: str
+    ) -> "Member":
+        """Parse a header. A plain one is matched at once: tarfile takes five times as long."""
+        plain = _PLAIN_HEADER.fullmatch(buf)
+        if plain is None or int(plain[7], 8) != sum(buf[:148] + b" " * 8 + buf[156:345]):
+            return super().frombuf(buf, encoding, errors)
+        member = cls(plain[1].partition(b"\0")[0].decode(encoding, errors))
+        numbers = [int(field, 8) for field in plain.groups()[1:]]
+        member.mode, member.uid, member.gid, member.size, member.mtime, member.chksum = numbers
+        return member
 
     def _proc_pax(self, tarfile_: tarfile.TarFile) -> tarfile.TarInfo:
         return self._check_size()._call_tarfile("_proc_pax", tarfile_)
@@ -304,19 +324,18 @@ class Unpacker:
             raise Refused(f"{member.name!r} is larger than {self._limits['file']} bytes")
         if self.size > self._limits["bytes"]:
             raise Refused(f"it unpacks to more than {self._limits['bytes']} bytes")
-        source = archive.extractfile(member)
+        # The archive's stream is at the content, which only a sparse member has in pieces.
+        source = archive.extractfile(member) if member.issparse() else archive.fileobj
         if source is None:
             raise Refused(f"{member.name!r} has no content")
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-        with open(os.open(path, flags, 0o600), "wb", buffering=0) as target:
-            left = member.size
+        target, left = os.open(path, flags, 0o600), member.size
+        try:
             while left and (chunk := source.read(min(left, _COPY))):
-                if chunk[0] or chunk.count(0) != len(chunk):
-                    target.write(chunk)
-                else:  # leave a hole: some sparse files are huge
-                    target.seek(len(chunk), os.SEEK_CUR)
+                _write_chunk(target, chunk, member.size - left)
                 left -= len(chunk)
-            target.truncate(member.size - left)
+        finally:
+            os.close(target)
         if left:
             raise Refused(f"its archive ends within {member.name!r}")
 
@@ -366,6 +385,16 @@ class Unpacker:
                 os.setxattr(path, name, raw, follow_symlinks=False)
         else:
             os.setxattr(path, name, raw, follow_symlinks=False)
+
+
+def _write_chunk(target: int, chunk: bytes, offset: int) -> None:
+    """Append a chunk to a file of `offset` bytes."""
+    if not chunk[0] and chunk.count(0) == len(chunk):
+        os.ftruncate(target, offset + len(chunk))  # leave a hole: some sparse files are huge
+        return
+    written = 0
+    while written < len(chunk):
+        written += os.pwrite(target, chunk[written:], offset + written)
 
 
 def _mode(path: str) -> int | None:
