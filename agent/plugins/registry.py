@@ -39,13 +39,17 @@ class PluginRegistry:
     def names(self, kind: str) -> list[str]:
         """Return the enabled plugins of a kind; unactivated ones count as volume plugins."""
         managed = self.installed.values()
+        # Called with every heartbeat, so read the directories only if a plugin could match.
+        may_match = kind == VOLUME_DRIVER or any(
+            kind in kinds for _, kinds in self._activated.values()
+        )
         return [
             installed.plugin.name
             for installed in managed
             if installed.enabled and kind in installed.kinds
         ] + [
             name
-            for name in discovery.names(self._locations)
+            for name in (discovery.names(self._locations) if may_match else ())
             if kind in self._activated.get(name, (None, (VOLUME_DRIVER,)))[1]
         ]
 
