@@ -7,8 +7,8 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.access import deployer_images
-from manager.access.oidc import Oidc
 from manager.api.backend import Backend
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, current_caller
@@ -91,11 +91,17 @@ class AccessHandlers:
 
     @handles(shoal_routes.OIDC_CONFIGURE)
     async def configure_oidc(self, call: Call) -> web.StreamResponse:
+        await import_in_thread("manager.access.oidc")
+        from manager.access.oidc import Oidc
+
         await Oidc(self._access).configure(await call.body(api.OidcSettings))
         return call.empty()
 
     @handles(shoal_routes.OIDC_REMOVE)
     async def remove_oidc(self, call: Call) -> web.StreamResponse:
+        await import_in_thread("manager.access.oidc")
+        from manager.access.oidc import Oidc
+
         await Oidc(self._access).remove()
         return call.empty()
 

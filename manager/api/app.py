@@ -17,13 +17,10 @@ from manager.api.certificates import CertificateHandlers
 from manager.api.containers import ContainerHandlers
 from manager.api.events import EventHandlers
 from manager.api.ingress import IngressHandlers
-from manager.api.live.hosts import HostHandlers
 from manager.api.live.state import StateHandlers
 from manager.api.logs import LogHandlers
-from manager.api.mesh import MeshHandlers
 from manager.api.networks import NetworkHandlers
 from manager.api.nodes import NodeHandlers
-from manager.api.observability.routes import ObservabilityHandlers
 from manager.api.probes import ProbeHandlers
 from manager.api.replicated_volumes import ReplicatedVolumeHandlers
 from manager.api.secrets_and_configs import PayloadHandlers
@@ -41,13 +38,11 @@ def cluster_api(backend: Backend) -> Router:
     router = Router()
     router.bind_all(
         LogHandlers(backend),
-        ObservabilityHandlers(backend),
         ServiceHandlers(backend),
         ProbeHandlers(backend),
         TaskHandlers(backend),
         AccessHandlers(backend),
         NodeHandlers(backend),
-        MeshHandlers(backend),
         SwarmHandlers(backend),
         UpgradeHandlers(backend),
         PayloadHandlers(backend),
@@ -56,7 +51,6 @@ def cluster_api(backend: Backend) -> Router:
         SettingsHandlers(backend),
         AlertHandlers(backend),
         StateHandlers(backend),
-        HostHandlers(backend),
         BackupHandlers(backend),
         VolumeTransferHandlers(backend),
         ReplicatedVolumeHandlers(backend),
@@ -67,7 +61,10 @@ def cluster_api(backend: Backend) -> Router:
     )
     router.bind_lazily("backups", partial(load_volume_backups, backend))
     router.bind_lazily("editor", partial(load_editor, backend))
+    router.bind_lazily("hosts", partial(load_hosts, backend))
     router.bind_lazily("lifecycle", partial(load_lifecycle, backend))
+    router.bind_lazily("mesh", partial(load_mesh, backend))
+    router.bind_lazily("observability", partial(load_observability, backend))
     ContainerHandlers(backend).add_to(router)
     return router
 
@@ -99,6 +96,14 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
     )
 
 
+async def load_hosts(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers that list what nodes hold, and that drain and remove nodes."""
+    await import_in_thread("manager.api.live.hosts")
+    from manager.api.live.hosts import HostHandlers
+
+    return (HostHandlers(backend),)
+
+
 async def load_lifecycle(backend: Backend) -> tuple[object, ...]:
     """Import the handlers that stop, start and scale apps, and those of canaries."""
     await import_in_thread("manager.api.app_lifecycle", "manager.api.canaries")
@@ -106,6 +111,22 @@ async def load_lifecycle(backend: Backend) -> tuple[object, ...]:
     from manager.api.canaries import CanaryHandlers
 
     return LifecycleHandlers(backend), CanaryHandlers(backend)
+
+
+async def load_mesh(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers of the mesh."""
+    await import_in_thread("manager.api.mesh")
+    from manager.api.mesh import MeshHandlers
+
+    return (MeshHandlers(backend),)
+
+
+async def load_observability(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers of log search, charts and metrics."""
+    await import_in_thread("manager.api.observability.routes")
+    from manager.api.observability.routes import ObservabilityHandlers
+
+    return (ObservabilityHandlers(backend),)
 
 
 async def load_volume_backups(backend: Backend) -> tuple[object, ...]:

@@ -14,7 +14,7 @@ result.
 """
 
 from collections.abc import Sequence
-from importlib.resources import files
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -70,7 +70,7 @@ class Profile(msgspec.Struct, frozen=True, rename="camel"):
 
 def default_profile() -> Profile:
     """Return the default profile, which is part of this package."""
-    text = (files("agent.runtime.oci") / "seccomp.json").read_bytes()
+    text = Path(__file__).with_name("seccomp.json").read_bytes()
     return msgspec.json.decode(text, type=Profile)
 
 

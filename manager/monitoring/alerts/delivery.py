@@ -8,11 +8,11 @@ import aiohttp
 from yarl import URL
 
 from manager.monitoring.alerts.channel_formats import base64_of, encode_message
-from manager.monitoring.alerts.mail import send_mail
 from manager.monitoring.alerts.messages import Message
 from manager.monitoring.alerts.responses import REPORT_ERRORS_IN_BODY, failure_of
 from manager.store.codec import decode
 from manager.store.encryption import Sealer
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.error_text import printable
 from shoal.common.outbound.http_client import failure_reason, http_session, send_request
 from shoal.model.alerts import AlertChannel
@@ -38,7 +38,7 @@ async def deliver(
             if message is None:
                 await _request(spec, "GET", {}, None)
             elif spec.kind == ChannelKind.MAIL:
-                await send_mail(spec, message, now)
+                await _send_mail(spec, message, now)
             else:
                 headers, body = encode_message(spec, message)
                 await _request(spec, "POST", {**headers, "X-Shoal-Alert": message.id}, body)
@@ -47,6 +47,13 @@ async def deliver(
     # their messages may contain the URL
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise Unavailable(f"invalid response ({type(error).__name__})") from error
+
+
+async def _send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
+    await import_in_thread("manager.monitoring.alerts.mail")
+    from manager.monitoring.alerts.mail import send_mail
+
+    await send_mail(spec, message, now)
 
 
 async def _request(

@@ -10,7 +10,6 @@ import os
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
-from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
 import shoal
 from shoal.model.errors import FailedPrecondition
@@ -46,6 +45,8 @@ def source_digest(root: Path = ROOT) -> str:
 
 def pack_wheel(root: Path = ROOT) -> bytes:
     """Return a wheel of the files as they are now."""
+    from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo  # late: few agents pack a wheel
+
     info = f"shoal-{shoal.__version__}.dist-info"
     files = {name: (root / name).read_bytes() for name in _names(root)}
     files[f"{info}/METADATA"] = _metadata(root, info)

@@ -13,7 +13,16 @@ from shoal.model.access.api import Role
 
 VIEWER, DEPLOYER, ADMIN = Role.VIEWER, Role.DEPLOYER, Role.ADMIN
 Feature = Literal[
-    "backups", "builder", "editor", "lifecycle", "replication", "traffic", "volume jobs"
+    "backups",
+    "builder",
+    "editor",
+    "hosts",
+    "lifecycle",
+    "mesh",
+    "observability",
+    "replication",
+    "traffic",
+    "volume jobs",
 ]
 
 _VARIABLE = re.compile(r"\{(\w+)(\*?)\}")

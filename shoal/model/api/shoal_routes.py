@@ -150,21 +150,36 @@ SERVICE_CHANGE = Route(
 SERVICE_SET_SECRET = Route("POST", "/shoal/v1/services/{id}/secret", ADMIN, feature="editor")
 
 # Nodes
-NODE_FORECAST = Route("GET", "/shoal/v1/nodes/{id}/forecast", VIEWER, stream=True)
-NODE_SET_AVAILABILITY = Route("POST", "/shoal/v1/nodes/{id}/availability", ADMIN)
-NODE_PRUNE = Route("POST", "/shoal/v1/nodes/{id}/prune", ADMIN)
-NODE_REMOVE = Route("POST", "/shoal/v1/nodes/{id}/remove", ADMIN)
-NODE_REMOVE_ITEM = Route("DELETE", "/shoal/v1/nodes/{id}/{kind}/{name*}", ADMIN)
-INVENTORY = Route("GET", "/shoal/v1/inventory/{kind}", VIEWER, stream=True, scope=Scope.HANDLER)
-STANDALONE_CONTAINERS = Route("GET", "/shoal/v1/containers", VIEWER, stream=True)
+NODE_FORECAST = Route(
+    "GET", "/shoal/v1/nodes/{id}/forecast", VIEWER, stream=True, feature="hosts"
+)
+NODE_SET_AVAILABILITY = Route(
+    "POST", "/shoal/v1/nodes/{id}/availability", ADMIN, feature="hosts"
+)
+NODE_PRUNE = Route("POST", "/shoal/v1/nodes/{id}/prune", ADMIN, feature="hosts")
+NODE_REMOVE = Route("POST", "/shoal/v1/nodes/{id}/remove", ADMIN, feature="hosts")
+NODE_REMOVE_ITEM = Route(
+    "DELETE", "/shoal/v1/nodes/{id}/{kind}/{name*}", ADMIN, feature="hosts"
+)
+INVENTORY = Route(
+    "GET",
+    "/shoal/v1/inventory/{kind}",
+    VIEWER,
+    stream=True,
+    scope=Scope.HANDLER,
+    feature="hosts",
+)
+STANDALONE_CONTAINERS = Route(
+    "GET", "/shoal/v1/containers", VIEWER, stream=True, feature="hosts"
+)
 
 # The mesh, on managers
-MESH_STATUS = Route("GET", "/shoal/v1/mesh", VIEWER, stream=True)
-MESH_HEALTH = Route("GET", "/shoal/v1/mesh/health", VIEWER, stream=True)
-MESH_TOPOLOGY = Route("GET", "/shoal/v1/mesh/topology", ADMIN)
-MESH_JOIN_PORT = Route("PUT", "/shoal/v1/mesh/join-port", ADMIN)
-MESH_MEMBER_ADD = Route("POST", "/shoal/v1/mesh/members", ADMIN)
-MESH_MEMBER_REMOVE = Route("DELETE", "/shoal/v1/mesh/members/{address}", ADMIN)
+MESH_STATUS = Route("GET", "/shoal/v1/mesh", VIEWER, stream=True, feature="mesh")
+MESH_HEALTH = Route("GET", "/shoal/v1/mesh/health", VIEWER, stream=True, feature="mesh")
+MESH_TOPOLOGY = Route("GET", "/shoal/v1/mesh/topology", ADMIN, feature="mesh")
+MESH_JOIN_PORT = Route("PUT", "/shoal/v1/mesh/join-port", ADMIN, feature="mesh")
+MESH_MEMBER_ADD = Route("POST", "/shoal/v1/mesh/members", ADMIN, feature="mesh")
+MESH_MEMBER_REMOVE = Route("DELETE", "/shoal/v1/mesh/members/{address}", ADMIN, feature="mesh")
 
 # The mesh, on every host
 MESH_HOST_STATUS = Route("GET", "/shoal/v1/mesh/host", VIEWER, stream=True)
@@ -193,10 +208,22 @@ LIVE_STATE = Route(
     "GET", "/shoal/v1/state", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
 )
 LOG_SEARCH = Route(
-    "GET", "/shoal/v1/logs", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
+    "GET",
+    "/shoal/v1/logs",
+    VIEWER,
+    unmasked_for=VIEWER,
+    stream=True,
+    scope=Scope.HANDLER,
+    feature="observability",
 )
 CHARTS = Route(
-    "GET", "/shoal/v1/charts", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
+    "GET",
+    "/shoal/v1/charts",
+    VIEWER,
+    unmasked_for=VIEWER,
+    stream=True,
+    scope=Scope.HANDLER,
+    feature="observability",
 )
 TIMELINE = Route("GET", "/shoal/v1/timeline", VIEWER, stream=True, scope=Scope.HANDLER)
 AUDIT_LOG = Route("GET", "/shoal/v1/audit", ADMIN, stream=True)
@@ -346,7 +373,7 @@ PLUGIN_COPY_REMOVE = Route("DELETE", "/shoal/plugins/copies", ADMIN, audit=None)
 
 # From an agent to the manager on its host
 MANAGER_INFO = Route("GET", "/internal/info", ADMIN)
-MANAGER_METRICS = Route("GET", "/internal/metrics", ADMIN, stream=True)
+MANAGER_METRICS = Route("GET", "/internal/metrics", ADMIN, stream=True, feature="observability")
 IMAGE_NAMES_CHECK = Route("POST", "/internal/image-names", ADMIN)
 IMAGE_ACCESS_CHECK = Route("POST", "/internal/image-access", ADMIN)
 IMAGE_USE_CHECK = Route("GET", "/internal/image-names", ADMIN)

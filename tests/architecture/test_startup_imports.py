@@ -1,0 +1,34 @@
+"""An idle host does not spend memory on the code of features that nobody uses."""
+
+import pytest
+
+from shoal.supervisor.processes import Programs
+from tests.architecture.test_shared_modules import imported_by
+
+_IMPORTED_AT_FIRST_USE = {
+    Programs().agent: {
+        "agent.api.build.handlers",
+        "agent.api.traffic",
+        "agent.api.volume_jobs",
+        "agent.replication.node_copies",
+        "importlib.resources",
+        "zipfile",
+    },
+    Programs().manager: {
+        "aiosmtplib",
+        "jwt",
+        "manager.api.observability.log_search",
+        "manager.apps.canary.controller",
+        "manager.apps.planner",
+        "manager.autoscaling.autoscaler",
+        "manager.backup.volumes.controller",
+        "manager.gateway.server",
+        "manager.ingress.certificates.issuer",
+        "shoal.model.mesh_health.report",
+    },
+}
+
+
+@pytest.mark.parametrize("program", _IMPORTED_AT_FIRST_USE)
+def test_program_starts_without_importing_optional_features(program: str) -> None:
+    assert not imported_by([program]) & _IMPORTED_AT_FIRST_USE[program]
