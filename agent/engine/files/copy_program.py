@@ -205,7 +205,7 @@ def _add_small_file(archive: tarfile.TarFile, path: str, request: dict[str, Any]
     checksum = b"%06o\0 " % (sum(start) + _HEADER_END_SUM)
     padding = bytes(-size % tarfile.BLOCKSIZE)
     entry = b"".join((start, checksum, _HEADER_END, content, padding))
-    archive.fileobj.write(entry)  # type: ignore[union-attr]  # it is open
+    archive.fileobj.write(entry)
     archive.offset += len(entry)
     return True
 
