@@ -246,7 +246,8 @@ class Session:
                 await self._stream.write(beat)
                 last = monotonic()
                 due = last + self._heartbeat
-            if await wait_for_event(self._woken, due - monotonic()):
+            seconds = max(0, min(due, self._reports.due) - monotonic())
+            if await wait_for_event(self._woken, seconds):
                 self._woken.clear()
 
     def _messages_to_send(self) -> list[dispatcher_pb2.AgentMessage]:

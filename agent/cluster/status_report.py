@@ -2,13 +2,23 @@
 
 One update is in flight at a time; statuses that arrive meanwhile go into the next one, only the
 newest per task. A new session gets all statuses again, which is cheap and repairs any loss.
-Filled by the task managers, sent by `agent.cluster.session`.
+While many tasks are starting, updates are spaced out, because each one costs the managers a
+write and a pass of their control loop. Filled by the task managers, sent by `agent.cluster.session`.
 """
 
+import math
 from collections.abc import Callable, Mapping
 
+from shoal.common.clock import monotonic
 from shoal.model.ids import TaskID
 from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState, is_terminal
+
+MANY_STARTS = 6
+SPACING_SECONDS = 0.2
+"""The time between updates while `MANY_STARTS` tasks are starting; no task's end waits."""
+_TIMER_SLACK = 0.001  # the loop rounds its timers
+_STARTING = frozenset({TaskState.ACCEPTED, TaskState.PREPARING, TaskState.STARTING})
 
 
 class Reports:
@@ -20,29 +30,50 @@ class Reports:
         self._waiting: dict[TaskID, None] = {}
         self._sent: tuple[TaskID, ...] = ()
         self._sequence = 0
+        self._starting: set[TaskID] = set()
+        self._spaced_until = -math.inf
         self.wake: Callable[[], None] | None = None
 
     def put(self, task: TaskID, status: TaskStatus) -> None:
         """Set a task's newest status."""
+        due = self.due
         self._newest[task] = status
         self._waiting[task] = None
-        self.wake_session()
+        if status.state in _STARTING:
+            self._starting.add(task)
+        else:
+            self._starting.discard(task)
+        if is_terminal(status.state):
+            self._spaced_until = -math.inf
+        if self.due < due:
+            self.wake_session()
 
     def forget(self, task: TaskID) -> None:
         """Forget a task that no longer belongs to this node."""
         self._newest.pop(task, None)
         self._waiting.pop(task, None)
+        self._starting.discard(task)
 
     def begin_session(self) -> None:
         """Reset for a new session: all statuses are sent again."""
         self._sequence = 0
         self._sent = ()
+        self._spaced_until = -math.inf
         self._waiting = dict.fromkeys(self._newest)
 
-    def take(self) -> tuple[int, Mapping[TaskID, TaskStatus]] | None:
-        """Return the next update and its number; None if idle or one is in flight."""
+    @property
+    def due(self) -> float:
+        """When `take` has an update, by `monotonic`; infinite if idle or one is in flight."""
         if self._sent or not self._waiting:
+            return math.inf
+        return self._spaced_until if len(self._starting) >= MANY_STARTS else -math.inf
+
+    def take(self) -> tuple[int, Mapping[TaskID, TaskStatus]] | None:
+        """Return the next update and its number; None if none is due."""
+        now = monotonic()
+        if now + _TIMER_SLACK < self.due:
             return None
+        self._spaced_until = now + SPACING_SECONDS
         self._sequence += 1
         self._sent, self._waiting = tuple(self._waiting), {}
         return self._sequence, {task: self._newest[task] for task in self._sent}

@@ -1,0 +1,81 @@
+"""A session combines the statuses of many starting tasks, and delays no others."""
+
+import asyncio
+
+import pytest
+
+from agent.cluster.status_report import MANY_STARTS, SPACING_SECONDS, Reports
+from proto import dispatcher_pb2
+from shoal.model.ids import TaskID
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
+from tests.unit.agent.cluster.test_session import Host, Wire, talking, until
+
+pytestmark = pytest.mark.looptime
+
+
+class AcknowledgingWire(Wire):
+    """Stores each update at once."""
+
+    def __init__(self):
+        super().__init__()
+        self.updates = []
+
+    async def write(self, message):
+        if message.WhichOneof("said") == "status":
+            self.updates.append([report.task_id for report in message.status.reports])
+            ack = dispatcher_pb2.StatusAck(sequence=message.status.sequence)
+            self.say(dispatcher_pb2.ManagerMessage(status_ack=ack))
+
+
+def put(reports, number, state):
+    reports.put(TaskID(str(number)), TaskStatus(state=state))
+
+
+def starting(count):
+    reports = Reports()
+    for number in range(count):
+        put(reports, number, TaskState.STARTING)
+    return reports
+
+
+async def test_fifty_starts_take_few_updates_and_the_last_does_not_wait():
+    wire, reports = AcknowledgingWire(), starting(50)
+
+    async def test():
+        for number in range(50):
+            await asyncio.sleep(SPACING_SECONDS / 10)
+            put(reports, number, TaskState.RUNNING)
+        await until(lambda: reports.all_acknowledged)
+
+    await talking(wire, Host(), reports, test)
+    assert len(wire.updates) <= 6 + MANY_STARTS
+    assert [task for update in wire.updates[1:] for task in update] == [*map(str, range(50))]
+
+
+async def test_status_beside_stuck_starts_is_sent_after_the_spacing():
+    wire, reports = AcknowledgingWire(), starting(50)
+
+    async def test():
+        await until(lambda: reports.all_acknowledged)
+        put(reports, 7, TaskState.RUNNING)
+        await asyncio.sleep(SPACING_SECONDS / 2)
+        assert wire.updates[1:] == []
+        await asyncio.sleep(SPACING_SECONDS / 2)
+        await until(lambda: wire.updates[1:] == [["7"]])
+
+    await talking(wire, Host(), reports, test)
+
+
+@pytest.mark.parametrize(
+    ("count", "state"), [(50, TaskState.FAILED), (MANY_STARTS, TaskState.RUNNING)]
+)
+async def test_ended_task_or_one_of_few_is_reported_at_once(count, state):
+    wire, reports = AcknowledgingWire(), starting(count)
+
+    async def test():
+        await until(lambda: reports.all_acknowledged)
+        put(reports, 1, state)
+        await until(lambda: wire.updates[1:] == [["1"]])
+
+    await talking(wire, Host(), reports, test)
