@@ -3,7 +3,8 @@
 One update is in flight at a time; statuses that arrive meanwhile go into the next one, only the
 newest per task. A new session gets all statuses again, which is cheap and repairs any loss.
 While many tasks are starting, updates are spaced out, because each one costs the managers a
-write and a pass of their control loop. Filled by the task managers, sent by `agent.cluster.session`.
+write and a pass of their control loop. Filled by the task managers, sent by
+`agent.cluster.session`.
 """
 
 import math

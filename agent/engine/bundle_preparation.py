@@ -103,6 +103,10 @@ class BundlePreparer:
         """Mount the container's root, volumes and images; fill new volumes from the image."""
         container.change(mounts=self.volumes.locate(container.record))
         root = await self.mount_root(container)
+        if container.record.mounts:
+            await self._mount_others(container, root)
+
+    async def _mount_others(self, container: Container, root: Path) -> None:
         await self.volumes.mount(container.record)
         with_options = self.volumes.names(container.record)
         replicated = self.volumes.replicated(container.record)

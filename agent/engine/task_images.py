@@ -1,7 +1,7 @@
 """Fetches a task's images: its own, mounted images and volume seeds."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -44,6 +44,10 @@ class TaskImages:
         """Fetch the container's image and mounted images; check the trust policy."""
         mounts = request.host_config.mounts
         mounted = dict.fromkeys(mount.source for mount in mounts if mount.type == "image")
+        if not mounted:
+            with suppress(NotFound, PermissionDenied):  # a pull may help
+                await check_images(self._images, request)
+                return
         await run_concurrently(
             [
                 self._ensure(request.image, self._images.check, self._auth),

@@ -96,6 +96,8 @@ def add_interfaces(
         port = ports[each.link]
         new = [
             link_requests.new_veth(each.link, bridges[port.bridge], each.name, each.mac, netns),
+            # A bridge port needs no address. It gets none before the other end is up.
+            link_requests.disable_auto_address(each.link),
             link_requests.set_port_flags(each.link, port.flags),
         ]
         try:

@@ -54,7 +54,7 @@ def new_vxlan(vxlan: Vxlan) -> Request:
 
 
 def disable_auto_address(name: str) -> Request:
-    """Keep a link from getting a link-local IPv6 address; send this before it is up."""
+    """Keep a link from getting a link-local IPv6 address; send this before it has a carrier."""
     body = link_header() + text(3, name) + nested(26, nested(AF_INET6, attribute(8, b"\1")))
     return Request(
         f"no address of its own on {name}", NEWLINK, 0, body, (errno.EAFNOSUPPORT, errno.EINVAL)

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import os
 import signal
+from functools import cache
 from pathlib import Path
 
 import msgspec
@@ -60,6 +61,7 @@ def is_alive(identity: ProcessID) -> bool:
     return not has_ended and identify(identity.pid) == identity
 
 
+@cache
 def boot_id() -> str:
     """Return the id of this boot; start times and pids are valid only within one boot."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

@@ -352,8 +352,9 @@ def _read_inside(rootfs: Path, path: str) -> str:
     except OSError:
         return ""
     try:
-        if not stat.S_ISREG(os.fstat(fd).st_mode):
+        status = os.fstat(fd)
+        if not stat.S_ISREG(status.st_mode):
             return ""
-        return os.read(fd, _READ_LIMIT).decode(errors="replace")
+        return os.read(fd, min(status.st_size, _READ_LIMIT)).decode(errors="replace")
     finally:
         os.close(fd)

@@ -1,7 +1,6 @@
 """Read the files in /proc/PID of a process that may exit at any time."""
 
 import os
-from pathlib import Path
 
 STATE, PARENT, START_TIME = 0, 1, 19
 """Indexes in the result of `stat_fields`."""
@@ -10,7 +9,8 @@ STATE, PARENT, START_TIME = 0, 1, 19
 def process_file(pid: int | str, name: str) -> str:
     """Read a file of /proc/PID; return "" if the process has exited or is hidden."""
     try:
-        return os.fsdecode(Path(f"/proc/{pid}/{name}").read_bytes())
+        with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
+            return os.fsdecode(file.read())
     except OSError:
         return ""
 

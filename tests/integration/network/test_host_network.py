@@ -360,3 +360,11 @@ async def test_gateway_network_can_be_removed_and_changed(networks: Networks) ->
     )
     await net.set_gateway_network(moved)
     assert (await net.attach("task", ON_GWBRIDGE)).default_interface.ipv4 == "10.98.77.2"
+
+
+async def test_host_end_of_a_containers_link_gets_no_address(networks: Networks) -> None:
+    endpoint = await networks["a"].attach("one", ON_GWBRIDGE)
+    async with serving(endpoint.netns_path, "one"):
+        assert (await ask(namespace("a"), endpoint.default_interface.ipv6, 80))[0] == "one"
+    shown = in_host("a", "ip", "-d", "address", "show", "dev", endpoint.default_interface.link)
+    assert "inet" not in shown

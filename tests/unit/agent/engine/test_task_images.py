@@ -33,10 +33,12 @@ class Images:
     def __init__(self, **checks: ClusterError | None) -> None:
         self.checks = checks
         self.pull_error: ClusterError | None = None
+        self.checked: list[str] = []
         self.pulled: list[str] = []
         self.logins: dict[str, RegistryAuth | None] = {}
 
     async def check(self, text: str) -> None:
+        self.checked.append(text)
         error = self.checks.get(text, NotFound(f"No such image: {text}"))
         if error is not None:
             raise error
@@ -99,6 +101,7 @@ async def prepare(images: Images, *mounts: Mount) -> list[str]:
 async def test_an_accepted_image_is_not_pulled() -> None:
     images = Images(x=None)
     assert (await prepare(images), images.pulled) == (["x"], [])
+    assert images.checked == ["x"]
 
 
 @pytest.mark.parametrize("error", [NotFound("none"), PermissionDenied("no signature")])
