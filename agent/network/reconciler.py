@@ -114,7 +114,7 @@ class NetworkReconciler:
                     self.port_publisher.reserve_or_retry(binding)
         self._adopted = True
         self._apply()
-        self._update_other_firewalls()
+        self._update_other_firewalls(self._links)
 
     def endpoint(self, container: str) -> Endpoint:
         """Return a container's endpoint; raises `NotFound` if it is not attached."""
@@ -217,7 +217,7 @@ class NetworkReconciler:
         if self._adopted:
             self._apply()
             if any(network.bridge for network in networks):
-                self._update_other_firewalls()
+                self._update_other_firewalls(self._links)
 
     def probe(self, network: LocalNetwork) -> None:
         """Reject a network whose bridge name is taken or whose parent link cannot be used."""
@@ -296,7 +296,7 @@ class NetworkReconciler:
             if answered:
                 self._apply()
         elif self._adopted and self._events.firewalls_changed():
-            self._update_other_firewalls(changed=True)
+            self._update_other_firewalls(self._link_reconciler.links(), changed=True)
         self._follow_host()
 
     def repair(self) -> None:
@@ -304,10 +304,11 @@ class NetworkReconciler:
         if self._adopted:
             self.port_publisher.retry_reservations()
             self._apply()
-            self._update_other_firewalls()
+            self._update_other_firewalls(self._links)
 
-    def _update_other_firewalls(self, *, changed: bool = False) -> None:
-        links = self._link_reconciler.links()
+    def _update_other_firewalls(
+        self, links: dict[str, rt.Link], *, changed: bool = False
+    ) -> None:
         custom_bridges = [
             name for name, link in links.items() if link.alias == self._names.table
         ]

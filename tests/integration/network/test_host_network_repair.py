@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from agent.network.desired_state import Endpoint, PortBinding
+from agent.network.link_reconciler import LinkReconciler
 from shoal.model.errors import FailedPrecondition
 from tests.integration.network.lab import (
     ADDRESSES,
@@ -70,6 +71,20 @@ async def test_restart_keeps_connections_and_rules(networks: Networks) -> None:
         )
         await open_web.close()
         await open_task.close()
+
+
+async def test_repair_of_intact_network_lists_the_links_twice(
+    networks: Networks, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await networks["a"].attach("web", ON_BRIDGE)
+    calls, links = [], LinkReconciler.links
+    monkeypatch.setattr(LinkReconciler, "links", lambda self: calls.append(self) or links(self))
+    counts = []
+    for _ in range(5):  # a late event of the kernel causes one more
+        calls.clear()
+        await networks["a"].repair()
+        counts.append(len(calls))
+    assert min(counts) == 2  # for the host's facts, and for the comparison
 
 
 def _normal(rules: str) -> list[str]:
