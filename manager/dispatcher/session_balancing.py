@@ -12,6 +12,7 @@ import structlog
 
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.membership.port_probe import Probe, probe_all
+from manager.orchestration.orchestrator.node_health import in_grace_period
 from manager.store.memory import Memory
 from manager.view import managers_in
 from shoal.common.clock import monotonic
@@ -26,6 +27,10 @@ RETRY_SECONDS = 60.0
 """Delay after a check that found an imbalance but could not close any session."""
 MOST_ENDED_AT_ONCE = 50
 """The most sessions to close at once; each reconnect resends all assignments."""
+MOST_RECONNECTING = 10
+"""While more nodes than this look for a manager, balancing would only add to the storm."""
+TOLERATED_SHARE = 0.1
+"""A manager may have this share of its sessions more than another, and at least one."""
 LEAVE_ALONE_SECONDS = 600.0
 """How long a moved agent is exempt from balancing: it may reach no other manager."""
 
@@ -33,7 +38,13 @@ LEAVE_ALONE_SECONDS = 600.0
 def surplus_sessions(held: Mapping[NodeID, int], me: NodeID) -> int:
     """Return how many sessions to close, given each reachable manager's count."""
     difference = held[me] - min(held.values())
-    return min(MOST_ENDED_AT_ONCE, max(1, difference // len(held))) if difference > 1 else 0
+    if _is_tolerated(held[me], min(held.values())):
+        return 0
+    return min(MOST_ENDED_AT_ONCE, max(1, difference // len(held)))
+
+
+def _is_tolerated(own: int, other: int) -> bool:
+    return own - other <= max(1, TOLERATED_SHARE * own)
 
 
 class SessionBalancer:
@@ -60,12 +71,14 @@ class SessionBalancer:
         fewer = {
             manager: address
             for manager, address in managers_in(self._memory).items()
-            if held[manager] + 1 < held[self._me]
+            if not _is_tolerated(held[self._me], held[manager])
             and (node := self._memory.node(manager)) is not None
             and node.state is NodeState.READY
         }
         if not fewer:
             return None
+        if sum(map(in_grace_period, self._memory.nodes())) > MOST_RECONNECTING:
+            return PAUSE_SECONDS
         answers = await probe_all(self._listens, fewer)
         reached = {node: held[node] for node, answered in answers.items() if answered}
         count = surplus_sessions({**reached, self._me: held[self._me]}, self._me)

@@ -27,7 +27,7 @@ REPLICAS = 1000
 UPDATE_PARALLELISM = 100
 AGENTS_PER_PROCESS = 250
 POLL_SECONDS = 0.1
-STEP_TIMEOUT = 180.0
+STEP_TIMEOUT = 600.0
 QUIET_SECONDS = 4.0
 """Sessions are balanced when none has moved for this long."""
 

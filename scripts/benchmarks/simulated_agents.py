@@ -24,11 +24,18 @@ from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
 from shoal.common.clock import SystemClock
-from shoal.common.cluster.join_client import Joined, JoiningHost, join
+from shoal.common.cluster.join_client import (
+    Contact,
+    Joined,
+    JoiningHost,
+    contact_manager,
+    request_certificate,
+)
+from shoal.common.cluster.join_token import JoinToken, parse_token
 from shoal.common.pki.certificates import new_key_pem
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import Assignments, ManagerAddress, Stamp
-from shoal.model.errors import ResourceExhausted, Unavailable
+from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import NodeDescription, NodeReport, TaskStatus
 from shoal.model.states import TaskState
@@ -109,20 +116,19 @@ class _Agent:
         return self.agent.state().manager if self._applied_in_attempt == self.attempts else ""
 
 
-async def join_patiently(manager: str, token: str, host: JoiningHost) -> Joined:
-    key = new_key_pem()
-    while True:
-        try:
-            return await join(manager, token, host, key)
-        except (ResourceExhausted, Unavailable):
-            await asyncio.sleep(1)
-
-
-async def _joined_agent(address: str, token: str, number: int) -> _Agent:
+async def _joined_agent(contact: Contact, token: JoinToken, number: int) -> _Agent:
+    address = contact.manager.partition(":")[0]
     host = JoiningHost(hostname=f"sim{number}", address=str(SUBNET[number + 1]))
     route = ["ip", "route", "replace", address, "dev", "eth0", "src", host.address]
     await asyncio.to_thread(subprocess.run, route, check=True)
-    return _Agent(host, await join_patiently(f"{address}:2377", token, host))
+    key = new_key_pem()
+    while True:
+        try:
+            joined = await request_certificate(contact.manager, contact.root, token, host, key)
+        except Unavailable:
+            await asyncio.sleep(1)
+        else:
+            return _Agent(host, joined)
 
 
 def _counts(agents: list[_Agent]) -> Counts:
@@ -139,7 +145,9 @@ def _counts(agents: list[_Agent]) -> Counts:
 
 async def _serve(address: str, token: str, first: str, count: str) -> None:
     numbers = range(int(first), int(first) + int(count))
-    waiting = [await _joined_agent(address, token, number) for number in numbers]
+    parsed = parse_token(token)
+    contact = await contact_manager(f"{address}:2377", parsed)
+    waiting = [await _joined_agent(contact, parsed, number) for number in numbers]
     started: list[_Agent] = []
     async with asyncio.TaskGroup() as group:
         while line := await asyncio.to_thread(sys.stdin.readline):

@@ -13,11 +13,12 @@ from contextlib import closing
 from agent.cluster.session import Session
 from agent.cluster.session_stream import connect_to_manager
 from scripts.benchmarks.host import ROOT, wait_until
-from scripts.benchmarks.simulated_agents import SimulatedWorker, join_patiently
+from scripts.benchmarks.simulated_agents import SimulatedWorker
 from scripts.benchmarks.stall_client import V1, Client, variables_of
-from shoal.common.cluster.join_client import JoiningHost
+from shoal.common.cluster.join_client import Joined, JoiningHost, join
+from shoal.common.pki.certificates import new_key_pem
 from shoal.common.pki.identity import Identity
-from shoal.model.errors import Unavailable
+from shoal.model.errors import ResourceExhausted, Unavailable
 
 _NODES = 100
 
@@ -34,12 +35,21 @@ async def _run_worker(manager: str, host: JoiningHost, identity: Identity) -> No
             await asyncio.sleep(1)
 
 
+async def _join(manager: str, token: str, host: JoiningHost) -> Joined:
+    key = new_key_pem()
+    while True:
+        try:
+            return await join(manager, token, host, key)
+        except (ResourceExhausted, Unavailable):
+            await asyncio.sleep(1)
+
+
 async def _run_workers(address: str, token: str) -> None:
     manager, network = f"{address}:2377", address.rpartition(".")[0]
     async with asyncio.TaskGroup() as group:
         for number in range(_NODES):
             host = JoiningHost(hostname=f"w{number}", address=f"{network}.{150 + number}")
-            joined = await join_patiently(manager, token, host)
+            joined = await _join(manager, token, host)
             group.create_task(_run_worker(manager, host, joined.identity))
 
 

@@ -8,6 +8,8 @@ first node states, then which tasks should exist, when they start, their address
 and finally cleanup.
 """
 
+from functools import partial
+
 from manager.orchestration.allocator import (
     attachments,
     networks,
@@ -31,7 +33,7 @@ from manager.orchestration.control_loop.failing_keys import (
     TASK_ERROR,
     UPDATE_MESSAGE,
 )
-from manager.orchestration.control_loop.loop import Row
+from manager.orchestration.control_loop.loop import MAX_GROUPS, Row
 from manager.orchestration.control_loop.wake_rules import single_key
 from manager.orchestration.orchestrator import (
     canary_ends,
@@ -211,7 +213,12 @@ TABLE: tuple[Row, ...] = (
         app_placements.decide,
     ),
     Row("new volumes", replication_rules.new_volumes, single_key, creation.decide),
-    Row("schedule", service_rules.scheduler, single_key, schedule.decide),
+    Row(
+        "schedule",
+        service_rules.scheduler,
+        single_key,
+        partial(schedule.decide, most_groups=MAX_GROUPS),
+    ),
     Row(
         "rebalance",
         service_rules.tasks_or_any_node,

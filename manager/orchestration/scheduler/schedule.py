@@ -10,6 +10,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from functools import cached_property, partial
 from itertools import chain, filterfalse, islice
+from math import inf
 from zlib import crc32
 
 import msgspec
@@ -52,8 +53,13 @@ MANY_FAILURES = 5
 GroupKey = tuple[ServiceID, int]
 
 
-def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Assign every pending task for which there is a suitable node."""
+def decide(
+    view: View, key: str, now: datetime, ids: IdSource, most_groups: float = inf
+) -> Decision:
+    """Assign every pending task for which there is a suitable node.
+
+    Begins no further service after more than `most_groups`, which the caller would discard.
+    """
     del key, ids
     waiting: dict[GroupKey, list[Task]] = {}
     for task in view.pending_tasks():
@@ -65,6 +71,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     groups: list[Group] = []
     for _, tasks in sorted(waiting.items()):
         groups.extend(scheduling.schedule_or_report_failure(tasks))
+        if len(groups) > most_groups:
+            break
     return Decision(groups=tuple(groups), failures=tuple(scheduling.failures))
 
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from manager.dispatcher.session_balancing import (
     MOST_ENDED_AT_ONCE,
+    MOST_RECONNECTING,
     SessionBalancer,
     surplus_sessions,
 )
@@ -19,7 +20,7 @@ from shoal.model.objects import ManagerInfo, Node
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import NodeState
 from tests.controllers import run_controller
-from tests.unit.manager.dispatcher.simulated_managers import Agent, World, until, world
+from tests.unit.manager.dispatcher.simulated_managers import CLOCK, Agent, World, until, world
 
 M1, M2, M3 = NodeID("m1"), NodeID("m2"), NodeID("m3")
 
@@ -33,6 +34,7 @@ M1, M2, M3 = NodeID("m1"), NodeID("m2"), NodeID("m3")
         ({M1: 90, M2: 60, M3: 0}, 30),
         ({M1: 5000, M2: 0}, MOST_ENDED_AT_ONCE),
         ({M1: 7}, 0),
+        ({M1: 340, M2: 320, M3: 340}, 0),
     ],
 )
 def test_manager_with_more_sessions_closes_the_surplus(
@@ -141,3 +143,20 @@ async def test_agent_that_returns_is_not_moved_again(monkeypatch: pytest.MonkeyP
         await asyncio.sleep(300)
         assert cluster.held() == [0, 4]
         assert cluster.moves == 4, "each once"
+
+
+@pytest.mark.looptime
+async def test_balancing_waits_while_many_nodes_reconnect() -> None:
+    async with world(1, 3) as made:
+        lost = [
+            Node(id=NodeID(f"lost{number}"), state=NodeState.READY, lost_since=CLOCK.now())
+            for number in range(MOST_RECONNECTING + 1)
+        ]
+        await made.commit(*lost)
+        cluster = Cluster(made)
+        await cluster.start(6)
+        await asyncio.sleep(20)
+        assert cluster.moves == 0
+        await made.commit(replace(made.memory.node(lost[0].id), lost_since=None), new=False)
+        await asyncio.sleep(30)
+        assert cluster.held() == [2, 2, 2]

@@ -345,3 +345,16 @@ def test_scheduler_error_in_one_service_does_not_block_others() -> None:
     again = decide(node, good, bad, *updated(decision).values())
     assert again.groups == ()
     assert [failure.object_id for failure in again.failures] == ["s0"]
+
+
+def test_pass_begins_no_service_beyond_the_groups_that_the_loop_takes() -> None:
+    services = [make_service(f"s{n}", make_spec(name=f"s{n}")) for n in range(4)]
+    tasks = [
+        make_task(f"{service.id}t{slot}", service, state=S.PENDING, node=None, slot=slot)
+        for service in services
+        for slot in (1, 2)
+    ]
+    view = tables(make_node(), *services, *tasks)
+    whole = schedule.decide(view, "", at(0), Ids()).groups
+    # More than the limit, or the loop would not ask for the rest.
+    assert schedule.decide(view, "", at(0), Ids(), most_groups=2).groups == whole[:4]
