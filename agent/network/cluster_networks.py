@@ -204,7 +204,7 @@ class ActiveClusterNetworks:
                 continue
             for key in [key for key in network.remote if key not in assigned.endpoints]:
                 removed.setdefault(identity, []).append(network.remote.pop(key))
-        return [
+        changes = [
             EntryChange(
                 vni=active[key].network.vni,
                 removed=self._entries(active[key], removed.get(key, ())),
@@ -212,6 +212,7 @@ class ActiveClusterNetworks:
             )
             for key in {**removed, **added}
         ]
+        return [change for change in changes if change.removed != change.added]
 
     def _entries(
         self, active: _ActiveNetwork, endpoints: Collection[NetworkEndpoint]

@@ -12,6 +12,7 @@ kernel; `nftables` generates the rules for these links.
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 import msgspec
@@ -276,22 +277,26 @@ class LinkPlan(msgspec.Struct, frozen=True, kw_only=True):
     links: Collection[str] = ()
 
 
+@lru_cache(maxsize=8192)
 def gateway_of(subnet: str | IPv4Network) -> str:
     """Return the first usable address of a subnet."""
     return str(IPv4Network(subnet).network_address + 1)
 
 
+@lru_cache(maxsize=8192)
 def vxlan_mac(subnet: str) -> str:
     """Return the VXLAN MAC address of the host that has this subnet."""
     return mac_of(gateway_of(subnet)).replace("02:42:", "02:53:", 1)
 
 
+@lru_cache(maxsize=8192)
 def ipv6_of(prefix6: str, address: str) -> str:
     """Return the IPv6 address that goes with an IPv4 address on the gateway network."""
     prefix = int(IPv6Network(prefix6).network_address)
     return str(IPv6Address(prefix | int(IPv4Address(address))))
 
 
+@lru_cache(maxsize=8192)
 def ipv6_subnet_of(prefix6: str, subnet: str) -> str:
     """Return the IPv6 subnet that goes with an IPv4 subnet of the gateway network."""
     network = IPv4Network(subnet)

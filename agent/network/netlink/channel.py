@@ -9,9 +9,11 @@ than one call per request.
 import contextlib
 import ctypes
 import errno
+import mmap
 import os
 import socket
 import struct
+import threading
 from collections.abc import Iterator, Sequence
 
 import msgspec
@@ -115,7 +117,7 @@ class Channel:
         refusal: OSError | None = None
         answered = 0
         while answered < len(requests):
-            for kind, _, sequence, body in _parse(self._socket.recv(_BUFFER)):
+            for kind, _, sequence, body in _parse(_receive(self._socket)):
                 if kind != _ERROR or not first <= sequence < first + len(requests):
                     continue
                 answered += 1
@@ -149,7 +151,7 @@ class Channel:
         while True:
             # Errors come in the order of the requests. The last one answers the last request,
             # or `begin` if the kernel refused the whole transaction.
-            for kind, _, sequence, body in _parse(self._socket.recv(_BUFFER)):
+            for kind, _, sequence, body in _parse(_receive(self._socket)):
                 if kind != _ERROR or not first <= sequence <= last:
                     continue
                 asked = begin if sequence == first else requests[sequence - first - 1]
@@ -164,7 +166,7 @@ class Channel:
         """Discard answers that are still queued: a commit can fail after its last request."""
         with contextlib.suppress(BlockingIOError):
             while True:
-                self._socket.recv(_BUFFER, socket.MSG_DONTWAIT)
+                _receive(self._socket, socket.MSG_DONTWAIT)
 
     def dump(self, kind: int, body: bytes) -> list[Message]:
         """Return all objects of a type; retry if they changed during the dump."""
@@ -181,7 +183,7 @@ class Channel:
         messages: list[Message] = []
         complete = True
         while True:
-            for answer, flags, sequence, payload in _parse(self._socket.recv(_BUFFER)):
+            for answer, flags, sequence, payload in _parse(_receive(self._socket)):
                 if sequence != self._sequence:
                     continue
                 complete = complete and not flags & _DUMP_INTERRUPTED
@@ -196,7 +198,7 @@ class Channel:
         request = Request(f"get of {kind}", kind, 0, body)
         self._socket.send(self._encode(request, 0))
         while True:
-            for answer, _, sequence, payload in _parse(self._socket.recv(_BUFFER)):
+            for answer, _, sequence, payload in _parse(_receive(self._socket)):
                 if sequence != self._sequence:
                     continue
                 if answer == _ERROR and (refusal := _refusal(request, payload)) is not None:
@@ -270,7 +272,7 @@ class Events:
         lost = False
         while True:
             try:
-                packet = self._socket.recv(_BUFFER)
+                packet = _receive(self._socket)
             except BlockingIOError:
                 return None if lost else messages
             except OSError as error:
@@ -291,6 +293,21 @@ def _open(protocol: int) -> socket.socket:
     if protocol == NETLINK_ROUTE:
         opened.setsockopt(_SOL_NETLINK, _GET_STRICT, 1)
     return opened
+
+
+class _ReceiveBuffer(threading.local):
+    """One buffer for each thread: `recv` would map and unmap a new one for every packet."""
+
+    def __init__(self) -> None:
+        self.memory = mmap.mmap(-1, _BUFFER, flags=mmap.MAP_PRIVATE)
+
+
+_buffer = _ReceiveBuffer()
+
+
+def _receive(source: socket.socket, flags: int = 0) -> bytes:
+    memory = _buffer.memory
+    return memory[: source.recv_into(memory, 0, flags)]
 
 
 def _parse(packet: bytes) -> Iterator[tuple[int, int, int, bytes]]:

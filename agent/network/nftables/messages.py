@@ -8,6 +8,8 @@ use. `vip_rules` and `pick_chains` build rules with it; a `Channel` sends them.
 import errno
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+from itertools import starmap
 
 from agent.network.netlink.channel import (
     CREATE,
@@ -34,6 +36,7 @@ _APPEND = 0x800
 INET = 1
 _NFGENMSG = struct.pack(">BBH", INET, 0, 0)
 _HEADER_SIZE = len(_NFGENMSG)
+_ATTRIBUTE_HEADER = 4
 _BATCH = struct.pack(">BBH", 0, 0, _SUBSYSTEM)
 _BEGIN_KIND, _END_KIND = 0x10, 0x11
 _END = Request("end of the transaction", _END_KIND, 0, _BATCH)
@@ -172,14 +175,21 @@ def _elements(
     head = _NFGENMSG + text(1, table) + text(2, name)
     for start in range(0, len(elements), _MAX_ELEMENTS):
         some = elements[start : start + _MAX_ELEMENTS]
-        listed = nested(
-            3,
-            *(
-                nested(1, nested(1, attribute(1, key)), nested(2, data) if data else b"")
-                for key, data in some
-            ),
-        )
-        yield Request(what, kind, flags, head + listed)
+        yield Request(what, kind, flags, head + nested(3, *starmap(_element, some)))
+
+
+def _element(key: bytes, data: bytes) -> bytes:
+    before, between, after = _element_frame(len(key), len(data))
+    return before + key + between + data + after
+
+
+@cache
+def _element_frame(key: int, data: int) -> tuple[bytes, bytes, bytes]:
+    """Return what surrounds an element's key and data of these lengths."""
+    key_part = nested(1, attribute(1, bytes(key)))
+    whole = nested(1, key_part, nested(2, bytes(data)) if data else b"")
+    key_start, data_start = 3 * _ATTRIBUTE_HEADER, 2 * _ATTRIBUTE_HEADER + len(key_part)
+    return whole[:key_start], whole[key_start + key : data_start], whole[data_start + data :]
 
 
 def value_data(data: bytes) -> bytes:

@@ -5,7 +5,7 @@ An unchanged `PublishedPort` is reused, so changing one port costs nothing for t
 """
 
 from collections.abc import Iterable, Iterator
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Network
 
 import msgspec
 
@@ -18,6 +18,7 @@ from agent.network.desired_state import (
     PortBinding,
 )
 from agent.network.link_plan import ipv6_of
+from agent.network.load_balancing import packed
 
 Element = tuple[str, str, str]
 """Name of a set or map, key, and value (empty in a set)."""
@@ -53,7 +54,10 @@ class IngressPortRules:
             else [gateway_network.subnet, *(peer.subnet for peer in gateway_network.peers)]
         )
         self._prefix6 = gateway_network.prefix6 if gateway_network is not None else ""
-        self._own = IPv4Network(gateway_network.subnet) if gateway_network is not None else None
+        self._own = range(0)
+        if gateway_network is not None:
+            own = IPv4Network(gateway_network.subnet)
+            self._own = range(int(own.network_address), int(own.broadcast_address) + 1)
         self._by_mask: dict[int, set[int]] = {}
         for subnet in map(IPv4Network, subnets):
             networks = self._by_mask.setdefault(int(subnet.netmask), set())
@@ -79,10 +83,10 @@ class IngressPortRules:
     def _choose_backends(self, entry: IngressPort) -> set[Target]:
         own, others = set(), set()
         for backend in entry.backends:
-            address = IPv4Address(backend.address)
-            if self._own is not None and address in self._own:
+            address = int.from_bytes(packed(backend.address), "big")
+            if address in self._own:
                 own.add((backend.address, backend.port))
-            elif not entry.local_only and self._is_routable(int(address)):
+            elif not entry.local_only and self._is_routable(address):
                 others.add((backend.address, backend.port))
         return own or others
 

@@ -175,9 +175,11 @@ def _family_requests(kind: Family, changes: Sequence[VipChange]) -> Iterator[Req
     yield from nft.delete_elements(TABLE, kind.sizes, [packed(vip.address) for vip in old])
     yield from nft.delete_elements(TABLE, kind.backends, list(_unused(changes)))
     backends = [
-        (_key(vip, vip.half, n), nft.value_data(packed(backend)))
+        (key, nft.value_data(packed(backend)))
         for vip in new
-        for n, backend in enumerate(vip.backends)
+        for key, backend in zip(
+            _keys(vip, vip.half, len(vip.backends)), vip.backends, strict=True
+        )
     ]
     yield from nft.add_elements(TABLE, kind.backends, backends)
     sizes = [(packed(vip.address), nft.value_data(_size(vip.half, _count(vip)))) for vip in new]
@@ -188,17 +190,14 @@ def _family_requests(kind: Family, changes: Sequence[VipChange]) -> Iterator[Req
 def _unused(changes: Iterable[VipChange]) -> Iterator[bytes]:
     for change in changes:
         if change.old is not None:
-            yield from (
-                _key(change.old, 1 - change.old.half, n)
-                for n in range(change.old.stale_backends)
-            )
+            yield from _keys(change.old, 1 - change.old.half, change.old.stale_backends)
             if change.new is None:
-                count = len(change.old.backends)
-                yield from (_key(change.old, change.old.half, n) for n in range(count))
+                yield from _keys(change.old, change.old.half, len(change.old.backends))
 
 
-def _key(vip: VipState, half: int, number: int) -> bytes:
-    return packed(vip.address) + struct.pack("=I", half * MAX_BACKENDS + number)
+def _keys(vip: VipState, half: int, count: int) -> list[bytes]:
+    address, first = packed(vip.address), half * MAX_BACKENDS
+    return [address + struct.pack("=I", number) for number in range(first, first + count)]
 
 
 def _size(half: int, count: int) -> bytes:

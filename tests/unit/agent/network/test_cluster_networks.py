@@ -89,7 +89,7 @@ def test_task_that_moves_to_this_node_loses_its_entry() -> None:
 def test_serving_flag_does_not_change_kernel_entries() -> None:
     networks = activated(assignment(endpoint(1)))
     _, changes = networks.assign(assignment(replace(endpoint(1), serving=True)))
-    assert all(change.removed == change.added for change in changes)
+    assert changes == []
 
 
 def test_unassigned_network_is_kept_while_in_use() -> None:
