@@ -5,8 +5,10 @@ verified by digest, so any of them may serve it; missing parts come from the reg
 """
 
 import asyncio
+import ssl
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
+from functools import lru_cache
 from pathlib import Path
 
 import msgspec
@@ -24,7 +26,7 @@ from agent.images.store import ImageStore
 from proto import images_pb2, images_pb2_grpc
 from shoal.common.cluster.rpc import UnaryMethod
 from shoal.common.pki.certificates import Role
-from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.common.pki.image_tickets import Signers
 from shoal.common.pki.tls import client_context
 from shoal.model.apps.project_binds import is_uploaded
@@ -92,6 +94,12 @@ class _SharedPulls:
                 del self._pulls[name, auth]
 
 
+def _context_for_any_node(identity: Identity) -> ssl.SSLContext:
+    context = client_context(identity)
+    context.check_hostname = False  # any node will do: content is verified by digest
+    return context
+
+
 class NodeImages:
     """Implements `agent.engine.task_images.ImagePuller` for a node of a cluster."""
 
@@ -108,6 +116,7 @@ class NodeImages:
         self._manager_ids = manager_ids
         self._reachable = ReachableHosts()
         self._shared_pulls = _SharedPulls()
+        self._context = lru_cache(maxsize=1)(_context_for_any_node)
 
     async def check(self, text: str) -> None:
         await self._images.trust.check(text)
@@ -273,8 +282,7 @@ class NodeImages:
 
     def endpoint(self, address: str) -> Endpoint:
         """Return the endpoint for pulling images from the node at `address`."""
-        context = client_context(self._current.get())
-        context.check_hostname = False  # any node will do: content is verified by digest
+        context = self._context(self._current.get())
         return Endpoint(url=URL(f"https://{address}"), is_mirror=True, peer_tls=context)
 
     def signers(self) -> Signers:

@@ -16,7 +16,7 @@ from typing import Any
 from msgspec.structs import asdict
 from typing_extensions import override
 
-from manager.images.hosts import Copy, ImageHosts, Reader
+from manager.images.hosts import COPIES, Copy, ImageHosts, Reader
 from proto import images_pb2, images_pb2_grpc
 from shoal.common.clock import Clock
 from shoal.common.cluster.rpc import EVERY_ROLE, MANAGERS, Access
@@ -67,10 +67,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     ) -> images_pb2.FindImageResponse:
         """Return the nodes that have an image, with tickets that authorize the pull."""
         reference = parse_reference(request.image).tagged()
-        hosts = self._hosts.managers()
-        if reference.digest is not None:
-            hosts += self._hosts.workers_with(reference.digest)
-        found = await self._hosts.ask(hosts, reference, reader)
+        found = await self._copies(reference, reader)
         newest = max(found, key=lambda each: each.tagged_at).digest if found else ""
         digest = reference.digest or newest  # a worker's response must not change it
         copies = [copy for copy in found if copy.digest == digest]
@@ -93,6 +90,15 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
                 if reader.has_tickets
             },
         )
+
+    async def _copies(self, reference: Reference, reader: Reader) -> list[Copy]:
+        """Query the managers and a few workers; more workers only if copies are scarce."""
+        workers = self._hosts.workers_with(reference.digest) if reference.digest else []
+        first = [*self._hosts.managers(), *workers[:COPIES]]
+        found = await self._hosts.ask(first, reference, reader)
+        if sum(copy.digest == reference.digest for copy in found) < COPIES:
+            found += await self._hosts.ask(workers[COPIES:], reference, reader)
+        return found
 
     @override
     async def FindLayers(

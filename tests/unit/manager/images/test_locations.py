@@ -1,9 +1,19 @@
 """Nodes that need an image at the same time fetch it from each other, without cycles."""
 
+import asyncio
+from pathlib import Path
+from unittest.mock import Mock
+
 import pytest
 
-from manager.images.locations import source_in_line
+from manager.images.hosts import ImageHosts, Reader
+from manager.images.locations import ImageLocations, source_in_line
+from proto.images_pb2 import FindImageRequest
+from shoal.common.clock import SystemClock
 from shoal.model.ids import NodeID
+from tests.builders import make_node, make_service, make_spec, make_task
+from tests.unit.manager.dispatcher.image_agents import Agents
+from tests.unit.manager.images.test_copies import DIGEST, MANAGER, NAME, memory
 
 WAITING = [NodeID(name) for name in "abcdefg"]
 
@@ -23,3 +33,22 @@ def test_first_node_pulls_from_registry_and_each_node_serves_two() -> None:
 def test_node_not_yet_queued_pulls_from_a_queued_node(having: tuple[str, ...]) -> None:
     late = source_in_line(NodeID("z"), [NodeID(name) for name in having], WAITING)
     assert late in WAITING
+
+
+@pytest.mark.parametrize(
+    ("having", "queried"), [(("m1", "w1", "w2", "w3", "w4", "w5"), 3), (("w5",), 6)]
+)
+async def test_lookup_queries_more_workers_only_if_copies_are_scarce(
+    tmp_path: Path, having: tuple[str, ...], queried: int
+) -> None:
+    workers, web = [f"w{n}" for n in range(1, 6)], make_service(spec=make_spec(image=NAME))
+    view = memory(make_node("m1", role=MANAGER), *map(make_node, workers), web)
+    for worker in workers:
+        view.put(make_task(f"on-{worker}", web, node=worker))
+    images = {node: {DIGEST: True} if node in having else {} for node in ("m1", *workers)}
+    async with Agents(tmp_path, images).serving() as agents:
+        hosts = ImageHosts(view, agents, 7946)
+        locations = ImageLocations(hosts, Mock(), SystemClock(), lambda: asyncio.sleep(0))
+        found = await locations.find(FindImageRequest(image=NAME), Reader(NodeID("new")))
+    assert len(agents.asked) == queried
+    assert len(found.addresses) == min(len(having), queried)
