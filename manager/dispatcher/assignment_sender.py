@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import cache
-from itertools import islice
 
 import structlog
 from msgspec.structs import replace
@@ -78,13 +77,13 @@ class AssignmentSender:
         affected: set[NetworkID] = set()
         deferred: set[NetworkID] = set()
         defers_backends = False
-        is_large = any(islice(self._memory.nodes(), SMALL_CLUSTER, None))
+        nodes = len(self._memory.nodes())
         urgency = Urgency(self._memory, events)
         for event in events:
             if isinstance(event.object, ServiceVersion):
                 continue  # agents get specs with their tasks
             networks = self._networks.note(event, self._memory)
-            can_wait = is_large and urgency.can_wait(event)
+            can_wait = nodes > SMALL_CLUSTER and urgency.can_wait(event)
             self._on_event(event, can_wait=can_wait)
             (deferred if can_wait else affected).update(networks)
             defers_backends |= can_wait and self._may_change_backends(event)
@@ -99,7 +98,7 @@ class AssignmentSender:
             if volumes_changed or not affected.isdisjoint(sent.networks):
                 session.wake()
             elif defers_backends or not deferred.isdisjoint(sent.networks):
-                session.wake_later()
+                session.wake_later(nodes)
 
     def _on_event(self, event: Event, *, can_wait: bool) -> None:
         self._draining.note(event)

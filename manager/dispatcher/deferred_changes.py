@@ -23,6 +23,8 @@ MOST_SECONDS = 1.0
 """The longest that a change waits."""
 _PAUSE_FACTOR = 4
 """A node that needed one unit of time for a message gets a pause of this many."""
+_PAUSE_SECONDS_PER_NODE = 0.01
+"""Sets the shortest pause, because the managers send each change to every node."""
 
 
 class Urgency:
@@ -92,13 +94,16 @@ class DeferredChanges:
     def __init__(self) -> None:
         self._deadline: float | None = None
         self._busy_since: float | None = None
-        self._pause_end = float("-inf")
+        self._applied_at = float("-inf")
+        self._pause = 0.0
+        self._shortest_pause = 0.0
 
-    def add(self, now: float) -> bool:
+    def add(self, now: float, nodes: int) -> bool:
         """Record a change that can wait; return whether it is the first."""
         if self._deadline is not None:
             return False
         self._deadline = now + MOST_SECONDS
+        self._shortest_pause = nodes * _PAUSE_SECONDS_PER_NODE
         return True
 
     def clear(self) -> None:
@@ -113,13 +118,14 @@ class DeferredChanges:
     def applied(self, now: float) -> None:
         """Record that the agent has applied all messages."""
         if self._busy_since is not None:
-            self._pause_end = now + _PAUSE_FACTOR * (now - self._busy_since)
+            self._applied_at, self._pause = now, _PAUSE_FACTOR * (now - self._busy_since)
             self._busy_since = None
 
     def seconds_left(self, now: float) -> float | None:
         """Return how long the changes can still wait; None if there are none."""
         if self._deadline is None:
             return None
-        is_busy = self._busy_since is not None
-        due = self._deadline if is_busy else min(self._deadline, self._pause_end)
+        due = self._deadline
+        if self._busy_since is None:
+            due = min(due, self._applied_at + max(self._pause, self._shortest_pause))
         return max(0.0, due - now)

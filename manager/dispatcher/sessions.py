@@ -125,9 +125,9 @@ class AgentSession:
         self.stale = True
         self.woken.set()
 
-    def wake_later(self) -> None:
-        """Note a change of this node's assignments that can wait."""
-        if self.deferred.add(monotonic()):
+    def wake_later(self, nodes: int) -> None:
+        """Note a change of the assignments that can wait, in a cluster of this many nodes."""
+        if self.deferred.add(monotonic(), nodes):
             self.woken.set()
 
     def note_applied(self, sequence: int) -> None:

@@ -151,7 +151,7 @@ class Tables:
     def node(self, node: NodeID) -> Node | None:
         return self._typed(node, Node)
 
-    def nodes(self) -> Iterable[Node]:
+    def nodes(self) -> Sequence[Node]:
         return self.bucket("node")
 
     def service(self, service: ServiceID) -> Service | None:

@@ -1,9 +1,10 @@
 """Measure how the start and the rolling update of a service grow with the cluster.
 
 The service has 2 replicas for each host, an overlay network, a published port, and an image
-that only the first manager has. The update replaces one task at a time with one of another
-such image. All hosts share this machine's cores, so a time that grows as fast as the number
-of hosts means that each host's work is constant.
+that only the first manager has. The update replaces one task at a time with one of another such
+image, and is completed after the default monitor period; `replacement` is the update without
+that period. All hosts share this machine's cores, so a time that grows as fast as the number of
+hosts means that each host's work is constant.
 """
 
 import os
@@ -20,6 +21,7 @@ REPLICAS_PER_HOST = 2
 _NAME = "bench"
 _PORT = 8080
 _SETTLE = 3.0  # seconds until the work that follows a join or a start is done
+_MONITOR_SECONDS = 5
 _SECONDS = 600.0
 
 
@@ -29,7 +31,7 @@ def hosts(sizes: Sequence[int]) -> dict[str, Any]:
     first, last = results[0], results[-1]
     ratios = {
         f"{step}_ratio": round(last[step]["seconds"] / first[step]["seconds"], 1)
-        for step in ("start", "update")
+        for step in ("start", "update", "replacement")
     }
     return {"hosts_ratio": round(sizes[-1] / sizes[0], 1), **ratios, "sizes": results}
 
@@ -42,7 +44,9 @@ def _measure(size: int) -> dict[str, Any]:
         first.ask("POST", "/networks/create", {"Name": _NAME, "Driver": "overlay"})
         start = _timed(cluster, lambda: _start(first, replicas))
         update = _timed(cluster, lambda: _update(first))
-    return {"hosts": size, "replicas": replicas, "start": start, "update": update}
+    steps = {"start": start, "update": update}
+    steps["replacement"] = {"seconds": round(update["seconds"] - _MONITOR_SECONDS, 2)}
+    return {"hosts": size, "replicas": replicas, **steps}
 
 
 def _timed(cluster: Sequence[Host], step: Callable[[], None]) -> dict[str, Any]:
@@ -82,7 +86,7 @@ def _start(host: Host, replicas: int) -> None:
         image,
         TaskTemplate={"ContainerSpec": {"Image": image}, "Networks": [{"Target": _NAME}]},
         EndpointSpec={"Ports": [{"TargetPort": 80, "PublishedPort": _PORT}]},
-        UpdateConfig={"Parallelism": 1, "Monitor": 1_000_000},
+        UpdateConfig={"Parallelism": 1, "Monitor": _MONITOR_SECONDS * 10**9},
     )
     wait_until(lambda: host.running(_NAME) == replicas, f"{replicas} running tasks", _SECONDS)
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.deferred_changes import MOST_SECONDS, SMALL_CLUSTER
+from manager.dispatcher.deferred_changes import MOST_SECONDS, SMALL_CLUSTER, DeferredChanges
 from manager.store.codec import encode
 from manager.store.keys import status_key
 from manager.store.kv import Put
@@ -133,3 +133,12 @@ async def test_agent_that_reports_nothing_gets_deferred_changes_within_the_limit
             await asyncio.sleep(AT_ONCE)
         await asyncio.sleep(MOST_SECONDS)
         assert backends(client) == set(TASKS[:2])
+
+
+@pytest.mark.parametrize(("nodes", "pause"), [(10, 0.2), (50, 0.5), (500, MOST_SECONDS)])
+def test_pause_grows_with_apply_time_and_cluster_size(nodes: int, pause: float) -> None:
+    changes = DeferredChanges()
+    changes.sent(0.0)
+    changes.applied(0.05)
+    changes.add(0.05, nodes)
+    assert changes.seconds_left(0.05) == pytest.approx(pause)
