@@ -8,7 +8,7 @@ from manager.dispatcher.sessions import AgentSession
 from proto import dispatcher_pb2, types_pb2
 from proto.convert import from_message, to_message
 from shoal import __version__
-from shoal.model.assignment import Difference, MeshPart, Peer
+from shoal.model.assignment import Difference, IngressSet, MeshPart, Peer
 from shoal.model.mesh import MeshReport
 from shoal.model.volumes.locations import HostVolumes
 
@@ -48,12 +48,19 @@ def mesh_report_in(
 
 
 def encode_difference(change: Difference, message: types_pb2.Difference) -> None:
-    """Like `to_message`, but with each peer's encoding shared by all sessions."""
-    if change.mesh is None:
-        to_message(change, message)
-        return
-    to_message(replace(change, mesh=replace(change.mesh, peers=())), message)
-    message.mesh.MergeFromString(b"".join(map(_encoded, change.mesh.peers)))
+    """Like `to_message`, but all sessions share the encoding of peers and published ports."""
+    mesh = replace(change.mesh, peers=()) if change.mesh is not None else None
+    to_message(replace(change, mesh=mesh, ingress=None), message)
+    if change.mesh is not None:
+        message.mesh.MergeFromString(b"".join(map(_encoded, change.mesh.peers)))
+    if change.ingress is not None:
+        message.ingress.SetInParent()
+        message.ingress.MergeFromString(_encoded_ports(change.ingress))
+
+
+@lru_cache(maxsize=1)
+def _encoded_ports(ingress: IngressSet) -> bytes:
+    return to_message(ingress, types_pb2.IngressSet()).SerializeToString()
 
 
 @lru_cache(maxsize=_MOST_ENCODED_PEERS)
