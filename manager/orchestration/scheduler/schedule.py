@@ -6,7 +6,8 @@ checked; tasks with local volumes go to the volumes' node. A task without a suit
 PENDING and shows the reason.
 """
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import cached_property, partial
 from itertools import chain, filterfalse, islice
@@ -312,11 +313,14 @@ class SchedulingPass:
         tasks_per_node: dict[NodeID, int],
     ) -> Iterable[Group]:
         readers = label_readers(tasks[0].spec.placement)
-        tree = SpreadTree(readers, self._rank(tasks[0]))
+        leaving = _replaced_by_update(self._view, tasks)
+        tree = SpreadTree(readers, self._rank(tasks[0], leaving))
         if readers:
             service = tasks[0].service_id
             up = (node for node in self._nodes if not is_down(node))
-            tree.count((node, self._load.tasks_of(node.id, service)) for node in up)
+            tree.count(
+                (n, self._load.tasks_of(n.id, service) - leaving.get(n.id, 0)) for n in up
+            )
         candidates = _rotated(nodes, tasks[0])
         enough = len(self._nodes) if readers else ENOUGH_NODES
         refusals: list[str] = []
@@ -342,7 +346,7 @@ class SchedulingPass:
             if not refused(node):
                 tree.add(node)
 
-    def _rank(self, task: Task) -> Callable[[Node], Rank]:
+    def _rank(self, task: Task, leaving: Mapping[NodeID, int]) -> Callable[[Node], Rank]:
         """Return the sort key of nodes for these tasks; the best node comes first."""
         group = (task.service_id, task.spec_version)
         load, service = self._load, task.service_id
@@ -351,9 +355,11 @@ class SchedulingPass:
             if group not in self._failed:
                 self._failed[group] = self._recent_failures(task)
             failed = self._failed[group].get(node.id, 0)
+            own = load.tasks_of(node.id, service)
             return (
                 failed if failed >= MANY_FAILURES else 0,
-                load.tasks_of(node.id, service),
+                own - leaving.get(node.id, 0),
+                own,
                 load.tasks(node.id),
                 node.id,
             )
@@ -435,6 +441,17 @@ class SchedulingPass:
 def _spreads(task: Task, demand: Demand) -> bool:
     """Whether the task's spec implies replicas on different nodes."""
     return bool(label_readers(task.spec.placement) or demand.max_replicas or demand.host_ports)
+
+
+def _replaced_by_update(view: View, tasks: Sequence[Task]) -> Counter[NodeID]:
+    """Count, by node, the tasks of older specs that keep running until these tasks do."""
+    old = (view.task(task.replaces) for task in tasks if task.replaces is not None)
+    return Counter(
+        task.node_id
+        for task in old
+        if task and task.node_id and task.wanted and not (task.ended or task.moves)
+        if task.spec_version != tasks[0].spec_version
+    )
 
 
 def _rotated(nodes: Sequence[Node], task: Task) -> Iterator[Node]:

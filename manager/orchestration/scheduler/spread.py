@@ -3,7 +3,7 @@
 A task goes to the branch with the fewest tasks of its service, counted over all nodes of the
 branch that are up, including those that accept no tasks. Within it, the task goes to the node
 with the fewest recent failures of the service, then the fewest tasks of the service, then the
-fewest tasks.
+fewest tasks. A task that a start-first update replaces with it only breaks a tie.
 """
 
 import heapq
@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from shoal.model.objects import Node
 from shoal.model.spec.task import Placement
 
-Rank = tuple[int, int, int, str]
+Rank = tuple[int, int, int, int, str]
 _NODE_LABEL = "node.labels."
 _ENGINE_LABEL = "engine.labels."
 

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 import msgspec
+import pytest
 
 from manager.orchestration.scheduler import pipeline, schedule
 from manager.orchestration.scheduler.spread import SpreadTree, label_readers
@@ -76,6 +77,29 @@ def test_tasks_spread_by_service_count_then_total_count() -> None:
     assert task.status.state is S.ASSIGNED
     assert task.status.message == "scheduler assigned task to node"
     assert task.status.err == ""
+
+
+@pytest.mark.parametrize("placement", [None, spread("node.labels.zone")])
+@pytest.mark.parametrize(
+    ("old_nodes", "replaced", "expected"),
+    [
+        (("n1", "n2", "n3"), (3,), ["n3"]),
+        (("n1", "n1", "n2", "n2", "n3", "n3"), (5, 6), ["n3", "n3"]),
+        (("n1", "n3"), (2,), ["n2"]),
+    ],
+)
+def test_start_first_update_keeps_replicas_spread(
+    placement: Placement | None,
+    old_nodes: tuple[str, ...],
+    replaced: tuple[int, ...],
+    expected: list[str],
+) -> None:
+    old = make_service(spec=make_spec(placement=placement))
+    new = msgspec.structs.replace(old, spec_version=old.spec_version + 1)
+    nodes = [make_node(name, labels={"zone": name}) for name in ("n1", "n2", "n3")]
+    tasks = [make_task(f"t{n}", old, node=node, slot=n) for n, node in enumerate(old_nodes, 1)]
+    tasks += [task for n in replaced for task in pending(new, 1, n, replaces=f"t{n}")]
+    assert list(nodes_of(decide(*nodes, *tasks)).values()) == expected
 
 
 def test_a_node_where_the_service_fails_is_avoided() -> None:
@@ -296,7 +320,7 @@ def test_full_spread_group_overflows_to_the_others() -> None:
 
 def test_empty_spread_tree_returns_no_node() -> None:
     reader = label_readers(spread("node.labels.zone"))
-    tree = SpreadTree(reader, lambda node: (0, 0, 0, node.id))
+    tree = SpreadTree(reader, lambda node: (0, 0, 0, 0, node.id))
     assert tree.pop_best() is None
     tree.count([(zoned("n1", "a"), 1)])
     assert tree.pop_best() is None
