@@ -19,7 +19,7 @@ from manager.ca.root_rotation import RootRotation
 from manager.controller_runner import Context, Controller, Reconcile, Scope
 from manager.disk_reserve import keep_disk_reserve
 from manager.dispatcher import session_balancing
-from manager.images import copies
+from manager.images import copies, prefetch
 from manager.ingress.certificates.schedule import affects_plan
 from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_ports
 from manager.membership import leader_failover, manager_addresses
@@ -348,6 +348,15 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         lambda m, _: copies.ImageCopies(m.memory, m.image_hosts, m.env.agents).reconcile,
         woken_by=(Node, Service),
         batch_seconds=copies.SETTLE_SECONDS,
+    ),
+    Controller(
+        "image prefetch",
+        Scope.LEADER,
+        lambda m, c: (
+            prefetch.ImagePrefetch(m.memory, m.image_hosts, m.env.agents, c.jobs).reconcile
+        ),
+        woken_by=(Service,),
+        only_if=prefetch.begins_or_ends_update,
     ),
     Controller(
         "plugins",

@@ -69,7 +69,7 @@ class ImageCopies:
         if not copies or not all(copy.made_here for copy in copies):
             return True
         targets = self._missing_on(copies)
-        done = [await self._copy(node, name) for node in targets]
+        done = [await copy_image(self._agents, node, name) for node in targets]
         return all(done)
 
     def _missing_on(self, copies: Sequence[Copy]) -> list[Node]:
@@ -79,16 +79,18 @@ class ImageCopies:
         missing = COPIES - sum(node.id in having for node in hosts)
         return [node for node in hosts if node.id not in having][: max(missing, 0)]
 
-    async def _copy(self, node: Node, name: str) -> bool:
-        target = build_target(IMAGE_COPY.path(), query={"image": name})
-        try:
-            async with asyncio.timeout(_COPY_SECONDS):
-                status, _ = await ask("POST", self._agents, node.id, target)
-        except (ClusterError, OSError) as error:  # a timeout is an OSError
-            _log.warning("image not copied", image=name, node=node.id, reason=str(error))
-            return False
-        if status != _OK:  # the reason is in the node's log
-            _log.warning("image not copied", image=name, node=node.id, status=status)
-            return False
-        _log.info("image copied", image=name, node=node.id)
-        return True
+
+async def copy_image(agents: AgentConnector, node: Node, name: str) -> bool:
+    """Have a node fetch an image from the others; return whether it has."""
+    target = build_target(IMAGE_COPY.path(), query={"image": name})
+    try:
+        async with asyncio.timeout(_COPY_SECONDS):
+            status, _ = await ask("POST", agents, node.id, target)
+    except (ClusterError, OSError) as error:  # a timeout is an OSError
+        _log.warning("image not copied", image=name, node=node.id, reason=str(error))
+        return False
+    if status != _OK:  # the reason is in the node's log
+        _log.warning("image not copied", image=name, node=node.id, status=status)
+        return False
+    _log.info("image copied", image=name, node=node.id)
+    return True
