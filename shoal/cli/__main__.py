@@ -167,8 +167,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     elif words == ["version"]:
         words = ["--version"]
     chosen = next((word for word in words if not word.startswith("-")), "")
-    with without_system_certificates():
-        parser = build_parser({chosen})
+    parser = _load(chosen, is_own_process=argv is None)
     if not words:
         parser.exit(2, parser.format_help())
     atexit.register(gc.freeze)  # skips a slow garbage collection at exit
@@ -188,6 +187,18 @@ def main(argv: Sequence[str] | None = None) -> int:
             parser.error(f"unexpected argument after --: {theirs[0]}")
         arguments.command = [*arguments.command, *theirs]
     return _run(module.run, arguments)
+
+
+def _load(chosen: str, *, is_own_process: bool) -> Parser:
+    """Build the parser without garbage collection: imports create only lasting objects."""
+    gc.disable()
+    try:
+        with without_system_certificates():
+            return build_parser({chosen})
+    finally:
+        if is_own_process:
+            gc.freeze()
+        gc.enable()
 
 
 def _split(words: list[str]) -> tuple[list[str], list[str]]:

@@ -5,8 +5,12 @@ import io
 import pytest
 from rich.cells import cell_len
 from rich.console import Console
+from rich.text import Text
 
-from shoal.cli.apps.display import TerminalDisplay, open_display
+from shoal.cli.apps.display import open_display
+from shoal.cli.apps.display_text import plain_text
+from shoal.cli.apps.terminal_display import TerminalDisplay
+from shoal.common.error_text import printable
 from shoal.model.api.apps import Progress
 
 
@@ -46,3 +50,9 @@ def test_details_stay_aligned_beside_a_long_state() -> None:
     console.print(display)
     _, web, api = screen.getvalue().splitlines()
     assert web.index("1/1") == api.index("1/1")
+
+
+def test_a_line_is_shown_as_the_terminal_library_would_decode_it() -> None:
+    for line in ("  two  words ", "", "[red]語", "a\tb", "10%\r20%", "\x1b[1m bold", "a\x08b"):
+        text = Text.from_ansi(line.rstrip()).plain.expandtabs()
+        assert plain_text(line) == " " * (len(text) - len(text.lstrip())) + printable(text)
