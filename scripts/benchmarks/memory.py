@@ -6,13 +6,14 @@ only anonymous memory, which no other host shares. `--commit` also measures an e
 afterwards, so that the versions share nothing.
 """
 
+import compileall
 import sys
 import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import Host, conmon_pids, sandbox, wait_until
+from scripts.benchmarks.host import ROOT, Host, conmon_pids, sandbox, wait_until
 from tests.upgrade.versions import earlier
 
 SETTLE = 10.0  # seconds until startup memory is freed
@@ -20,6 +21,8 @@ SETTLE = 10.0  # seconds until startup memory is freed
 
 def memory(replicas: int, commits: Sequence[str]) -> dict[str, Any]:
     """Measure a single manager, idle and with containers, and then an idle worker."""
+    for package in ("shoal", "manager", "agent", "proto"):
+        compileall.compile_dir(ROOT / package, quiet=2)  # or the daemons' heaps grow by it
     found = {"containers": replicas, **_version(replicas, sys.executable)}
     totals = [name for name in found if name.endswith("_mb")]
     for commit in commits:
