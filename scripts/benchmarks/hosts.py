@@ -23,6 +23,12 @@ _PORT = 8080
 _SETTLE = 3.0  # seconds until the work that follows a join or a start is done
 _MONITOR_SECONDS = 5
 _SECONDS = 600.0
+# On an overloaded machine a pull can time out; a paused update would never complete.
+_UPDATE_CONFIG = {
+    "Parallelism": 1,
+    "Monitor": _MONITOR_SECONDS * 10**9,
+    "FailureAction": "continue",
+}
 
 
 def hosts(sizes: Sequence[int]) -> dict[str, Any]:
@@ -86,7 +92,7 @@ def _start(host: Host, replicas: int) -> None:
         image,
         TaskTemplate={"ContainerSpec": {"Image": image}, "Networks": [{"Target": _NAME}]},
         EndpointSpec={"Ports": [{"TargetPort": 80, "PublishedPort": _PORT}]},
-        UpdateConfig={"Parallelism": 1, "Monitor": _MONITOR_SECONDS * 10**9},
+        UpdateConfig=_UPDATE_CONFIG,
     )
     wait_until(lambda: host.running(_NAME) == replicas, f"{replicas} running tasks", _SECONDS)
 
