@@ -26,6 +26,7 @@ REPLICAS = 1000
 """The size of each service, and so of the update."""
 UPDATE_PARALLELISM = 100
 AGENTS_PER_PROCESS = 250
+AGENTS_AT_ONCE = 50
 POLL_SECONDS = 0.1
 STEP_TIMEOUT = 600.0
 QUIET_SECONDS = 4.0
@@ -97,11 +98,18 @@ class _Cluster:
         return figures
 
     def connect(self) -> dict[str, float]:
-        """Start all agents at once, as after a power cut."""
+        """Start the agents in batches: their side of the handshakes needs this machine too."""
+        started = 0
+
+        def are_connected(counts: Counts) -> bool:
+            return sum(counts.connected.values()) == started
+
         with _Timer(self._processor_seconds) as figures:
             for process, count in self._processes.items():
-                _ask(process, count)
-            self._wait_until(self._are_connected, "all agents are connected")
+                for first in range(0, count, AGENTS_AT_ONCE):
+                    started += (batch := min(AGENTS_AT_ONCE, count - first))
+                    _ask(process, batch)
+                    self._wait_until(are_connected, f"{started} agents are connected")
         figures["attempts"] = self._counts().attempts
         self._settle()
         return figures
