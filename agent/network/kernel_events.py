@@ -67,10 +67,12 @@ class KernelEvents:
         if messages is None:
             self._routes_changed = True
             return True
+        if not messages:
+            return False
         devices = {
             link.index: link
             for name, link in known.items()
-            if self._names.owns(name, link.alias) and not self._names.is_veth(name)
+            if not self._names.is_veth(name) and self._names.owns(name, link.alias)
         }
         ours = {None, *devices}
         self._routes_changed |= any(
