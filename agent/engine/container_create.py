@@ -1,5 +1,6 @@
 """Create a container from a request: checks, defaults, image, name, volumes, record."""
 
+import asyncio
 import platform
 import posixpath
 from collections.abc import Mapping, Sequence
@@ -70,6 +71,7 @@ class ContainerCreator:
         self._mount_points = mount_points
         self._host_features = host_features
         self._clock = clock
+        self._turn = asyncio.Lock()
 
     async def create(
         self,
@@ -90,6 +92,7 @@ class ContainerCreator:
         """
         check_shared_network(request)
         image = self._images.find(request.image)
+        await self._wait_for_turn()
         config, left_out = await _merged_config(request, image, labels, volumes=image_volumes)
         host, warnings = await self._checked_host_config(config, request.host_config)
         command, tmpfs = image_defaults.command_line(config), requests.tmpfs(host)
@@ -135,6 +138,11 @@ class ContainerCreator:
         self._mount_points.release_claims(container_id)
         warnings += _warnings(request.host_config, image, self._host_features.machine)
         return container, left_out + warnings
+
+    async def _wait_for_turn(self) -> None:
+        """Let the event loop run between creations, so that the first of many start at once."""
+        async with self._turn:
+            await asyncio.sleep(0)
 
     async def _undo(
         self, container_id: str, name: str, joined: Sequence[JoinedNetwork]

@@ -1,5 +1,6 @@
-"""Engine operations while other clients remove containers."""
+"""Engine operations while other clients create or remove containers."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,12 +15,14 @@ from agent.disk.tree_sizes import TreeSizes
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container
 from agent.engine.engine import Engine, EngineSettings
+from agent.images.image import Image, ImageConfig
 from agent.images.store import ImageStore
 from agent.network.host_network import HostNetwork
 from agent.runtime.runtime import Runtime
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.query import Filters
+from shoal.model.container import ContainerCreate
 from shoal.model.errors import NotFound, Unavailable
 from tests.containers import make_container, make_record
 
@@ -120,3 +123,19 @@ async def test_empty_id_filter_matches_no_container(engine: Engine) -> None:
     assert not list(
         await engine.queries.list_containers(Filters({"id": ("",)}), include_stopped=True)
     )
+
+
+async def test_event_loop_runs_between_the_creations_of_many_containers(
+    engine: Engine, host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    image = Image(id="i", manifest_digest="", config=ImageConfig(), architecture="", os="")
+    monkeypatch.setattr(host, "find", lambda _: image)
+    monkeypatch.setattr(host, "acquire", lambda *_: None, raising=False)
+    counts = {len(engine.registry)}
+    request = ContainerCreate(image="i", cmd=("true",))
+    async with asyncio.TaskGroup() as group:
+        created = [group.create_task(engine.create(request)) for _ in range(10)]
+        while not all(task.done() for task in created):
+            await asyncio.sleep(0)
+            counts.add(len(engine.registry))
+    assert counts == set(range(3, 14))
