@@ -57,8 +57,8 @@ class ImagePrefetch:
             for service in self._view.services()
             if (update := _update_of(service))
         }
-        for update in set(self._jobs.running) - updates.keys():
-            self._jobs.cancel(update)
+        for ended in set(self._jobs.running) - updates.keys():
+            self._jobs.cancel(ended)
         for update in updates.keys() - self._begun:
             self._jobs.start(update, partial(self.prefetch, updates[update]))
         self._begun = set(updates)
