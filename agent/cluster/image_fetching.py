@@ -33,6 +33,7 @@ from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import (
     ClusterError,
+    FailedPrecondition,
     NotFound,
     PermissionDenied,
     Unavailable,
@@ -46,6 +47,9 @@ _log = structlog.get_logger(__name__)
 _STEPS_SECONDS = 6.0
 """Timeout for listing cached build steps; exceeds a manager's timeout for one node."""
 
+LOOKUPS, LOOKUP_PAUSE_SECONDS = 4, 1.0
+"""How often a pull looks for an image while a node that may have it does not respond."""
+
 _ON_A_MANAGER = "; to do without a registry, build or load the image on a manager"
 
 
@@ -53,11 +57,17 @@ class _Holders(msgspec.Struct, frozen=True, kw_only=True):
     """The nodes that have an image, and the digest to request from them.
 
     `hint` is the advice to show if neither they nor the registry can be reached.
+    `is_incomplete` means that there are none, but a node did not respond.
     """
 
     digest: str = ""
     peers: Peers = NO_PEERS
+    is_incomplete: bool = False
     hint: str = _ON_A_MANAGER
+
+
+class _IncompleteLookup(NotFound):
+    """The image was not found, but a node that may have it did not respond."""
 
 
 class _SharedPull:
@@ -154,6 +164,10 @@ class NodeImages:
                             await self.check(name)
                         return self._images.find(name)
                 try:
+                    for _ in range(LOOKUPS - 1):
+                        with suppress(_IncompleteLookup):
+                            return await self._pull(name, auth, platform, shared.report)
+                        await asyncio.sleep(LOOKUP_PAUSE_SECONDS)
                     return await self._pull(name, auth, platform, shared.report)
                 except ClusterError as error:
                     shared.error = error
@@ -176,7 +190,8 @@ class NodeImages:
             except PermissionDenied:
                 raise
             except ClusterError as error:
-                raise NotFound(f"{error}{holders.hint}") from error
+                kind = _IncompleteLookup if holders.is_incomplete else NotFound
+                raise kind(f"{error}{holders.hint}") from error
         reference = parse_reference(name).tagged()
         pinned = replace(reference, digest=holders.digest).full
         image = await self._images.pull(pinned, auth, platform, progress, holders.peers)
@@ -186,7 +201,10 @@ class NodeImages:
 
     async def _pull_uploaded(self, name: str, progress: Callable[[Progress], None]) -> Image:
         """Pull uploaded project files from other nodes; no registry has them."""
-        holders = await self._ask_for_holders(name)
+        try:
+            holders = await self._ask_for_holders(name)
+        except FailedPrecondition as error:
+            raise _IncompleteLookup(str(error)) from error
         if not holders.peers.endpoints:
             raise Unavailable(holders.hint.removeprefix("; "))
         peers = replace(holders.peers, made_here=True)
@@ -316,6 +334,8 @@ class NodeImages:
             return await self._ask_for_holders(name)
         except NotFound as error:
             return _Holders(hint=f"; {error}{_ON_A_MANAGER}")
+        except FailedPrecondition as error:
+            return _Holders(hint=f"; {error}", is_incomplete=True)
         except ClusterError as error:  # a manager of an earlier version does not know the call
             _log.info(
                 "cannot query managers for image locations", image=name, reason=str(error)

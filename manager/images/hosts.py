@@ -21,6 +21,7 @@ from manager.agents.connector import AgentConnector
 from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
 from manager.view import View, nodes_without_image_sharing
 from shoal.common.aio.pacing import paced
+from shoal.common.clock import monotonic
 from shoal.common.pki.image_tickets import Instant
 from shoal.model.api.shoal_routes import (
     BUILD_STEP_LIST,
@@ -110,6 +111,7 @@ class ImageHosts:
         self._agents = agents
         self._port = port
         self._had: defaultdict[str, set[NodeID]] = defaultdict(set)
+        self._failed_at: dict[NodeID, float] = {}
 
     def managers(self) -> list[Node]:
         return [node for node in self._view.nodes() if node.spec.role == NodeRole.MANAGER.value]
@@ -315,6 +317,11 @@ class ImageHosts:
             for step in answer.result() or ()
         ]
 
+    def silent_since(self, since: float) -> list[str]:
+        """Return the names of the ready nodes whose query has failed since a monotonic time."""
+        nodes = (self._view.node(node) for node, at in self._failed_at.items() if at >= since)
+        return sorted(n.hostname or n.id for n in nodes if n and n.state is NodeState.READY)
+
     def why_missing(self, reference: Reference) -> str:
         """Explain a missing image, naming unreachable nodes that may have it."""
         text = "no host of the cluster has the image"
@@ -378,6 +385,7 @@ class ImageHosts:
             return msgspec.json.decode(body, type=model)
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
             _log.info("cannot query a node's images", node=host.id, reason=str(error))
+            self._failed_at[host.id] = monotonic()
             return None
 
     def _address_of(self, host: Node) -> str:

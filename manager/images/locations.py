@@ -18,12 +18,12 @@ from typing_extensions import override
 
 from manager.images.hosts import COPIES, Copy, ImageHosts, Reader
 from proto import images_pb2, images_pb2_grpc
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.common.cluster.rpc import EVERY_ROLE, MANAGERS, Access
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.image_tickets import Ticket, sign
 from shoal.common.pki.tls import peer_of_call
-from shoal.model.errors import NotFound
+from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.ids import NodeID
 
@@ -65,14 +65,22 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     async def find(
         self, request: images_pb2.FindImageRequest, reader: Reader
     ) -> images_pb2.FindImageResponse:
-        """Return the nodes that have an image, with tickets that authorize the pull."""
-        reference = parse_reference(request.image).tagged()
+        """Return the nodes that have an image, with tickets that authorize the pull.
+
+        Raises:
+            NotFound: no node has it.
+            FailedPrecondition: a node did not respond. After `Unavailable`, the reader would
+                wait for that node through every manager before it tries the registry.
+        """
+        reference, began = parse_reference(request.image).tagged(), monotonic()
         found = await self._copies(reference, reader)
         newest = max(found, key=lambda each: each.tagged_at).digest if found else ""
         digest = reference.digest or newest  # a worker's response must not change it
         copies = [copy for copy in found if copy.digest == digest]
         sources = await self._in_order(reference, reader, copies)
         if not sources:
+            if silent := " and ".join(self._hosts.silent_since(began)):
+                raise FailedPrecondition(f"{silent} may have the image, and did not respond")
             raise NotFound(self._hosts.why_missing(reference))
         relay = await self._hosts.find_relay(reader, sources) if request.needs_relay else None
         if relay is not None and reader.has_tickets and not relay.takes_tickets:

@@ -5,10 +5,11 @@ from typing import cast
 
 import pytest
 
-from agent.cluster.image_fetching import NodeImages
+from agent.cluster import image_fetching
+from agent.cluster.image_fetching import LOOKUPS, NodeImages
 from agent.images.store import ImageStore
 from shoal.common.pki.identity import CurrentIdentity
-from shoal.model.errors import NotFound
+from shoal.model.errors import FailedPrecondition, NotFound
 
 NAME = "made:1"
 
@@ -44,3 +45,26 @@ async def test_tasks_share_a_failed_pull_and_later_ones_try_anew() -> None:
     assert images.pulls == 2
     images.is_there = True
     assert cast("str", await node.pull(NAME)) == NAME
+
+
+@pytest.mark.parametrize(
+    ("unanswered", "lookups", "message"),
+    [(0, 1, "no host has it"), (2, 3, "no host has it"), (99, LOOKUPS, "m1 did not respond")],
+)
+async def test_lookup_is_repeated_while_a_node_that_may_have_the_image_is_silent(
+    monkeypatch, unanswered, lookups, message
+):
+    asked = []
+
+    async def ask_in_turn(_identity, _managers, _method, request):
+        asked.append(request)
+        if len(asked) <= unanswered:
+            raise FailedPrecondition("m1 did not respond")
+        raise NotFound("no host has it")
+
+    monkeypatch.setattr(image_fetching, "ask_in_turn", ask_in_turn)
+    monkeypatch.setattr(image_fetching, "LOOKUP_PAUSE_SECONDS", 0)
+    identity = cast("CurrentIdentity", None)
+    with pytest.raises(NotFound, match=message):
+        await NodeImages(cast("ImageStore", Images()), identity, tuple, tuple).pull(NAME)
+    assert len(asked) == lookups

@@ -10,6 +10,7 @@ from manager.images.hosts import ImageHosts, Reader
 from manager.images.locations import ImageLocations, source_in_line
 from proto.images_pb2 import FindImageRequest
 from shoal.common.clock import SystemClock
+from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.ids import NodeID
 from tests.builders import make_node, make_service, make_spec, make_task
 from tests.unit.manager.dispatcher.image_agents import Agents
@@ -52,3 +53,28 @@ async def test_lookup_queries_more_workers_only_if_copies_are_scarce(
         found = await locations.find(FindImageRequest(image=NAME), Reader(NodeID("new")))
     assert len(agents.asked) == queried
     assert len(found.addresses) == min(len(having), queried)
+
+
+@pytest.mark.parametrize(
+    ("answering", "error", "message"),
+    [
+        (("m1", "m2"), NotFound, "no host of the cluster has the image"),
+        (("m1",), FailedPrecondition, "m2 may have the image, and did not respond"),
+    ],
+)
+async def test_image_is_missing_only_if_every_node_has_responded(
+    tmp_path, answering, error, message
+):
+    view = memory(*(make_node(node, role=MANAGER) for node in ("m1", "m2")))
+
+    class Slow(Agents):
+        async def connect(self, node):
+            if node not in answering:
+                raise TimeoutError
+            return await super().connect(node)
+
+    async with Slow(tmp_path, {node: {} for node in answering}).serving() as agents:
+        hosts = ImageHosts(view, agents, 7946)
+        locations = ImageLocations(hosts, Mock(), SystemClock(), lambda: asyncio.sleep(0))
+        with pytest.raises(error, match=message):
+            await locations.find(FindImageRequest(image=NAME), Reader(NodeID("new")))
