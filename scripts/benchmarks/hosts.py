@@ -23,12 +23,7 @@ _PORT = 8080
 _SETTLE = 3.0  # seconds until the work that follows a join or a start is done
 _MONITOR_SECONDS = 5
 _SECONDS = 600.0
-# On an overloaded machine a pull can time out; a paused update would never complete.
-_UPDATE_CONFIG = {
-    "Parallelism": 1,
-    "Monitor": _MONITOR_SECONDS * 10**9,
-    "FailureAction": "continue",
-}
+_UPDATE_CONFIG = {"Parallelism": 1, "Monitor": _MONITOR_SECONDS * 10**9}
 
 
 def hosts(sizes: Sequence[int]) -> dict[str, Any]:
@@ -105,6 +100,9 @@ def _update(host: Host) -> None:
     host.ask("POST", f"{path}/update?version={service['Version']['Index']}", spec)
 
     def is_completed() -> bool:
-        return (host.ask("GET", path).get("UpdateStatus") or {}).get("State") == "completed"
+        status = host.ask("GET", path).get("UpdateStatus") or {}
+        if status.get("State") == "paused":
+            raise SystemExit(f"the update has failed: {status.get('Message')}")
+        return status.get("State") == "completed"
 
     wait_until(is_completed, "update completed", _SECONDS)
