@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from manager.dispatcher import assignment_sender
 from tests.simulation.world import simulate
 
 ROOT = Path(__file__).parents[2]
@@ -17,6 +18,14 @@ SEEDS = (*range(200), *FAILED_ONCE)
 
 def test_no_invariant_is_violated(seed: int) -> None:
     history = simulate(seed)
+    assert not history.violations, history.report()
+
+
+@pytest.mark.parametrize("number", range(8))
+def test_no_invariant_is_violated_when_changes_are_combined(monkeypatch, number):
+    """The simulated clusters are too small for the dispatcher to do that by itself."""
+    monkeypatch.setattr(assignment_sender, "SMALL_CLUSTER", 0)
+    history = simulate(number)
     assert not history.violations, history.report()
 
 
