@@ -7,14 +7,13 @@ that period. All hosts share this machine's cores, so a time that grows as fast 
 hosts means that each host's work is constant.
 """
 
-import os
 import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Any
 
 from scripts.benchmarks.host import Host, load_images, processor_seconds, sandbox, wait_until
+from scripts.benchmarks.processor_time import machine_seconds
 
 MANAGERS = 3
 REPLICAS_PER_HOST = 2
@@ -69,9 +68,7 @@ def _processor_seconds(cluster: Sequence[Host]) -> dict[str, float]:
         for kind, pid in host.pids().items():
             if pid:
                 found[kind] += processor_seconds(pid)
-    user, nice, system, _, _, irq, softirq = Path("/proc/stat").read_text().split()[1:8]
-    ticks = sum(map(int, (user, nice, system, irq, softirq)))
-    return {**found, "machine": ticks / os.sysconf("SC_CLK_TCK")}
+    return {**found, "machine": machine_seconds()}
 
 
 def _with_digest(host: Host, tag: str) -> str:

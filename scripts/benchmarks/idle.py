@@ -13,7 +13,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from scripts.benchmarks.host import Host, conmon_pids, processor_seconds, sandbox, wait_until
+from scripts.benchmarks.host import Host, conmon_pids, processor_seconds, sandbox
+from scripts.benchmarks.processor_time import process_seconds
+from scripts.benchmarks.services import start_service
 from tests.upgrade.versions import earlier
 
 SETTLE = 12.0  # seconds until startup work is done
@@ -51,7 +53,7 @@ def _idle(
             for version, python in pythons.items()
         }
         for first, *_ in clusters.values():
-            _fill(first, replicas)
+            start_service(first, replicas)
         time.sleep(SETTLE)
         everyone = [host for hosts in clusters.values() for host in hosts]
         before, began = {host: _usage(host) for host in everyone}, time.monotonic()
@@ -61,11 +63,6 @@ def _idle(
         version: _rates([(before[host], after[host]) for host in hosts], took)
         for version, hosts in clusters.items()
     }
-
-
-def _fill(host: Host, replicas: int) -> None:
-    host.create("bench", replicas, "demo/sleep:1")
-    wait_until(lambda: host.running("bench") == replicas, "all running")
 
 
 def _rates(
@@ -105,7 +102,7 @@ def _exact_seconds(pid: int) -> float:
     `/proc` counts in steps of 10 ms, which is too coarse for the process itself.
     """
     children = processor_seconds(pid, children=True) - processor_seconds(pid)
-    return time.clock_gettime(~pid << 3 | 2) + children  # as `clock_getcpuclockid` builds it
+    return process_seconds(pid) + children
 
 
 def _wakeups(pids: Sequence[int]) -> dict[str, int]:

@@ -13,7 +13,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import ROOT, Host, conmon_pids, sandbox, wait_until
+from scripts.benchmarks.host import ROOT, Host, conmon_pids, sandbox
+from scripts.benchmarks.services import start_service
 from tests.upgrade.versions import earlier
 
 SETTLE = 10.0  # seconds until startup memory is freed
@@ -37,8 +38,7 @@ def memory(replicas: int, commits: Sequence[str]) -> dict[str, Any]:
 def _version(replicas: int, python: str) -> dict[str, Any]:
     with sandbox(1, 0, python) as (host,):
         idle = _settled("idle", host)
-        host.create("bench", replicas, "demo/sleep:1")
-        wait_until(lambda: host.running("bench") == replicas, "all running")
+        start_service(host, replicas)
         busy = _settled("busy", host)
     with sandbox(1, 1, python) as (_, worker):
         return {**idle, **busy, **_settled("worker", worker)}

@@ -10,7 +10,8 @@ from scripts.benchmarks.host import Host, one_host, wait_until
 IMAGE = "demo/sleep:1"
 
 
-def _start(host: Host, replicas: int) -> None:
+def start_service(host: Host, replicas: int) -> None:
+    """Create the service `bench`, and wait until all its tasks run."""
     host.create("bench", replicas, IMAGE)
     wait_until(lambda: host.running("bench") == replicas, f"{replicas} running tasks")
 
@@ -31,7 +32,7 @@ def oci_configuration(host: Host) -> tuple[dict[str, Any], int]:
 def remove(replicas: int) -> dict[str, Any]:
     """Measure from `service rm` until no container is left."""
     with one_host() as host:
-        _start(host, replicas)
+        start_service(host, replicas)
         began = time.monotonic()
         host.ask("DELETE", "/services/bench")
         wait_until(lambda: host.containers() == 0, "no container left")
