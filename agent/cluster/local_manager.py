@@ -13,6 +13,7 @@ import msgspec
 import structlog
 
 from agent.disk.tree_removal import remove_tree
+from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.cluster import advertise
 from shoal.common.cluster.known_managers import save_managers
 from shoal.common.engine_http.callers import caller_headers
@@ -201,9 +202,7 @@ class LocalManager:
 
     async def _is_ready(self) -> bool:
         try:
-            _, writer = await asyncio.open_unix_connection(
-                Path(self._config.run) / "manager.sock"
-            )
+            _, writer = await open_unix_streams(Path(self._config.run) / "manager.sock")
         except OSError:
             return False
         writer.close()

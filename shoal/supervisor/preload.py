@@ -37,6 +37,7 @@ SHARED_MODULES = (
     "shoal.common.cluster.join_token",
     "shoal.common.cluster.join_wire",
     "shoal.common.aio.uninterrupted",
+    "shoal.common.aio.unix_connections",
     "shoal.common.host.data_key_files",
     "shoal.common.linux.keep_alive",
     "shoal.common.cluster.known_managers",

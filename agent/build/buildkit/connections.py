@@ -16,6 +16,7 @@ from typing_extensions import override
 
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.list_batching import ListBatcher
+from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hijack import HijackedResponse
 from shoal.common.engine_http.reverse_proxy import Downstream, PlainUpstream, copy_both_ways
@@ -49,7 +50,7 @@ class SessionOffer(msgspec.Struct, frozen=True):
 
 async def lead_to_server(call: Call, server_socket: Path) -> HijackedResponse:
     """Connect a client to the gRPC server on a socket, until either side closes."""
-    reader, writer = await asyncio.open_unix_connection(server_socket)
+    reader, writer = await open_unix_streams(server_socket)
     client = call.upgrade(HTTP2)
     try:
         await copy_both_ways(client, PlainUpstream(reader, writer), upgraded=True)

@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.outbound.http_client import public_tls_context
 from shoal.model.logs.forwarding import Address
 
@@ -86,7 +87,7 @@ class Connection:
     async def _open_stream(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         address = self._address
         if address.kind == "unix":
-            return await asyncio.open_unix_connection(address.path)
+            return await open_unix_streams(address.path)
         tls = (
             await asyncio.to_thread(_tls_context, self._options)
             if address.kind == "tls"

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from agent.replication.data_path import DataPathError
+from shoal.common.aio.unix_connections import open_unix_streams
 
 _LONGEST_LINE = 1 << 20
 
@@ -19,7 +20,7 @@ async def connected(
     try:
         directory = os.open(socket.parent, os.O_PATH)  # a socket's path has at most 107 bytes
         try:
-            reader, writer = await asyncio.open_unix_connection(
+            reader, writer = await open_unix_streams(
                 f"/proc/self/fd/{directory}/{socket.name}", limit=_LONGEST_LINE
             )
         finally:

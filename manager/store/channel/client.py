@@ -7,6 +7,7 @@ from pathlib import Path
 
 from manager.store.channel.connection import CallFailed, Connection, Stream
 from manager.store.channel.frames import header_block
+from shoal.common.aio.unix_connections import connect_unix
 
 CONNECT_SECONDS = 5.0
 
@@ -66,7 +67,8 @@ class Channel:
         last = self._connections[-1] if self._connections else None
         if last is None or (last.settled.is_set() and not last.takes_calls):
             loop = asyncio.get_running_loop()
-            _, last = await loop.create_unix_connection(Connection, str(self.socket))
+            connected = await connect_unix(self.socket)
+            _, last = await loop.create_unix_connection(Connection, sock=connected)
             still_open = [
                 connection for connection in self._connections if not connection.closed.is_set()
             ]

@@ -16,6 +16,7 @@ import grpc
 from shoal.cli.client.api import Client
 from shoal.cli.client.relay import CHUNK
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.model.build_protocol import DIFF_COPY_BATCHES
 
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -58,7 +59,7 @@ async def serve_session(
         await uninterrupted(server.start())
         async with (
             client.hijack("/session", protocol="h2c", headers=headers) as remote,
-            _piped(await asyncio.open_unix_connection(socket), remote),
+            _piped(await open_unix_streams(socket), remote),
         ):
             yield
     finally:

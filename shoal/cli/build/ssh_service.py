@@ -15,6 +15,7 @@ from proto.buildkit import ssh_pb2, ssh_pb2_grpc
 from shoal.cli.client.relay import CHUNK
 from shoal.cli.compose.local_files import read_file
 from shoal.common.aio.child_processes import child_process
+from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.model.errors import FailedPrecondition
 
 
@@ -34,7 +35,7 @@ class SshService(ssh_pb2_grpc.SSHServicer):
         name = dict(context.invocation_metadata()).get("buildkit.ssh.id", "")
         socket = await self._socket(name, context)
         try:
-            reader, writer = await asyncio.open_unix_connection(socket)
+            reader, writer = await open_unix_streams(socket)
         except OSError as error:
             await context.abort(grpc.StatusCode.UNAVAILABLE, f"{socket}: {error.strerror}")
             return

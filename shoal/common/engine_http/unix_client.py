@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from typing_extensions import override
 
+from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.client import Client, NoResponse, RequestUnread, Response, Streams
 from shoal.common.engine_http.client_request import Header, Request
@@ -85,7 +86,7 @@ class UnixClient(Client):
 
     async def _open(self) -> Streams:
         reader, writer = await connect_with_retries(
-            lambda: asyncio.open_unix_connection(self._path),
+            lambda: open_unix_streams(self._path),
             self._server,
             lambda: self._wait_seconds,
         )

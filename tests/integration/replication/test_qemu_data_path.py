@@ -15,6 +15,8 @@ import pytest
 from agent.replication.data_path import CHUNK, DataPathError, Fault, NoSpace
 from agent.replication.qemu import file_system
 from agent.replication.qemu.daemons import Daemon
+from agent.replication.qemu.qmp import Monitor
+from agent.replication.qemu.unix_sockets import connected
 from shoal.common.aio.child_processes import child_process
 from shoal.common.host.qemu_programs import find_qemu
 from shoal.common.linux.loop_devices import device_of
@@ -145,6 +147,23 @@ async def test_cancelled_operations_can_be_repeated(nodes: Nodes, rounds: int) -
                     await step()
         await step()
     assert await compare(a, b) == []
+
+
+async def test_command_waits_while_cancelled_ones_fill_the_monitors_backlog(
+    nodes: Nodes,
+) -> None:
+    a, b = nodes
+    await replicate(a, b)
+    (path,) = (a.run / UID).glob("engine-*/qmp")
+    monitor = Monitor(path)
+    async with connected(path, "the test") as (reader, _):
+        await reader.readuntil()  # the monitor serves this connection, and accepts no other
+        for _ in range(4):
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(0.05):
+                    await monitor.nodes()
+        waiting = await stalled(monitor.nodes(), 0.1)
+    assert await waiting
 
 
 async def test_cancelling_a_catch_up_without_a_link_fails_no_write(nodes: Nodes) -> None:
