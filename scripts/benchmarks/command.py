@@ -157,6 +157,7 @@ def _add_hosts_flags(parser: argparse.ArgumentParser) -> None:
     parser.description, parser.formatter_class = hosts.__doc__, argparse.RawTextHelpFormatter
     size = partial(_number_in, range(hosts.MANAGERS, 101))
     parser.add_argument("--sizes", nargs="+", type=size, default=[5, 50])
+    parser.add_argument("--commit", action="append", default=[])
 
 
 def _add_start_flags(parser: argparse.ArgumentParser) -> None:
@@ -255,7 +256,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.files, arguments.first_files, arguments.rounds
     ),
     "image": lambda arguments: image.image(arguments.replicas, arguments.megabytes),
-    "hosts": lambda arguments: hosts.hosts(arguments.sizes),
+    "hosts": lambda arguments: hosts.hosts(arguments.sizes, arguments.commit),
     "backups": lambda arguments: backups.backups(arguments.parts, arguments.megabytes),
     "binds": lambda arguments: binds.binds(arguments.megabytes, arguments.files),
     "schedule": lambda arguments: schedule.schedule(

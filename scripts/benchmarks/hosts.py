@@ -4,9 +4,10 @@ The service has 2 replicas for each host, an overlay network, a published port, 
 that only the first manager has. The update replaces one task at a time with one of another such
 image, and is completed after the default monitor period; `replacement` is the update without
 that period. All hosts share this machine's cores, so a time that grows as fast as the number of
-hosts means that each host's work is constant.
+hosts means that each host's work is constant. `--commit` also measures an earlier Shoal.
 """
 
+import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
@@ -14,6 +15,7 @@ from typing import Any
 
 from scripts.benchmarks.host import Host, load_images, processor_seconds, sandbox, wait_until
 from scripts.benchmarks.processor_time import machine_seconds
+from tests.upgrade.versions import earlier
 
 MANAGERS = 3
 REPLICAS_PER_HOST = 2
@@ -25,9 +27,17 @@ _SECONDS = 600.0
 _UPDATE_CONFIG = {"Parallelism": 1, "Monitor": _MONITOR_SECONDS * 10**9}
 
 
-def hosts(sizes: Sequence[int]) -> dict[str, Any]:
+def hosts(sizes: Sequence[int], commits: Sequence[str]) -> dict[str, Any]:
     """Return the results for each size, and those of the last divided by those of the first."""
-    results = [_measure(size) for size in sizes]
+    found = _version(sizes, sys.executable)
+    for commit in commits:
+        with earlier(commit) as version:
+            found[commit] = _version(sizes, str(version.python))
+    return found
+
+
+def _version(sizes: Sequence[int], python: str) -> dict[str, Any]:
+    results = [_measure(size, python) for size in sizes]
     first, last = results[0], results[-1]
     ratios = {
         f"{step}_ratio": round(last[step]["seconds"] / first[step]["seconds"], 1)
@@ -36,9 +46,9 @@ def hosts(sizes: Sequence[int]) -> dict[str, Any]:
     return {"hosts_ratio": round(sizes[-1] / sizes[0], 1), **ratios, "sizes": results}
 
 
-def _measure(size: int) -> dict[str, Any]:
+def _measure(size: int, python: str) -> dict[str, Any]:
     replicas = REPLICAS_PER_HOST * size
-    with sandbox(MANAGERS, size - MANAGERS, images=()) as cluster:
+    with sandbox(MANAGERS, size - MANAGERS, python, images=()) as cluster:
         first = cluster[0]
         load_images(first, ("demo-web-1", "demo-web-2"))
         first.ask("POST", "/networks/create", {"Name": _NAME, "Driver": "overlay"})
