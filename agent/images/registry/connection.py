@@ -159,7 +159,7 @@ class Connection:
         return Connection(self._session, (endpoint,), self._settings).ask(request)
 
     async def _ask_endpoints(self, request: Request) -> tuple[Endpoint, aiohttp.ClientResponse]:
-        """Try the endpoints in order. Any error from a mirror falls back to the next."""
+        """Ask the node whose turn it is, if the request is spread; else all in order."""
         hosts = [peer for peer in self._endpoints if peer.takes_turns]
         if request.is_spread and hosts and (turn := next(self._turns) % len(hosts)):
             try:
@@ -167,6 +167,14 @@ class Connection:
             except (RegistryError, Unavailable) as error:
                 if len(self._endpoints) > 1:
                     self._drop(hosts[turn], str(error))
+        endpoint, response = await self._ask_in_order(request)
+        if endpoint.peer_tls is not None and "/manifests/sha256:" in str(request.path):
+            # A node before it still waits for the image, and refuses layers only slowly.
+            self._endpoints.sort(key=lambda each: each != endpoint)
+        return endpoint, response
+
+    async def _ask_in_order(self, request: Request) -> tuple[Endpoint, aiohttp.ClientResponse]:
+        """Try the endpoints in order. Any error from a mirror falls back to the next."""
         while True:
             for endpoint in tuple(self._endpoints):
                 try:

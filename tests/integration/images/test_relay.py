@@ -1,5 +1,6 @@
 """Pulls relayed through a manager, or from several hosts at once."""
 
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -90,3 +91,15 @@ async def test_layers_are_divided_among_hosts(tmp_path: Path, second_has_it: boo
         hosts = tuple(Endpoint(url=url, is_mirror=True, takes_turns=True) for url in urls)
         await mine.pull(f"made@{sha(manifest)}", peers=Peers(endpoints=hosts, made_here=True))
     assert (one.asked["GET blob"], two.asked["GET blob"]) == (2 if second_has_it else 3, 1)
+
+
+async def test_host_that_lacks_the_manifest_is_asked_last_for_layers(tmp_path: Path) -> None:
+    late, holder, mine = Registry(), Registry(), await opened(tmp_path)
+    manifest, holder.blobs = oci_image(BASE, TOP)
+    holder.put("1", manifest)
+    async with late.serving() as first, holder.serving() as second:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        urls = (URL(f"http://{address}") for address in (first, second))
+        hosts = tuple(Endpoint(url=url, is_mirror=True, peer_tls=context) for url in urls)
+        await mine.pull(f"made@{sha(manifest)}", peers=Peers(endpoints=hosts, made_here=True))
+    assert (late.asked["GET blob"], holder.asked["GET blob"]) == (0, 3)
