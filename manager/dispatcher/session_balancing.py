@@ -27,8 +27,8 @@ RETRY_SECONDS = 60.0
 """Delay after a check that found an imbalance but could not close any session."""
 MOST_ENDED_AT_ONCE = 50
 """The most sessions to close at once; each reconnect resends all assignments."""
-MOST_RECONNECTING = 10
-"""While more nodes than this look for a manager, balancing would only add to the storm."""
+MOST_RECONNECTING = 0.01
+"""While a larger share of the nodes looks for a manager, balancing would add to the load."""
 TOLERATED_SHARE = 0.1
 """A manager may have this share of its sessions more than another, and at least one."""
 LEAVE_ALONE_SECONDS = 600.0
@@ -77,7 +77,8 @@ class SessionBalancer:
         }
         if not fewer:
             return None
-        if sum(map(in_grace_period, self._memory.nodes())) > MOST_RECONNECTING:
+        nodes = self._memory.nodes()
+        if sum(map(in_grace_period, nodes)) > MOST_RECONNECTING * len(nodes):
             return PAUSE_SECONDS
         answers = await probe_all(self._listens, fewer)
         reached = {node: held[node] for node, answered in answers.items() if answered}

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from manager.dispatcher.session_balancing import (
     MOST_ENDED_AT_ONCE,
-    MOST_RECONNECTING,
     SessionBalancer,
     surplus_sessions,
 )
@@ -146,13 +145,16 @@ async def test_agent_that_returns_is_not_moved_again(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.looptime
-async def test_balancing_waits_while_many_nodes_reconnect() -> None:
+@pytest.mark.parametrize(("others", "too_many"), [(0, 1), (200, 3)])
+async def test_balancing_waits_while_nodes_reconnect(others: int, too_many: int) -> None:
     async with world(1, 3) as made:
         lost = [
             Node(id=NodeID(f"lost{number}"), state=NodeState.READY, lost_since=CLOCK.now())
-            for number in range(MOST_RECONNECTING + 1)
+            for number in range(too_many)
         ]
         await made.commit(*lost)
+        for number in range(others):
+            await made.commit(Node(id=NodeID(f"down{number}"), state=NodeState.DOWN))
         cluster = Cluster(made)
         await cluster.start(6)
         await asyncio.sleep(20)
