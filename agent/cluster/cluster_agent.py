@@ -155,8 +155,12 @@ class ClusterAgent:
         return "active" if self._had_session or self._worker.stamp.revision else "pending"
 
     def manager_addresses(self) -> tuple[str, ...]:
-        """Return the managers' addresses, best first, for calls outside the session."""
-        return tuple(map(self.direct, self._managers.addresses()))
+        """Return the managers' addresses, best first, for calls outside the session.
+
+        The session's manager is first: it is known to respond, and sessions are balanced.
+        """
+        known = sorted(self._managers.addresses(), key=lambda a: a != self._current_manager)
+        return tuple(map(self.direct, known))
 
     def set_managers(self, managers: Sequence[ManagerAddress]) -> None:
         """Use these managers' addresses until the next assignments replace them."""

@@ -16,11 +16,9 @@ async def wake_service(
         Unavailable: no manager is reachable, or the cluster has no quorum.
         PermissionDenied: this node runs no Traefik.
     """
-    # The session's manager is known to respond; a failed one would cost the call's timeout.
-    connected = agent.direct(manager) if (manager := agent.state().manager) else ""
     await ask_in_turn(
         current,
-        sorted(agent.manager_addresses(), key=lambda address: address != connected),
+        agent.manager_addresses(),
         lambda to: dispatcher_pb2_grpc.DispatcherStub(to).Wake,
         dispatcher_pb2.WakeRequest(service_id=service),
     )

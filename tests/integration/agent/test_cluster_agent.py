@@ -248,6 +248,14 @@ async def test_agent_fails_over_to_another_manager(lab: Lab, rig: Rig) -> None:
         assert rig.host.running() == (task,)
 
 
+async def test_calls_go_first_to_the_manager_of_the_session(lab: Lab, rig: Rig) -> None:
+    async with lab.manager() as (one, _), lab.manager() as (two, _):
+        other, own = sorted((one, two), key=lambda manager: manager.address)
+        async with rig.running(own) as agent:
+            await until(lambda: len(agent.manager_addresses()) == 2)
+            assert agent.manager_addresses() == (own.address, other.address)
+
+
 @pytest.mark.parametrize("seed", range(4))
 async def test_agent_leaves_a_hanging_manager_for_another(
     lab: Lab, rig: Rig, seed: int
