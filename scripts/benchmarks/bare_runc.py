@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.processor_time import process_seconds
+from scripts.benchmarks.processor_time import processor_seconds
 from shoal.cli.sandbox import cgroups
 
 AT_ONCE = 4
@@ -38,7 +38,7 @@ def bare_start(
             with ThreadPoolExecutor(AT_ONCE) as pool:
                 list(pool.map(lambda each: call("run", "-d", "-b", *each), bundles))
             seconds, used = time.monotonic() - began, _children_seconds() - used
-            return seconds, used + sum(map(process_seconds, cgroups.members(_GROUP)))
+            return seconds, used + sum(map(processor_seconds, cgroups.members(_GROUP)))
         finally:
             for _, name in bundles:
                 call("delete", "--force", name)

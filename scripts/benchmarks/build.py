@@ -23,7 +23,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from scripts.benchmarks.host import ROOT, Host, one_host, processor_seconds
+from scripts.benchmarks.host import ROOT, Host, one_host
+from scripts.benchmarks.processor_time import processor_seconds
 from shoal.cli.build.services import build_services
 from shoal.cli.client.api import Client
 from shoal.cli.compose.loading import load_project

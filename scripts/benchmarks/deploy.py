@@ -18,8 +18,9 @@ from typing import Any
 
 import aiohttp
 
-from scripts.benchmarks.host import TIMEOUT, Host, processor_seconds, sandbox
+from scripts.benchmarks.host import TIMEOUT, Host, sandbox
 from scripts.benchmarks.ingress_load import ask
+from scripts.benchmarks.processor_time import processor_seconds
 from shoal.common.clock import SystemClock
 from shoal.common.outbound.http_client import public_tls_context
 

@@ -18,8 +18,9 @@ from urllib.parse import quote
 import msgspec
 
 from scripts.benchmarks.change_observers import ChangeObservers
-from scripts.benchmarks.host import Host, processor_seconds, sandbox, wait_until
+from scripts.benchmarks.host import Host, sandbox, wait_until
 from scripts.benchmarks.memory import resident_mb
+from scripts.benchmarks.processor_time import processor_seconds
 
 IMAGE, NETWORK = "demo/sleep:1", "bench"
 REPLICAS = 5

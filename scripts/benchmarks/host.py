@@ -22,7 +22,6 @@ TIMEOUT = 120.0
 MAX_IDLE = 10.0
 """A connection that was idle for longer is not used again."""
 _sandboxes = itertools.count()
-_TICKS = os.sysconf("SC_CLK_TCK")
 POLL_SECONDS = 0.02  # polling costs processor time too
 
 
@@ -140,12 +139,6 @@ def wait_until(condition: Callable[[], bool], what: str, timeout: float = TIMEOU
             raise SystemExit(f"timed out after {timeout:.0f} s waiting until: {what}")
         time.sleep(POLL_SECONDS)
     return time.monotonic() - began
-
-
-def processor_seconds(pid: int, *, children: bool = False) -> float:
-    """Return the processor time of a process; `children` adds that of its ended children."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return sum(map(int, fields[11 : 15 if children else 13])) / _TICKS
 
 
 def conmon_pids(host: Host) -> list[int]:

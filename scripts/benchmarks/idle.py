@@ -13,8 +13,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from scripts.benchmarks.host import Host, conmon_pids, processor_seconds, sandbox
-from scripts.benchmarks.processor_time import process_seconds
+from scripts.benchmarks.host import Host, conmon_pids, sandbox
+from scripts.benchmarks.processor_time import processor_seconds
 from scripts.benchmarks.services import start_service
 from tests.upgrade.versions import earlier
 
@@ -91,18 +91,9 @@ def _usage(host: Host) -> dict[str, _Usage]:
     programs = {name: [pid] for name, pid in host.pids().items() if pid}
     programs["conmon"] = conmon_pids(host)
     return {
-        name: _Usage(sum(map(_exact_seconds, pids)), _wakeups(pids))
+        name: _Usage(sum(processor_seconds(pid, children=True) for pid in pids), _wakeups(pids))
         for name, pids in programs.items()
     }
-
-
-def _exact_seconds(pid: int) -> float:
-    """Return the processor time of a process and its ended children.
-
-    `/proc` counts in steps of 10 ms, which is too coarse for the process itself.
-    """
-    children = processor_seconds(pid, children=True) - processor_seconds(pid)
-    return process_seconds(pid) + children
 
 
 def _wakeups(pids: Sequence[int]) -> dict[str, int]:

@@ -12,8 +12,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import one_host, processor_seconds, wait_until
+from scripts.benchmarks.host import one_host, wait_until
 from scripts.benchmarks.network_paths import in_namespace_of
+from scripts.benchmarks.processor_time import processor_seconds
 
 IMAGE = "demo/sleep:1"
 NETWORK = "bench"

@@ -9,7 +9,8 @@ from functools import partial
 from typing import Any
 
 from scripts.benchmarks.bare_runc import bare_run, copy_root
-from scripts.benchmarks.host import ROOT, Host, one_host, processor_seconds
+from scripts.benchmarks.host import ROOT, Host, one_host
+from scripts.benchmarks.processor_time import processor_seconds
 from scripts.benchmarks.services import oci_configuration
 
 

@@ -17,8 +17,9 @@ from typing import Any
 import msgspec
 
 from scripts.benchmarks.failover import leader_name, node_events
-from scripts.benchmarks.host import ROOT, Host, processor_seconds, sandbox
+from scripts.benchmarks.host import ROOT, Host, sandbox
 from scripts.benchmarks.memory import resident_mb
+from scripts.benchmarks.processor_time import processor_seconds
 from scripts.benchmarks.simulated_agents import SUBNET, Counts
 
 TASKS_PER_NODE = 10

@@ -16,7 +16,7 @@ from urllib.parse import quote
 from agent.runtime.oci import cgroups
 from scripts.benchmarks.bare_runc import bare_start, copy_root
 from scripts.benchmarks.host import Host, conmon_pids, one_host, wait_until
-from scripts.benchmarks.processor_time import machine_seconds, process_seconds
+from scripts.benchmarks.processor_time import machine_seconds, processor_seconds
 from scripts.benchmarks.services import IMAGE, oci_configuration
 from shoal.cli.sandbox import cgroups as sandbox_cgroups
 from shoal.common.clock import SystemClock
@@ -56,7 +56,7 @@ def _round(host: Host, replicas: int, runtime: str) -> dict[str, Any]:
     before = _processor_seconds(host)
     seconds = _start(host, replicas, runtime)
     used = {name: total - before[name] for name, total in _processor_seconds(host).items()}
-    used["conmon"] = sum(map(process_seconds, conmon_pids(host)))
+    used["conmon"] = sum(map(processor_seconds, conmon_pids(host)))
     used["runtime"] -= used["conmon"]
     used["kernel_and_other"] = 2 * used["machine"] - sum(used.values())
     if len(list((host.run / "oci" / runtime).glob("[!.]*"))) != replicas:
@@ -95,7 +95,7 @@ def _processor_seconds(host: Host) -> dict[str, float]:
     pids = host.pids()
     instance = _instance_cgroup(host)
     return {
-        **{name: process_seconds(pids[name]) for name in ("agent", "manager", "etcd")},
+        **{name: processor_seconds(pids[name]) for name in ("agent", "manager", "etcd")},
         "runtime": cgroups.read_stats(cgroups.detect(), instance, SystemClock()).cpu_total
         / 1e9,
         "benchmark": time.process_time(),
