@@ -2,7 +2,7 @@
 
 Their memory pages are then shared until a process writes to them. Reference counting writes, so
 each program copies half of the pages over time. A module that only one program needs is
-therefore imported after the fork, which takes 50 ms.
+therefore imported after the fork.
 """
 
 import importlib
