@@ -16,7 +16,8 @@ _LONGEST_LINE = 1 << 16
 
 async def connect_unix(path: Path | str) -> socket.socket:
     """Return a connected stream socket. Like a blocking `connect`, it waits for the server."""
-    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    connection = socket.socket(socket.AF_UNIX)
+    connection.settimeout(0)  # the CLI also runs on macOS, which has no SOCK_NONBLOCK
     pauses = _FULL_BACKLOG.without_jitter()
     try:
         while True:
