@@ -13,8 +13,10 @@ from msgspec import Struct
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import (
     SlotKey,
+    by_slot,
     creation_order,
     ended_by_itself,
+    is_finished,
     slot_key_of,
 )
 from shoal.model.changes import Event
@@ -179,13 +181,15 @@ class Readiness:
     def _surplus(
         self, service: Service, task: Task, recent_states: Sequence[ServiceState]
     ) -> bool:
-        """Whether there are more slots than one of the recent specs asks for."""
+        """Whether there are more slots, running or finished, than a recent spec asks for."""
         if mode_of(service.spec) is not Mode.REPLICATED:
             return False
         occupied = {
-            slot_key_of(other)
-            for other in self._truth.view.tasks_of_service(service.id)
-            if other.wanted
+            slot_key
+            for slot_key, tasks in by_slot(
+                self._truth.view.tasks_of_service(service.id)
+            ).items()
+            if any(other.wanted for other in tasks) or is_finished(tasks)
         }
         occupied.add(slot_key_of(task))
         return len(occupied) > min(replicas_of(held.spec) for held in recent_states)
