@@ -54,8 +54,10 @@ _SERVER = "$(cat /sys/fs/cgroup/shoal/*m1/volumes/cgroup.procs)"
 _DB = "docker exec $(docker ps -qf name=db)"
 _FILES = "$(echo /run/shoal/replicated/*/mount/_data)"
 _TWO_COPIES = f"""{_STATUS} | grep '"State":"ok"'"""
-# Takes all memory, until the kernel kills it.
-_HOG = "docker run --rm --network none --oom-score-adj 1000 busybox tail /dev/zero; echo $?"
+# Takes all memory, until the kernel kills it. Debian 12's kernel may thrash instead, so that
+# not even SSH responds; the limit on CPU time ends that.
+_HOG = "--network none --oom-score-adj 1000 --ulimit cpu=5 busybox tail /dev/zero"
+_STALLS = "awk '/^allocstall/ { sum += $2 } END { print sum }' /proc/vmstat"
 # Writes to a file without a pause, and never syncs it.
 _WRITER = "while dd if=/dev/zero of={} bs=64k count=400 2>/dev/null; do :; done"
 
@@ -116,7 +118,9 @@ def test_host_runs_out_of_memory_under_buffered_writes(machine: Machine) -> None
     machine.until(_TWO_COPIES)
     engine = machine.run("cat /run/shoal/replicated/*/engine-*/daemon.process")
     start_writer(machine)
-    assert machine.run(f"set +e; {_HOG}").endswith("137")
+    stalls = int(machine.run(_STALLS))
+    assert machine.run(f"set +e; docker run --rm {_HOG}; echo $?").endswith("137")
+    assert int(machine.run(_STALLS)) > stalls, "no process had to wait for memory"
     log(machine, "pressed")
     stop_writer(machine)
     assert machine.run("cat /run/shoal/replicated/*/engine-*/daemon.process") == engine
