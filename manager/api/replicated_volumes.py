@@ -23,7 +23,7 @@ from manager.replication.requests import (
     pending_request,
     plan_removal,
 )
-from manager.replication.status import requested_statuses, volume_statuses
+from manager.replication.status import requested_statuses, volume_statuses, without_quorum
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.error_statuses import error_from_status
@@ -57,8 +57,12 @@ class ReplicatedVolumeHandlers:
 
     @handles(shoal_routes.REPLICATED_VOLUME_LIST)
     async def list_all(self, call: Call) -> web.StreamResponse:
-        """List the volumes; this needs no quorum, like the inventory."""
-        statuses = [*volume_statuses(self._memory), *requested_statuses(self._memory)]
+        """List the volumes; without a quorum, their state is unknown."""
+        is_current = await self._backend.catch_up(call)
+        statuses = [
+            *(s if is_current else without_quorum(s) for s in volume_statuses(self._memory)),
+            *requested_statuses(self._memory),
+        ]
         return call.json(visible_volumes(self._memory, statuses))
 
     @handles(shoal_routes.REPLICATED_VOLUME_CONVERT)

@@ -4,6 +4,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from shlex import join
 
+from msgspec.structs import replace
+
 from manager.orchestration.replication.groups import group_of
 from manager.orchestration.replication.nodes import (
     best_for_copies,
@@ -48,6 +50,15 @@ def volume_statuses(view: View) -> list[ReplicatedVolumeStatus]:
 
 def status_of(view: View, volume: ReplicatedVolume) -> ReplicatedVolumeStatus:
     return _status(view, volume, _services_by_volume(view).get(volume.name, ()))
+
+
+def without_quorum(status: ReplicatedVolumeStatus) -> ReplicatedVolumeStatus:
+    """Mark a status as out of date: the other managers may have dropped a copy since."""
+    known = f"{status.state} ({status.message})" if status.message else status.state
+    message = (
+        f"this manager has no quorum, so either copy may be stale; last known state: {known}"
+    )
+    return replace(status, state=VolumeState.UNKNOWN, message=message)
 
 
 def requested_statuses(view: View) -> Iterator[ReplicatedVolumeStatus]:

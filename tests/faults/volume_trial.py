@@ -67,6 +67,11 @@ class VolumeTrial:
                 self.outages[fault].append(time.monotonic() - began)
                 self._say(f"  both commit after {self.outages[fault][-1]:.1f} s")
                 time.sleep(0.5)  # a deposed primary gets time to acknowledge something
+                if fault == "unplug":
+                    state = self._volumes(victim)[database]["State"]
+                    assert state == "unknown", (
+                        f"{victim} is cut off, but calls {database} {state}"
+                    )
             else:
                 time.sleep(_UNSURVIVABLE_SECONDS if seconds is None else seconds)
         self._hosts.record(fault=None)
@@ -117,8 +122,9 @@ class VolumeTrial:
             pause=0.5,
         )
 
-    def _volumes(self) -> dict[str, Any]:
-        listed = self._hosts.call(random.choice(MANAGERS), REPLICATED_VOLUME_LIST.path())
+    def _volumes(self, manager: str = "") -> dict[str, Any]:
+        manager = manager or random.choice(MANAGERS)
+        listed = self._hosts.call(manager, REPLICATED_VOLUME_LIST.path())
         return {volume["Name"]: volume for volume in listed or ()}
 
     def _nodes_of(self, database: str) -> list[str]:

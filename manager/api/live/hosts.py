@@ -13,12 +13,13 @@ from manager.api.live.drain_forecast import drain_forecast, loss_forecast
 from manager.api.live.node_inventory import LISTS, ask_node, read_containers, read_inventory
 from manager.control.lookup import find_node
 from manager.orchestration.orchestrator.slots import name_of
+from manager.replication.status import without_quorum
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.hosts import AvailabilityChange, Pruned
+from shoal.model.api.hosts import AvailabilityChange, Inventory, Pruned
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Node
 from shoal.model.states import NodeRole
@@ -28,10 +29,11 @@ _PRUNES = (
     "/build/prune?all=1",
     build_target("/images/prune", query={"filters": '{"dangling":["false"]}'}),
 )
+_NO_QUORUM = "This manager has no quorum: this is the last known state"
 
 
 class HostHandlers:
-    """The handlers of nodes and their inventory. Reads need no quorum."""
+    """The handlers of nodes and their inventory. Reads also work without a quorum."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -45,6 +47,7 @@ class HostHandlers:
     async def forecast(self, call: Call) -> web.StreamResponse:
         if (forecast := _FORECASTS.get(event := call.text("event"))) is None:
             raise InvalidArgument(f"event: must be drain or loss, not {event!r}", field="event")
+        await self._backend.catch_up(call)
         node = find_node(self._view, call.parts["id"])
         today = await asyncio.to_thread(tables_of, self._view.objects())
         now, ids = self._backend.clock.now(), self._backend.operations.ids
@@ -102,6 +105,7 @@ class HostHandlers:
             raise NotFound(
                 f"there is no inventory of {kind}, only of {', '.join(inventory.KINDS)}"
             )
+        is_current = await self._backend.catch_up(call)
         found = await read_inventory(
             self._view,
             self._backend.agents,
@@ -109,7 +113,8 @@ class HostHandlers:
             sizes=call.flag("size"),
             of_silent_nodes=call.flag("all"),
         )
-        return call.json(visible_inventory(self._view, kind, found))
+        visible = visible_inventory(self._view, kind, found)
+        return call.json(visible if is_current else _last_known(visible))
 
     @handles(shoal_routes.STANDALONE_CONTAINERS)
     async def containers(self, call: Call) -> web.StreamResponse:
@@ -117,3 +122,11 @@ class HostHandlers:
 
     async def _ask(self, node: Node, method: str, target: str) -> tuple[int, bytes]:
         return await ask_node(self._backend.agents, node, method, target)
+
+
+def _last_known(found: Inventory) -> Inventory:
+    items = tuple(
+        replace(item, replication=item.replication and without_quorum(item.replication))
+        for item in found.items
+    )
+    return Inventory(items=items, notices=(_NO_QUORUM, *found.notices))

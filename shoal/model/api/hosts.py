@@ -96,7 +96,7 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
 
 
 class Inventory(FullJSON, frozen=True, kw_only=True):
-    """Inventory items. `notices` name the nodes that did not respond."""
+    """Inventory items. `notices` name the nodes that did not respond, and a lost quorum."""
 
     items: tuple[InventoryItem, ...]
     notices: tuple[str, ...] = ()

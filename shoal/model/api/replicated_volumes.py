@@ -35,6 +35,8 @@ class VolumeState(StrEnum):
     """No current copy is on a node that is up and can run its services."""
     UNCONFIRMED = "unconfirmed"
     """The cluster was restored, and it is not known yet which copy is current."""
+    UNKNOWN = "unknown"
+    """The manager has no quorum. The other fields are what it last knew."""
     CREATING = "creating"
     CONVERTING = "converting"
     CONVERTING_BACK = "converting back"

@@ -163,6 +163,56 @@ async def test_inventory_has_one_item_for_both_copies(cluster: ReplicatedCluster
     ]
 
 
+async def listed_status(cluster):
+    return await cluster.status()
+
+
+async def inventory_status(cluster):
+    return (await cluster.client.get("/shoal/v1/inventory/volumes"))["Items"][0]["Replication"]
+
+
+@pytest.mark.parametrize("read", [listed_status, inventory_status])
+async def test_manager_that_is_behind_catches_up_before_it_calls_a_copy_current(
+    cluster, monkeypatch, read
+) -> None:
+    await cluster.volume()
+
+    async def receive_the_drop():
+        await cluster.volume(current=(WORKER,))
+
+    monkeypatch.setattr(cluster.manager.barrier, "wait", receive_the_drop)
+    assert (await read(cluster))["State"] == "one copy only"
+
+
+async def test_manager_that_is_behind_catches_up_before_a_forecast(
+    cluster, monkeypatch
+) -> None:
+    path = f"/shoal/v1/nodes/{MANAGER2}/forecast?event=loss"
+
+    async def receive_the_removal():
+        await cluster.manager.write(Delete(cluster.view.node(MANAGER2)))
+
+    assert (await cluster.client.ask("GET", path))[0] == 200
+    monkeypatch.setattr(cluster.manager.barrier, "wait", receive_the_removal)
+    assert (await cluster.client.ask("GET", path))[0] == 404
+
+
+@pytest.mark.parametrize("read", [listed_status, inventory_status])
+async def test_without_a_quorum_the_state_is_unknown(tmp_path: Path, read) -> None:
+    async with manager_api(tmp_path, timeout=0.2) as (manager, client):
+        cluster = ReplicatedCluster(manager, client)
+        await cluster.start()
+        await cluster.volume()
+        manager.kv.reachable = False
+        status = await read(cluster)
+        assert status["State"] == "unknown"
+        assert "no quorum" in status["Message"]
+        assert status["Message"].endswith("last known state: ok")
+        assert [copy["Hostname"] for copy in status["Copies"]] == ["w1", "m2"]
+        notices = (await client.get("/shoal/v1/inventory/secrets"))["Notices"]
+        assert notices == ["This manager has no quorum: this is the last known state"]
+
+
 async def test_promotion_is_only_for_a_complete_copy_of_a_volume_that_waits(
     cluster: ReplicatedCluster,
 ) -> None:

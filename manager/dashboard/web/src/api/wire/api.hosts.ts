@@ -67,7 +67,7 @@ export interface ReplicatedVolumeStatus {
   Name: string;
   App: string;
   Services: string[];
-  State: "ok" | "one copy only" | "unavailable" | "unconfirmed" | "creating" | "converting" | "converting back" | "moving" | "removing" | "not replicated";
+  State: "ok" | "one copy only" | "unavailable" | "unconfirmed" | "unknown" | "creating" | "converting" | "converting back" | "moving" | "removing" | "not replicated";
   Message: string;
   IsBusy: boolean;
   Failure: string;

@@ -12,6 +12,7 @@ const TONES: Record<Volume["State"], Tone> = {
   "one copy only": "warn",
   unavailable: "bad",
   unconfirmed: "warn",
+  unknown: "warn",
   creating: "busy",
   converting: "busy",
   "converting back": "busy",
