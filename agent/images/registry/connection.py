@@ -62,6 +62,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
         path: relative to the endpoint's URL, or an absolute URL that the registry returned.
         body: returns the body; called again if the request has to be repeated.
         is_spread: load-balance this request, round-robin, across the nodes that have the image.
+        finds_image: a node that responds has the image, and is asked first from then on.
     """
 
     method: str = "GET"
@@ -69,6 +70,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     headers: Mapping[str, str] = {}
     body: Callable[[], Any] | None = None
     is_spread: bool = False
+    finds_image: bool = False
 
 
 class Connection:
@@ -168,7 +170,7 @@ class Connection:
                 if len(self._endpoints) > 1:
                     self._drop(hosts[turn], str(error))
         endpoint, response = await self._ask_in_order(request)
-        if endpoint.peer_tls is not None and "/manifests/sha256:" in str(request.path):
+        if request.finds_image and endpoint.peer_tls is not None:
             # A node before it still waits for the image, and refuses layers only slowly.
             self._endpoints.sort(key=lambda each: each != endpoint)
         return endpoint, response

@@ -94,9 +94,12 @@ class Repository:
     async def manifest(self, name: str) -> bytes:
         """Return the manifest or index of a tag or digest."""
         path = f"{self._path}/manifests/{name}"
-        _, content = await self._send(Request(path=path, headers=_ACCEPT))
+        is_digest = ":" in name
+        _, content = await self._send(
+            Request(path=path, headers=_ACCEPT, finds_image=is_digest)
+        )
         found = documents.digest_of(content)
-        if ":" in name and found != name:
+        if is_digest and found != name:
             raise InvalidArgument(
                 f"manifest verification failed for digest {name}: got {found}"
             )
