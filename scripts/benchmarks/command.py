@@ -2,6 +2,8 @@
 
 import argparse
 import json
+import os
+import sys
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
@@ -93,7 +95,10 @@ def main() -> int:
     ):
         add_flags(benchmarks.add_parser(name))
     arguments = parser.parse_args()
-    print(json.dumps(_MEASURES[arguments.what](arguments)))
+    # The programs that a benchmark starts must not print into its result.
+    with os.fdopen(os.dup(sys.stdout.fileno()), "w") as result:
+        os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+        print(json.dumps(_MEASURES[arguments.what](arguments)), file=result)
     return 0
 
 
