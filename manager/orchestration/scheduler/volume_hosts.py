@@ -223,8 +223,10 @@ class VolumeHosts:
 
 def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:
     """Return the volumes that pin a task to nodes; replicated ones do whatever its labels."""
+    if not (mounts := volume_mounts(task.service_spec)):
+        return ()
     pinned = volumes_of_task(task, current_spec(view, task), shared_plugins(view))
-    others = [m.source for m in volume_mounts(task.service_spec) if m.source not in pinned]
+    others = [mount.source for mount in mounts if mount.source not in pinned]
     return (
         (*pinned, *(volume.name for volume in replicated(view, others))) if others else pinned
     )
