@@ -21,6 +21,7 @@ from agent.cluster.session import MessageStream, Session
 from agent.cluster.worker import Worker
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.aio.backoff import Backoff
+from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.assignment import Assignments, ManagerAddress, ManagerSet, Stamp
 from shoal.model.backup import HostState
@@ -112,6 +113,8 @@ class ClusterAgent:
         self._connect = connect
         self._first_managers = tuple(managers)
         self._managers = KnownManagers(managers)
+        self.own_manager = ""
+        """The address that this host's manager advertises, if the node has that role."""
         self.direct: Callable[[str], str] = str
         """Maps a manager's advertised address to the one to connect to."""
         self._describe = describe
@@ -159,8 +162,18 @@ class ClusterAgent:
 
         The session's manager is first: it is known to respond, and sessions are balanced.
         """
-        known = sorted(self._managers.addresses(), key=lambda a: a != self._current_manager)
+        known = sorted(self._candidates().addresses(), key=lambda a: a != self._current_manager)
         return tuple(map(self.direct, known))
+
+    def _candidates(self) -> KnownManagers:
+        """Return the known managers, and this node's own.
+
+        The assignments may be older than its promotion or its address, and all that they name
+        may be lost.
+        """
+        if self.own_manager and self._current.get().role is Role.MANAGER:
+            self._managers.add(self.own_manager)
+        return self._managers
 
     def set_managers(self, managers: Sequence[ManagerAddress]) -> None:
         """Use these managers' addresses until the next assignments replace them."""
@@ -235,7 +248,7 @@ class ClusterAgent:
         address = ""
         while True:
             identity = self._current.get()
-            address = self._managers.choose(self._rng, avoid=address)
+            address = self._candidates().choose(self._rng, avoid=address)
             opened = await self._run_session(address, identity, next(time_limit))
             if self._current.get() is not identity:
                 address = ""

@@ -124,7 +124,8 @@ class HostCluster:
             identity = self.identity_store.load()
         except NotFound:
             return
-        self.use_identity(identity, self._join_addresses(identity))
+        # The addresses saved at join are used until the journal has some.
+        self.use_identity(identity, load_managers(self._config.state))
         if self._agent is None:
             return
         async with self._journal_loading:
@@ -133,16 +134,6 @@ class HostCluster:
             self._removed = self.mesh.removal
             self._has_identity.clear()
             self.on_removal(True)
-        if identity.role is Role.MANAGER:  # the journal may have this manager's old address
-            own = ManagerAddress(node_id=identity.node_id, address=self.config.manager_address)
-            self._agent.set_managers((*self._agent.state().managers, own))
-
-    def _join_addresses(self, identity: Identity) -> Sequence[str]:
-        """Return the manager addresses saved at join, used until the journal has some."""
-        known = load_managers(self._config.state)
-        if identity.role is Role.WORKER:
-            return known
-        return (*known, self.config.manager_address)
 
     async def run(self) -> None:
         """Run as a node whenever there is an identity, until cancelled."""

@@ -29,6 +29,10 @@ class KnownManagers:
         if addresses:
             self._weights = {a: self._weights.get(a, BEST) for a in addresses}
 
+    def add(self, address: str) -> None:
+        """Add an address until the next `replace`; a known one keeps its weight."""
+        self._weights.setdefault(address, BEST)
+
     def addresses(self) -> tuple[str, ...]:
         """Return all addresses, the best first."""
         return tuple(sorted(self._weights, key=lambda a: (-self._weights[a], a)))

@@ -7,6 +7,7 @@ incarnation is sent too: an agent drops managers of an earlier one.
 """
 
 import asyncio
+from http import HTTPStatus
 
 import msgspec
 import structlog
@@ -20,6 +21,7 @@ from manager.membership.own_certificates import OwnCertificates
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.view import managers_in
+from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.host.config import HostConfig
 from shoal.model.api.docker_routes import SWARM_SET_MANAGERS
 from shoal.model.errors import ClusterError
@@ -82,11 +84,15 @@ class ManagerAddresses:
         incarnation = cluster.incarnation if cluster is not None else 0
         target = f"{SWARM_SET_MANAGERS.path()}?incarnation={incarnation}"
         try:
-            status, _ = await ask("POST", self._agents, node, target, content=body)
+            status, answer = await ask("POST", self._agents, node, target, content=body)
         except (ClusterError, OSError) as error:
             _log.debug("node without a session not reached", node=node, reason=str(error))
+            return
+        if status == HTTPStatus.NO_CONTENT:
+            _log.info("manager addresses sent to a node", node=node)
         else:
-            _log.info("manager addresses sent to a node", node=node, status=status)
+            reason = parse_error(status, answer).message
+            _log.warning("node refused the manager addresses", node=node, reason=reason)
 
 
 def _lacks_session(node: Node) -> bool:

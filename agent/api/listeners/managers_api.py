@@ -2,7 +2,7 @@
 
 Managers use it for `docker logs`, `exec` and `inspect` requests made on other nodes. A
 manager's certificate is accepted only while its node is in the manager list of the last
-assignment, so a demotion takes effect immediately.
+assignment, so a demotion takes effect immediately. This host's own manager needs no entry.
 """
 
 from typing import Protocol
@@ -71,5 +71,5 @@ class ManagersApi:
         managers = {manager.node_id for manager in agent.state().managers}
         if peer.cluster_id != current.get().cluster_id or peer.role is not Role.MANAGER:
             raise PermissionDenied(f"node {peer.node_id} is not a manager of this cluster")
-        if peer.node_id not in managers:
+        if peer.node_id not in managers and peer.node_id != current.get().node_id:
             raise PermissionDenied(f"node {peer.node_id} is no longer a manager")

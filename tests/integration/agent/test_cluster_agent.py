@@ -324,6 +324,22 @@ async def test_agent_switches_managers_only_for_a_later_incarnation(lab: Lab, ri
         group.stop()
 
 
+async def test_promoted_node_finds_its_own_manager_after_the_others_are_lost(
+    lab: Lab, rig: Rig
+) -> None:
+    """No assignment has named it: the node had no session since its promotion."""
+    async with AsyncExitStack() as stack, AsyncExitStack() as ending:
+        lost, _ = await ending.enter_async_context(lab.manager())
+        agent = await stack.enter_async_context(rig.running(lost))
+        await until(lambda: agent.worker.network_applied)
+        await ending.aclose()
+        async with lab.manager() as (own, _):
+            agent.own_manager = own.address
+            assert agent.manager_addresses() == (lost.address,)
+            rig.current.replace(lab.identity(rig.node, Role.MANAGER))
+            await until(lambda: agent.state().manager == own.address)
+
+
 async def test_removed_node_gets_permission_denied(lab: Lab, rig: Rig) -> None:
     stranger = Rig(lab, rig.state / "stranger")
     async with lab.manager() as (manager, _):

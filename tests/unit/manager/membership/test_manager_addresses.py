@@ -1,9 +1,12 @@
-"""Reaching many nodes without a session does not block the leader's event loop."""
+"""The leader contacts nodes without a session, and does not block its event loop."""
 
 import asyncio
 from unittest.mock import AsyncMock, Mock
 
+from structlog.testing import capture_logs
+
 from manager.agents import connections
+from manager.membership import manager_addresses
 from manager.membership.manager_addresses import ManagerAddresses
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -20,6 +23,16 @@ async def test_nodes_are_contacted_in_separate_rounds_of_the_event_loop():
             await asyncio.sleep(0)
             assert agents.connect.call_count <= before + 1
     assert agents.connect.call_count == 20
+
+
+async def test_a_refusal_is_logged_with_its_reason(monkeypatch):
+    refusal = 403, b'{"message": "node m2 is no longer a manager"}'
+    monkeypatch.setattr(manager_addresses, "ask", AsyncMock(return_value=refusal))
+    with capture_logs() as logs:
+        await ManagerAddresses(tables(make_node("n1", session=False)), Mock()).reconcile()
+    assert [(line["log_level"], line["reason"]) for line in logs] == [
+        ("warning", "node m2 is no longer a manager")
+    ]
 
 
 async def test_tls_context_is_built_once_for_each_identity(monkeypatch):

@@ -15,11 +15,11 @@ from shoal.model.ids import ClusterID, NodeID
 
 
 def answers(monkeypatch: pytest.MonkeyPatch, route: str, node: str, **peer: Any) -> bool:
-    """Whether an agent in cluster `c` serves a node; `m` is its only manager."""
+    """Whether the agent of `own` in cluster `c` serves a node; it knows one manager, `m`."""
     fields: Any = {"role": Role.WORKER, "cluster_id": ClusterID("c"), **peer}
     found = Peer(node_id=NodeID(node), not_after=datetime(2027, 1, 1, tzinfo=UTC), **fields)
     monkeypatch.setattr(managers_api, "peer_of_transport", lambda _: found)
-    identity = SimpleNamespace(cluster_id="c")
+    identity = SimpleNamespace(cluster_id="c", node_id="own")
     state = SimpleNamespace(managers=[SimpleNamespace(node_id="m")])
     membership: Any = SimpleNamespace(
         agent=SimpleNamespace(state=lambda: state),
@@ -47,3 +47,5 @@ def test_workers_may_only_read_images_and_call_copies(
     assert not answers(monkeypatch, route, "w", cluster_id=ClusterID("other"))
     assert answers(monkeypatch, route, "m", role=Role.MANAGER)
     assert answers(monkeypatch, route, "former", role=Role.MANAGER) is is_open
+    assert answers(monkeypatch, route, "own", role=Role.MANAGER)
+    assert answers(monkeypatch, route, "own") is is_open
