@@ -179,3 +179,18 @@ def test_mesh_survives_changes_of_its_members(hosts: MeshCluster, tmp_path: Path
     restore_on_new_machine(hosts, tmp_path / "cluster.backup")
     hosts.await_running("m1", "kept", 1)
     assert hosts.containers_on("w1", "kept") == container
+
+
+def test_repair_reconnects_a_node_that_knows_no_current_manager() -> None:
+    with running_mesh(1, 2) as hosts:
+        hosts.sandbox("kill", "w1")
+        hosts.docker("m1", "node", "promote", "w2")
+        await_nodes(hosts, "w2", "m1 Ready manager", "w1 Down", "w2 Ready manager")
+        hosts.docker("w2", "node", "demote", "m1")
+        await_nodes(hosts, "w2", "m1 Ready", "w1 Down", "w2 Ready manager")
+        hosts.sandbox("start", "w1")
+        manager = hosts.hosts["w2"]["docker_host"]
+        with ssh_hosts(hosts.plan) as laptop:
+            done = laptop.run("shoal", "-H", manager, "node", "repair", "w1")
+        assert done.returncode == 0, done.stderr
+        await_nodes(hosts, "w2", "m1 Ready", "w1 Ready", "w2 Ready manager")

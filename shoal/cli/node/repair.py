@@ -1,6 +1,6 @@
-"""`shoal node repair`: writes the mesh's current peers to hosts over ssh.
+"""`shoal node repair`: writes the mesh's current peers and managers to hosts over ssh.
 
-It helps a host that was off while all the peers that it knows were replaced or moved.
+It helps a host that was off while all its peers or managers were replaced or moved.
 """
 
 import argparse
@@ -21,15 +21,16 @@ from shoal.cli.cluster.host_options import (
 from shoal.cli.cluster.nodes import mesh_topology
 from shoal.cli.cluster.progress import add_progress_argument, open_progress
 from shoal.cli.subcommands import Subcommands
-from shoal.model.api import shoal_routes
+from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.mesh import MeshPeer, MeshTopology
+from shoal.model.spec.cluster import RemoteManager, RemoteManagers
 from shoal.model.validate.mesh import canonical_options
 
 
 def add_commands(commands: Subcommands) -> None:
-    text = "reconnect hosts to the mesh: write the current peers to them over SSH"
+    text = "reconnect hosts to the mesh: write the current peers and managers to them over SSH"
     parser = commands.add_parser("repair", help=text, description=text)
     add_destinations_argument(parser)
     add_endpoint_argument(parser, "replaces the endpoints that the host was given")
@@ -66,9 +67,8 @@ async def _repair(cluster: Client, arguments: argparse.Namespace) -> int:
             async def repair(host: RemoteHost) -> None:
                 peer = peers[host]
                 progress.step(host.name, "Repairing")
-                await _write_peers(
-                    host, MeshMembership(address=peer.address, topology=topology)
-                )
+                membership = MeshMembership(address=peer.address, topology=topology)
+                await _write_peers(host, membership, state.remote_managers or ())
                 node = SavedNode(
                     node_id=peer.node_id,
                     name=peer.name,
@@ -132,7 +132,12 @@ async def _update_endpoints(
         await cluster.send("POST", shoal_routes.MESH_MEMBER_ADD.path(), body=candidate)
 
 
-async def _write_peers(host: RemoteHost, membership: MeshMembership) -> None:
+async def _write_peers(
+    host: RemoteHost, membership: MeshMembership, managers: tuple[RemoteManager, ...]
+) -> None:
     async with host.api() as client:
+        # The leader sends these too, but an agent accepts them only from a manager it knows.
+        body = RemoteManagers(remote_managers=managers)
+        await client.send("POST", docker_routes.SWARM_SET_MANAGERS.path(), body=body)
         path, query = shoal_routes.MESH_HOST_APPLY.path(), {"wait": str(HANDSHAKE_SECONDS)}
         await client.send("PUT", path, body=membership, query=query)
