@@ -121,7 +121,7 @@ class ClusterAgentFactory:
             self.rng,
             on_assignments,
         )
-        agent.own_manager, agent.direct = host.manager_address, host.direct
+        agent.direct = host.direct
         agent.images = images
         worker.assign_replication = self.replication.assign
         self.replication.join(host, current, agent.description_changed)

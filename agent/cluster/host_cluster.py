@@ -180,6 +180,7 @@ class HostCluster:
         current = CurrentIdentity(identity)
         first = [ManagerAddress(node_id=NodeID(""), address=address) for address in managers]
         agent = self._make(self.config, current, first, self._on_assignments)
+        agent.own_manager = self.config.manager_address
         agent.mesh_report = self.mesh.report
         self.mesh.report_changed = agent.description_changed
         client = CertificateClient(current, agent.manager_addresses, self._clock)
