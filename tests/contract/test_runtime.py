@@ -185,6 +185,21 @@ async def test_signals_and_pause_require_the_right_state(
         await runtime.attach(bundle.id)
 
 
+async def test_a_throttled_container_is_paused_and_resumed(
+    runtime: OciRuntime, make: Make
+) -> None:
+    """A process freezes only once it runs again, and crun does not wait for that."""
+    _, bundle = make("sh", "-c", "while :; do :; done", host=HostConfig(nano_cpus=200_000_000))
+    await runtime.create(bundle)
+    await runtime.start(bundle.id)
+    for _ in range(10):
+        await runtime.pause(bundle.id)
+        await runtime.resume(bundle.id)
+    await runtime.pause(bundle.id)
+    await runtime.kill(bundle.id, signal.SIGKILL)
+    assert (await runtime.wait(bundle.id)).code == 137
+
+
 async def test_a_paused_container_can_be_killed(runtime: OciRuntime, make: Make) -> None:
     _, bundle = make("sleep", "60")
     await runtime.create(bundle)

@@ -179,10 +179,11 @@ def kill_and_remove(cgroups: Hierarchies, path: str) -> bool:
 
 
 def is_paused(cgroups: Hierarchies, path: str) -> bool:
-    """Whether the cgroup's processes are paused."""
+    """Whether the cgroup's processes are paused, or will be as soon as they are scheduled."""
     if cgroups.v2:
         return _text(cgroups.directory("unified", path) / "cgroup.freeze").strip() == "1"
-    return _text(cgroups.directory("freezer", path) / "freezer.state").strip() == "FROZEN"
+    state = _text(cgroups.directory("freezer", path) / "freezer.state").strip()
+    return state in ("FREEZING", "FROZEN")
 
 
 def resume(cgroups: Hierarchies, path: str) -> None:
