@@ -155,10 +155,10 @@ async def test_running_container_connects_and_disconnects(host: HostNetwork) -> 
         assert not await reaches(one, two.first.ipv4)
         joined = await host.connect("one", one.netns_path, on(2)[0])
         assert [interface.name for interface in joined.interfaces] == ["eth0", "eth1"]
-        assert await reaches(one, two.first.ipv4)
+        assert (await ask(one.netns_path, two.first.ipv4, 80))[0] == "two"
         left = await host.disconnect("one", one.netns_path, "net1")
         assert left.default_interface.network == "net2"
-        assert await reaches(one, ADDRESSES[OUTSIDE], 81)  # now through the other network
+        assert (await ask(one.netns_path, ADDRESSES[OUTSIDE], 81))[0] == "far"  # through net2
         await host.connect("one", one.netns_path, on(1)[0])
         await host.disconnect("one", one.netns_path, "net2")
         assert not await reaches(one, two.first.ipv4)
