@@ -146,7 +146,8 @@ def test_ingress_can_send_a_quic_handshake_over_ipv6(home: MeshCluster) -> None:
     """Traefik sends 1280 bytes of UDP that may not be fragmented, whatever the MTU is."""
     host, visitor = f"/run/netns/{home.hosts['w1']['netns']}", "fd00:77::1"
     traefik = f"/proc/{pid_of(home, 'w1', 'shoal-ingress')}/ns/net"
-    assert home.on("w1", "ip", "address", "add", visitor, "dev", "lo").returncode == 0
+    # Without `nodad` an address is tentative for a moment, even on `lo`, and bind() fails.
+    assert home.on("w1", "ip", "address", "add", visitor, "dev", "lo", "nodad").returncode == 0
     with (
         socket_in(host, socket.AF_INET6) as receiver,
         socket_in(traefik, socket.AF_INET6) as sender,
