@@ -121,6 +121,19 @@ def add_interfaces(
             _set_sysctls(netns, each)
     for interface in interfaces:
         _configure(container_channel, interface)
+    _finish_activation(container_channel, [interface.name for interface in interfaces])
+    _finish_activation(host_channel, [*ports, *(port.bridge for port in ports.values())])
+
+
+def _finish_activation(channel: Channel, links: Sequence[str]) -> None:
+    """Make the kernel handle the new carrier of links now.
+
+    It does that in the background, and until then the links drop packets: on a busy host, a
+    container's first connection would wait a second for a retry. Recent kernels do the pending
+    work before they answer a query for a link.
+    """
+    for link in links:
+        channel.get(*rt.link_named(link))
 
 
 def _configure(container_channel: Channel, interface: Interface) -> None:

@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -41,6 +42,8 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.usefixtures("lab"),
 ]
+
+KERNEL = tuple(int(number) for number in re.findall(r"\d+", os.uname().release)[:2])
 
 
 def made(number: int, **fields: object) -> LocalNetwork:
@@ -162,6 +165,29 @@ async def test_running_container_connects_and_disconnects(host: HostNetwork) -> 
         await host.connect("one", one.netns_path, on(1)[0])
         await host.disconnect("one", one.netns_path, "net2")
         assert not await reaches(one, two.first.ipv4)
+
+
+def use_a_link_index(netns: Path | str) -> int:
+    """Create and delete a link; the next link gets the index after the one returned."""
+    within(netns, "ip", "link", "add", "spacer", "type", "bridge")
+    index = int(within(netns, "ip", "link", "show", "spacer").partition(":")[0])
+    within(netns, "ip", "link", "delete", "spacer")
+    return index
+
+
+@pytest.mark.skipif(KERNEL < (6, 8), reason="a query does not finish a link's activation")
+async def test_new_interface_is_active_at_once(host: HostNetwork) -> None:
+    """The kernel activates it late on a busy host, and if both veth ends have one index."""
+    await host.set_local_networks([made(1), made(2)])
+    one = await host.attach("one", on(1))
+    on_host = use_a_link_index(namespace("a"))
+    while use_a_link_index(one.netns_path) < on_host:
+        pass
+    await host.connect("one", one.netns_path, on(2)[0])
+    for netns in (one.netns_path, namespace("a")):
+        newest = within(netns, "ip", "-oneline", "link").splitlines()[-1]
+        assert f"@if{on_host + 1}: " in newest
+        assert " state UP " in newest
 
 
 async def test_bridge_can_have_custom_name(host: HostNetwork) -> None:
