@@ -36,6 +36,15 @@ def await_logs(cluster: Cluster, service: str, wanted: list[str]) -> None:
     )
 
 
+def delete_layers(registry: Path) -> int:
+    """Delete the layers from a registry's directory, and return their number."""
+    blobs = registry.glob("data/**/data")
+    layers = [blob for blob in blobs if not blob.read_bytes().startswith(b"{")]
+    for layer in layers:
+        layer.unlink()
+    return len(layers)
+
+
 def test_image_built_on_one_manager_runs_on_every_node(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -125,16 +134,35 @@ def test_layer_shared_with_another_image_is_fetched_from_a_peer(
         cluster.docker("w2", "rmi", second, first)
         with registry_on(cluster, "w1", tmp_path, port=5079):  # with the same files
             cluster.docker("w1", "pull", "-q", first)
-        blobs = tmp_path.glob("data/**/data")
-        layers = [blob for blob in blobs if not blob.read_bytes().startswith(b"{")]
-        assert len(layers) == 2
-        for layer in layers:
-            layer.unlink()
+        assert delete_layers(tmp_path) == 2
         cluster.docker("m1", "service", "create", "-d", "--name=layers", "--no-resolve-image",
                        "--constraint", "node.hostname==w2", second)  # fmt: skip
         cluster.await_running("m1", "layers", 1)
     cluster.docker("m1", "service", "rm", "layers")
     cluster.docker("w1", "rmi", first)
+
+
+@pytest.mark.parametrize("by_digest", [False, True])
+def test_update_downloads_no_layer_after_docker_pull(
+    cluster: Cluster, tmp_path: Path, by_digest: bool
+) -> None:
+    """That keeps the download out of the downtime of a stop-first update."""
+    with registry_on(cluster, "w2", tmp_path, port=5080) as address:
+        name = f"{address}/early:{by_digest:d}"
+        build(cluster, "w2", tmp_path, name, f"{name}\n")
+        cluster.docker("w2", "push", "-q", name)
+        form = "{{index .RepoDigests 0}}"
+        pinned = cluster.docker("w2", "image", "inspect", "-f", form, name)
+        cluster.docker("w2", "rmi", name)
+        cluster.docker("m1", "service", "create", "-d", "--name=early", "--stop-signal=KILL",
+                       "--constraint=node.hostname==w2", "busybox", "sleep", "999")  # fmt: skip
+        cluster.await_running("m1", "early", 1)
+        cluster.docker("w2", "pull", "-q", name)
+        assert delete_layers(tmp_path) == 2
+        cluster.docker("m1", "service", "update", "-d", "--no-resolve-image", "--args=",
+                       "--image", pinned if by_digest else name, "early")  # fmt: skip
+        await_logs(cluster, "early", [name])
+    cluster.docker("m1", "service", "rm", "early")
 
 
 def test_image_name_resolves_locally_then_on_other_managers(
