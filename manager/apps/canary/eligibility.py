@@ -26,7 +26,7 @@ def why_not_meant(view: View, step: ServiceStep) -> str:
         return "it is not updated"
     if compare_specs(before.spec, spec)[1]:
         return "its tasks do not change"
-    if not _is_routed(spec) or active_settings(view) is None:
+    if not routes_of(spec).reach_own_tasks or active_settings(view) is None:
         return "the ingress serves no domain of it"
     if mode_of(spec) is not Mode.REPLICATED or replicas_of(spec) == 0:
         return "it has no replicas"
@@ -65,14 +65,6 @@ def obstacle(view: View, spec: ServiceSpec, service: Service) -> str:
     return ""
 
 
-def _is_routed(spec: ServiceSpec) -> bool:
-    routes = routes_of(spec)
-    backends = (routes.backends.get(router.backend) for router in routes.routers)
-    return any(
-        options is not None and not options.get("server", {}).get("url") for options in backends
-    )
-
-
 def _keeps_routes(before: ServiceSpec, after: ServiceSpec) -> bool:
     """Whether both specs route the present domains alike, as the candidate gets those routes.
 
@@ -89,7 +81,7 @@ def _keeps_routes(before: ServiceSpec, after: ServiceSpec) -> bool:
     if added and any(rule.matches_other_hosts for rule in rules):
         return False
     return (
-        _is_routed(before)
+        old.reach_own_tasks
         and old.middlewares == new.middlewares
         and all(router in new.routers for router in old.routers)
         and all(entry in new.backends.items() for entry in old.backends.items())

@@ -75,6 +75,12 @@ class Routes(msgspec.Struct, frozen=True, kw_only=True):
             dict.fromkeys(host for router in self.routers for host in router.rule.hosts)
         )
 
+    @property
+    def reach_own_tasks(self) -> bool:
+        """Whether a router leads to the tasks of the service that defines it."""
+        backends = (self.backends.get(router.backend) for router in self.routers)
+        return any(b is not None and not b.get("server", {}).get("url") for b in backends)
+
 
 NO_ROUTES = Routes()
 

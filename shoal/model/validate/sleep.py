@@ -10,7 +10,7 @@ ONLY_REQUESTS = "with min: 0, only a request through the ingress wakes the servi
 
 def obstacle_to_sleep(spec: ServiceSpec) -> str:
     """Return why the service cannot scale to zero, and what to do; "" if it can."""
-    if not _has_own_route(spec):
+    if not routes_of(spec).reach_own_tasks:
         return f"{ONLY_REQUESTS}, and it has no route: give it a domain, or set min to 1"
     if endpoint_of(spec).ports or address_ports(spec.labels):
         return (
@@ -23,10 +23,3 @@ def obstacle_to_sleep(spec: ServiceSpec) -> str:
             " use another network, or set min to 1"
         )
     return ""
-
-
-def _has_own_route(spec: ServiceSpec) -> bool:
-    """Whether one of the service's routers leads to its own tasks."""
-    routes = routes_of(spec)
-    backends = (routes.backends.get(router.backend) for router in routes.routers)
-    return any(b is not None and not b.get("server", {}).get("url") for b in backends)
