@@ -51,10 +51,17 @@ def updates(**settings: str) -> dict[str, Any]:
     return {"update_config": {"order": "start-first", "failure_action": "rollback", **settings}}
 
 
-def deploy(folder: Folder, version: str, *flags: str, status: int = 0, **more: Any) -> None:
+def deploy(
+    folder: Folder,
+    version: str,
+    *flags: str,
+    status: int = 0,
+    others: dict[str, Any] | None = None,
+    **more: Any,
+) -> None:
     web = server(environment={"VERSION": version}, deploy=updates(monitor="1ms"))
     web |= {"x-shoal-domain": "web.gap.test:80", **more}
-    document = {"name": "cafe", "services": {"web": web}}
+    document = {"name": "cafe", "services": {"web": web, **(others or {})}}
     (folder.path / "compose.yaml").write_text(json.dumps(document, indent=1))
     folder.shoal("deploy", *flags, status=status)
 
@@ -177,6 +184,21 @@ def test_preview_is_hidden_from_viewer_and_aborted(
     expect(dashboard.page.get_by_text("Aborted version")).to_be_visible()
     expect(card).to_have_count(0)
     await_version(cluster, "one")
+
+
+@ONLY_FULL
+def test_abort_says_how_to_undo_a_dependency_that_was_already_updated(
+    folder: Folder, dashboard: Dashboard
+) -> None:
+    for version, flag in (("one", "--no-canary"), ("six", "--preview")):
+        cache = server(environment={"VERSION": version}, deploy=updates(monitor="1ms"))
+        deploy(folder, version, flag, others={"cache": cache}, depends_on=["cache"])
+    dashboard.go("/stacks/cafe")
+    dashboard.press("Abort")
+    dashboard.submit(SLOW_MS)
+    advice = "its other changes stay, and a rollback undoes them"
+    expect(dashboard.page.get_by_text(advice)).to_contain_text("Aborted version")
+    deploy(folder, "one", "--no-canary", "--yes")
 
 
 @ONLY_FULL

@@ -121,7 +121,10 @@ function Decisions({ app, canary: { Phase, Version } }: { app: string; canary: C
     const ended = Canaries.filter(({ Phase }) => ["aborted", "rolled back"].includes(Phase));
     const own = Failures.filter(({ Service }) => ended.some((canary) => canary.Service === Service));
     if (!own.length || !own.every(({ RolledBack }) => RolledBack)) return undefined;
-    return `Aborted version ${Version}; ${app} is at version ${Status.Version ?? 0}`;
+    const rest = Status.Version
+      ? `${app} is at version ${Status.Version}`
+      : "its other changes stay, and a rollback undoes them";
+    return `Aborted version ${Version}; ${rest}`;
   };
   return (
     <>
