@@ -84,7 +84,7 @@ def _host_features(
         log_limit=log_limit(config.host),
         init=_init(),
         capabilities=_capabilities(),
-        recursive_read_only=_kernel_version() >= _RECURSIVE_READ_ONLY,
+        recursive_read_only=kernel_version() >= _RECURSIVE_READ_ONLY,
         machine=Machine(
             cpus=os.cpu_count() or 1,
             numa_nodes=len(list(Path("/sys/devices/system/node").glob("node[0-9]*"))) or 1,
@@ -107,7 +107,8 @@ def _capabilities() -> tuple[str, ...]:
     return from_mask(int(mask, 16))
 
 
-def _kernel_version() -> tuple[int, int]:
+def kernel_version() -> tuple[int, int]:
+    """Return the running kernel's major and minor version."""
     major, minor = platform.release().split(".")[:2]
     return int(major), int(re.sub(r"\D.*", "", minor))
 

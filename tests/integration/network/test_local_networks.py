@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from agent.network.desired_state import Attachment, PortBinding
 from agent.network.host_network import HostNetwork
 from agent.network.local_networks import LocalNetwork, Pool
+from agent.settings import kernel_version
 from shoal.model.errors import (
     AlreadyExists,
     Conflict,
@@ -42,8 +43,6 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.usefixtures("lab"),
 ]
-
-KERNEL = tuple(int(number) for number in re.findall(r"\d+", os.uname().release)[:2])
 
 
 def made(number: int, **fields: object) -> LocalNetwork:
@@ -175,7 +174,9 @@ def use_a_link_index(netns: Path | str) -> int:
     return index
 
 
-@pytest.mark.skipif(KERNEL < (6, 8), reason="a query does not finish a link's activation")
+@pytest.mark.skipif(
+    kernel_version() < (6, 8), reason="a query does not finish a link's activation"
+)
 async def test_new_interface_is_active_at_once(host: HostNetwork) -> None:
     """The kernel activates it late on a busy host, and if both veth ends have one index."""
     await host.set_local_networks([made(1), made(2)])
