@@ -36,6 +36,14 @@ def await_logs(cluster: Cluster, service: str, wanted: list[str]) -> None:
     )
 
 
+def move_to_registry(cluster: Cluster, host: str, name: str) -> str:
+    """Push an image and remove it from the host; return its name with the digest."""
+    cluster.docker(host, "push", "-q", name)
+    pinned = cluster.docker(host, "image", "inspect", "-f", "{{index .RepoDigests 0}}", name)
+    cluster.docker(host, "rmi", name)
+    return pinned
+
+
 def delete_layers(registry: Path) -> int:
     """Delete the layers from a registry's directory, and return their number."""
     blobs = registry.glob("data/**/data")
@@ -86,10 +94,7 @@ def test_one_node_pulls_from_the_registry_for_all(cluster: Cluster, tmp_path: Pa
     with registry_on(cluster, first, tmp_path, port=5077) as address:
         name = f"{address}/pulled:1"
         build(cluster, first, tmp_path, name, "pulled\n")
-        cluster.docker(first, "push", "-q", name)
-        form = "{{index .RepoDigests 0}}"
-        pinned = cluster.docker(first, "image", "inspect", "-f", form, name)
-        cluster.docker(first, "rmi", name)
+        pinned = move_to_registry(cluster, first, name)
         cluster.docker("m1", "service", "create", "-d", "--name", "pulled", "--mode", "global",
                        "--no-resolve-image", pinned)  # fmt: skip
         cluster.await_running("m1", "pulled", 5)
@@ -102,11 +107,7 @@ def test_manager_relays_an_image_between_workers(cluster: Cluster, tmp_path: Pat
     with registry_on(cluster, "w1", tmp_path, port=5078) as address:
         name = f"{address}/relayed:1"
         build(cluster, "w1", tmp_path, name, "relayed\n")
-        cluster.docker("w1", "push", "-q", name)
-        pinned = cluster.docker(
-            "w1", "image", "inspect", "-f", "{{index .RepoDigests 0}}", name
-        )
-        cluster.docker("w1", "rmi", name)
+        pinned = move_to_registry(cluster, "w1", name)
         cluster.docker("m1", "service", "create", "-d", "--name=relayed", "--no-resolve-image",
                        "--constraint", "node.hostname==w1", pinned)  # fmt: skip
         cluster.await_running("m1", "relayed", 1)
@@ -150,10 +151,7 @@ def test_update_downloads_no_layer_after_docker_pull(
     with registry_on(cluster, "w2", tmp_path, port=5080) as address:
         name = f"{address}/early:{by_digest:d}"
         build(cluster, "w2", tmp_path, name, f"{name}\n")
-        cluster.docker("w2", "push", "-q", name)
-        form = "{{index .RepoDigests 0}}"
-        pinned = cluster.docker("w2", "image", "inspect", "-f", form, name)
-        cluster.docker("w2", "rmi", name)
+        pinned = move_to_registry(cluster, "w2", name)
         cluster.docker("m1", "service", "create", "-d", "--name=early", "--stop-signal=KILL",
                        "--constraint=node.hostname==w2", "busybox", "sleep", "999")  # fmt: skip
         cluster.await_running("m1", "early", 1)
