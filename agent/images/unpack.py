@@ -44,6 +44,10 @@ _AUFS_PREFIX: Final = ".wh..wh."
 _XATTR: Final = "SCHILY.xattr."
 _OPAQUE_XATTR: Final = "trusted.overlay.opaque"
 _KEPT_XATTRS: Final = ("user.", "security.capability")
+# Rootless Buildah left these in its layers. Overlay must never get them from an archive.
+_DROPPED_XATTRS: Final = "user.overlay."
+# These say that a member's content is elsewhere, so without them it would be wrong.
+_REFUSED_XATTRS: Final = ("trusted.overlay.redirect", "trusted.overlay.metacopy")
 _GZIP: Final = b"\x1f\x8b"
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
 # A regular file's header as Shoal and Go write it: name, mode, uid, gid, size, time, checksum.
@@ -375,10 +379,10 @@ class Unpacker:
             _set_time(path, member.mtime)
 
     def _xattr(self, path: str, member: tarfile.TarInfo, name: str, value: str) -> None:
-        if name.startswith(("trusted.", "user.overlay.")):
+        if name in _REFUSED_XATTRS:
             raise Refused(f"{member.name!r} sets the attribute {name!r}")
-        if not name.startswith(_KEPT_XATTRS):
-            return  # security labels and ACLs of the build machine mean nothing here
+        if not name.startswith(_KEPT_XATTRS) or name.startswith(_DROPPED_XATTRS):
+            return  # the build machine's labels, ACLs and storage details mean nothing here
         raw = value.encode("utf-8", "surrogateescape")
         if name.startswith("user."):
             with contextlib.suppress(OSError):  # some file systems and kinds of file lack them

@@ -127,6 +127,20 @@ async def test_later_members_replace_earlier_ones(bench: Bench) -> None:
     assert os.getxattr(path / "w", "trusted.overlay.opaque") == b"y"
 
 
+@pytest.mark.parametrize("prefix", ["user.overlay.", "trusted.overlay.", "trusted."])
+async def test_xattrs_of_the_builders_storage_are_dropped(bench: Bench, prefix: str) -> None:
+    """Older Buildah left overlay's attributes in its layers (moby/moby#47962)."""
+    left = {f"SCHILY.xattr.{prefix}{name}": "y" for name in ("impure", "origin", "opaque")}
+    path = await bench.unpack(
+        tar(
+            entry("etc", type=tarfile.DIRTYPE, pax_headers=left),
+            entry("etc/hosts", b"kept", pax_headers=left),
+        )
+    )
+    assert (path / "etc/hosts").read_bytes() == b"kept"
+    assert os.listxattr(path / "etc") == os.listxattr(path / "etc/hosts") == []
+
+
 async def test_capability_and_user_xattrs_are_kept_and_selinux_dropped(bench: Bench) -> None:
     capability = struct.pack("<IIIII", 0x02000001, 1 << 10, 0, 0, 0)
     text = capability.decode("utf-8", "surrogateescape")
