@@ -21,5 +21,5 @@ machine: ; $(BIN)/pytest -q tests/machine --full
 proto: ; ./scripts/proto
 dashboard: ; $(BIN)/python scripts/dashboard_types.py && $(BIN)/python scripts/dashboard_bundle.py format types
 cli-reference: ; $(BIN)/python scripts/cli_reference.py
-check: lint types arch unit
+check: ; ./scripts/test --check
 dist: ; ./scripts/dist

@@ -8,6 +8,8 @@ import structlog
 
 from shoal.supervisor.run import raise_descriptor_limit
 
+pytest_plugins = ["tests.seeds"]
+
 
 def pytest_configure() -> None:
     """Keep asyncio from creating a default event loop in the main thread.
@@ -28,12 +30,7 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options that `./scripts/test` passes to every pytest run."""
-    group = parser.getgroup("simulation")
-    group.addoption("--seeds", type=int, help="how many histories each simulation runs")
-    group.addoption("--seed", type=int, default=None, help="the one history to simulate")
     group = parser.getgroup("e2e")
-    group.addoption("--full", action="store_true", help="run the long forms of tests")
     group.addoption("--sandbox", help="a running sandbox to use as `cluster`; it stays")
     group.addoption(
         "--rewrite-manual", action="store_true", help="write real output into the manual"

@@ -5,6 +5,9 @@ from pathlib import Path
 
 import pytest
 
+UNSUPPORTED = "not on this system"
+"""Begins the reason of a skip that no installation can avoid. Other skips fail a release."""
+
 _VENV = Path(__file__).parents[1] / ".venv"
 _DOCKER_PLUGINS = Path("/usr/libexec/docker/cli-plugins")
 

@@ -36,8 +36,8 @@ _COMMAND_GROUPS = {
 }
 
 
-def page_id(page: Path) -> str:
-    return str(page.relative_to(ROOT))
+def faults_by_page(pages, find) -> dict[str, list[str]]:
+    return {str(page.relative_to(ROOT)): found for page in pages if (found := [*find(page)])}
 
 
 def test_reference_lists_every_setting() -> None:
@@ -65,15 +65,18 @@ def test_index_links_to_every_page() -> None:
     assert pages - linked == {index}
 
 
-@pytest.mark.parametrize("page", PAGES, ids=page_id)
-def test_links_and_file_paths_exist(page: Path) -> None:
+def test_links_and_file_paths_exist() -> None:
+    assert faults_by_page(PAGES, missing_targets) == {}
+
+
+def missing_targets(page: Path):
     text = page.read_text()
     missing = [file for file in _FILE.findall(text) if not (ROOT / file).exists()]
     for target, anchor in _LINK.findall(text):
         linked = (page.parent / target).resolve() if target else page
         if not linked.exists() or (anchor and anchor not in anchors(linked)):
             missing.append(f"{target}#{anchor}")
-    assert missing == []
+    return missing
 
 
 def anchors(page: Path) -> set[str]:
@@ -107,8 +110,11 @@ def commands(page: Path, program: str) -> list[str]:
 
 
 @pytest.mark.skipif(shutil.which("docker") is None, reason="the docker CLI is not installed")
-@pytest.mark.parametrize("page", MANUAL, ids=page_id)
-def test_docker_commands_use_existing_flags(page: Path) -> None:
+def test_docker_commands_use_existing_flags() -> None:
+    assert faults_by_page(MANUAL, unknown_docker_flags) == {}
+
+
+def unknown_docker_flags(page: Path):
     for command in commands(page, "docker"):
         own_part, _, _ = command.partition("$(")
         words = own_part.split()[1:]
@@ -117,7 +123,7 @@ def test_docker_commands_use_existing_flags(page: Path) -> None:
             continue
         depth = 2 if words[0] in _COMMAND_GROUPS else 1
         known = docker_help(*words[:depth])
-        assert [flag for flag in _FLAG.findall(own_part) if flag not in known] == [], command
+        yield from (f"{f} in {command}" for f in _FLAG.findall(own_part) if f not in known)
 
 
 @cache
@@ -129,8 +135,11 @@ def docker_help(*words: str) -> str:
     return f"{done.stdout} --host --tlsverify"
 
 
-@pytest.mark.parametrize("page", MANUAL, ids=page_id)
-def test_shoal_commands_use_existing_flags(page: Path) -> None:
+def test_shoal_commands_use_existing_flags() -> None:
+    assert faults_by_page(MANUAL, unknown_shoal_flags) == {}
+
+
+def unknown_shoal_flags(page: Path):
     reference = cli_reference.PAGE.read_text()
     sections = {text.split()[0]: text for text in reference.split("\n## shoal ")[1:]}
     for command in commands(page, "shoal"):
@@ -139,4 +148,4 @@ def test_shoal_commands_use_existing_flags(page: Path) -> None:
         if verb not in sections or verb == "exec":  # its last arguments are another program's
             continue
         known = {*re.findall(r"--[a-z0-9-]+", sections[verb]), "--context", "--help"}
-        assert set(_FLAG.findall(own_part)) <= known, command
+        yield from (f"{f} in {command}" for f in _FLAG.findall(own_part) if f not in known)

@@ -2,6 +2,7 @@
 
 import ast
 import io
+import math
 import tokenize
 from pathlib import Path
 
@@ -37,26 +38,37 @@ def code_lines(text: str) -> set[int]:
     return lines
 
 
-@pytest.mark.parametrize("path", modules(), ids=lambda p: str(p.relative_to(ROOT)))
-def test_module_and_its_functions_are_within_the_line_limits(path: Path) -> None:
+def oversized(path: Path, most_lines_of_function: float) -> list[str]:
+    """Describe the module and those of its functions that have too many lines of code."""
     text = path.read_text()
-    name = path.relative_to(ROOT)
-    length = len(code_lines(text))
-    assert length <= MOST_LINES_OF_MODULE, f"{name} has {length} lines of code; split it"
-    for node in ast.walk(ast.parse(text)):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            lines = range(node.lineno, (node.end_lineno or 0) + 1)
-            if len(lines) <= MOST_LINES_OF_FUNCTION:
-                continue
-            own = code_lines(text).intersection(lines)
-            assert len(own) <= MOST_LINES_OF_FUNCTION, (
-                f"{name}:{node.lineno} {node.name} has {len(own)} lines of code"
-            )
+    spans = [("the module", range(1, text.count("\n") + 2), MOST_LINES_OF_MODULE)]
+    if len(spans[0][1]) > most_lines_of_function:
+        spans += [
+            (node.name, range(node.lineno, node.end_lineno + 1), most_lines_of_function)
+            for node in ast.walk(ast.parse(text))
+            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        ]
+    return [
+        f"{path}:{lines[0]} {name} has {length} lines of code; split it"
+        for name, lines, limit in spans
+        if len(lines) > limit and (length := len(code_lines(text).intersection(lines))) > limit
+    ]
+
+
+def test_modules_and_their_functions_are_within_the_line_limits() -> None:
+    assert [line for p in modules() for line in oversized(p, MOST_LINES_OF_FUNCTION)] == []
 
 
 def test_tests_and_scripts_are_within_the_module_line_limit() -> None:
     files = [*(ROOT / "tests").rglob("*.py"), *(ROOT / "scripts").rglob("*.py")]
-    assert [p for p in files if len(code_lines(p.read_text())) > MOST_LINES_OF_MODULE] == []
+    assert [line for path in files for line in oversized(path, math.inf)] == []
+
+
+@pytest.mark.parametrize(("lines", "findings"), [(60, 0), (61, 1), (450, 1), (451, 2)])
+def test_one_line_too_many_is_found(tmp_path: Path, lines: int, findings: int) -> None:
+    path = tmp_path / "long.py"
+    path.write_text("def f():" + "\n    f()" * (lines - 1))
+    assert len(oversized(path, MOST_LINES_OF_FUNCTION)) == findings
 
 
 def test_line_count_ignores_docstrings_comments_and_blank_lines() -> None:

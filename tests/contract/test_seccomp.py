@@ -17,13 +17,16 @@ from tests.contract.busybox import make_bundle, make_request
 from tests.contract.oci_programs import program
 from tests.contract.test_runtime import parent, rootfs, run, runtime
 from tests.system_calls import system_call_program
+from tests.tools import UNSUPPORTED
 
 __all__ = ["parent", "program", "rootfs", "runtime"]
 
 pytestmark = [
     pytest.mark.root,
     pytest.mark.skipif(os.getuid() != 0, reason="needs root for cgroups and namespaces"),
-    pytest.mark.skipif(platform.machine() != "x86_64", reason="the programs are x86 code"),
+    pytest.mark.skipif(
+        platform.machine() != "x86_64", reason=f"{UNSUPPORTED}: the programs are x86 code"
+    ),
     pytest.mark.timeout(60),
 ]
 

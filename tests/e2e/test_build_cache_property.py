@@ -22,15 +22,14 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    first, is_full = metafunc.config.getoption("seed") or 0, metafunc.config.getoption("full")
-    cases = []
-    for seed in range(first, first + (3 if is_full else 1)):
-        for number, change in enumerate(CHANGES):
-            for turn, protocol in enumerate(("buildkit", "classic")):
-                if is_full or (number + seed) % 2 == turn:
-                    cases.append((change, protocol, seed))
-        cases += [(change, "buildkit", seed) for change in BUILDKIT_CHANGES]
-    metafunc.parametrize(("change", "protocol", "seed"), cases)
+    cases = [
+        (change, protocol)
+        for number, change in enumerate(CHANGES)
+        for turn, protocol in enumerate(("buildkit", "classic"))
+        if metafunc.config.getoption("full") or number % 2 == turn
+    ]
+    cases += [(change, "buildkit") for change in BUILDKIT_CHANGES]
+    metafunc.parametrize(("change", "protocol"), cases)
 
 
 def build(client: BuildKitClient, project: Project, *flags: str) -> str:
@@ -73,6 +72,7 @@ def list_layer(layer: bytes) -> list[Any]:
         ]
 
 
+@pytest.mark.seeds(1, full=3)
 def test_cached_build_equals_uncached_build(
     host: Cluster, client: BuildKitClient, tmp_path: Path, change: str, protocol: str, seed: int
 ) -> None:

@@ -13,6 +13,7 @@ import pytest
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_local_networks import inspect, pings, run
 from tests.system_calls import system_call_program
+from tests.tools import UNSUPPORTED
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -154,7 +155,9 @@ def test_logs_follow_with_future_since_prints_nothing(host: Cluster) -> None:
     assert host.docker("m1", "logs", "-f", "--since", "2100-01-01T00:00:00Z", "talker") == ""
 
 
-@pytest.mark.skipif(platform.machine() != "x86_64", reason="the program is x86 code")
+@pytest.mark.skipif(
+    platform.machine() != "x86_64", reason=f"{UNSUPPORTED}: the program is x86 code"
+)
 def test_static_32_bit_program_runs(host: Cluster, tmp_path: Path) -> None:
     program = tmp_path / "getpid"
     program.write_bytes(system_call_program(20, bits=32))

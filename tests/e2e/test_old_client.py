@@ -8,6 +8,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.docker_swarm import UNPACKED
+from tests.tools import UNSUPPORTED
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -27,7 +28,7 @@ def client() -> Path:
         pytest.skip("needs Debian's docker.io: scripts/install --tests")
     said = subprocess.run([found, "--version"], capture_output=True, text=True, check=True)
     if "20.10." not in said.stdout:
-        pytest.skip(f"Debian's docker.io is not 20.10 here: {said.stdout}")
+        pytest.skip(f"{UNSUPPORTED}: docker.io is not 20.10: {said.stdout}")
     return found
 
 

@@ -145,12 +145,8 @@ def test_files_survive_conversion_move_drain_and_conversion_back(shop: Shop) -> 
     )
 
 
-def test_stale_copy_is_used_only_when_promoted(
-    request: pytest.FixtureRequest,
-) -> None:
-    if not request.config.getoption("full"):
-        pytest.skip("runs with --full")
-    shop: Shop = request.getfixturevalue("shop")
+@pytest.mark.release
+def test_stale_copy_is_used_only_when_promoted(shop: Shop) -> None:
     shop.cluster.docker("w1", "volume", "create", "unused")
     assert "unused is replicated on w1 and" in shop.shoal(
         "volume", "replicate", "unused", "--size=32m"

@@ -145,13 +145,8 @@ def test_backup_of_a_snapshot_is_restored_into_both_copies(attic: Attic) -> None
     assert attic.inside("cat /bin/note; stat -c %u /bin").split() == ["saved", "70"]
 
 
-@pytest.fixture
-def full(pytestconfig: pytest.Config) -> None:
-    if not pytestconfig.getoption("full"):
-        pytest.skip("runs with --full")
-
-
-def test_archive_is_written_from_a_snapshot_and_restored(full: None, attic: Attic) -> None:
+@pytest.mark.release
+def test_archive_is_written_from_a_snapshot_and_restored(attic: Attic) -> None:
     file = str(attic.directory / "archive")
     attic.copies()
     attic.inside("echo archived >/bin/note")
@@ -161,7 +156,8 @@ def test_archive_is_written_from_a_snapshot_and_restored(full: None, attic: Atti
     assert attic.inside("cat /bin/note") == "archived"
 
 
-def test_restore_before_the_first_deploy_makes_two_copies(full: None, attic: Attic) -> None:
+@pytest.mark.release
+def test_restore_before_the_first_deploy_makes_two_copies(attic: Attic) -> None:
     storage = back_up(attic, "kept")
     attic.remove()
     attic.shoal("app", "restore", "--app", "attic", "--from", storage, "--node", "w1", "--yes")

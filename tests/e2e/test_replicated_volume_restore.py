@@ -17,9 +17,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 
 
 @pytest.fixture
-def database(request: pytest.FixtureRequest, images: None) -> Iterator[Database]:
-    if not request.config.getoption("--full"):
-        pytest.skip("runs with --full; unit tests and the simulation cover the same rule")
+def database(images: None) -> Iterator[Database]:
     cluster = Cluster(f"vr{os.getpid() % 100000}")
     try:
         cluster.up(1, 2)
@@ -44,6 +42,7 @@ def await_unconfirmed(database: Database, primary: str) -> None:
     )
 
 
+@pytest.mark.release
 def test_old_record_never_brings_back_old_data(database: Database, tmp_path: Path) -> None:
     cluster, file = database.cluster, str(tmp_path / "cluster.backup")
     old, new = database.await_two_copies()
@@ -67,6 +66,7 @@ def test_old_record_never_brings_back_old_data(database: Database, tmp_path: Pat
     database.check(new)
 
 
+@pytest.mark.release
 def test_writes_resume_after_one_of_two_managers_is_lost(database: Database) -> None:
     cluster = database.cluster
     primary, lost = database.await_two_copies()

@@ -64,12 +64,6 @@ def folder(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterat
         cluster.docker(EDGE, "rmi", "-f", "localhost/shoal-ingress:empty", check=False)
 
 
-@pytest.fixture
-def full(request: pytest.FixtureRequest) -> None:
-    if not request.config.getoption("--full"):
-        pytest.skip("runs with --full")
-
-
 def test_sleeping_app_answers_200_simultaneous_requests(folder: Folder) -> None:
     cluster = folder.cluster
     deploy(folder, "1")
@@ -81,7 +75,8 @@ def test_sleeping_app_answers_200_simultaneous_requests(folder: Folder) -> None:
     assert answers == {"web 200 1"}
 
 
-def test_broken_deploy_to_sleeping_app_is_rolled_back(full: None, folder: Folder) -> None:
+@pytest.mark.release
+def test_broken_deploy_to_sleeping_app_is_rolled_back(folder: Folder) -> None:
     deploy(folder, "1")
     await_sleep(folder.cluster)
     deploy(folder, "2", status=1, command="false")
@@ -92,7 +87,8 @@ def test_broken_deploy_to_sleeping_app_is_rolled_back(full: None, folder: Folder
     assert ask(folder.cluster, "web") == "web 200 3"
 
 
-def test_exec_wakes_app_and_keeps_it_awake(full: None, folder: Folder) -> None:
+@pytest.mark.release
+def test_exec_wakes_app_and_keeps_it_awake(folder: Folder) -> None:
     deploy(folder, "1")
     await_sleep(folder.cluster)
     script = f"sleep {3 * IDLE}; echo still here"
@@ -100,7 +96,8 @@ def test_exec_wakes_app_and_keeps_it_awake(full: None, folder: Folder) -> None:
 
 
 @pytest.mark.parametrize("pause", [0, IDLE, IDLE + 3])
-def test_slow_request_keeps_app_awake(full: None, folder: Folder, pause: int) -> None:
+@pytest.mark.release
+def test_slow_request_keeps_app_awake(folder: Folder, pause: int) -> None:
     cluster = folder.cluster
     deploy(folder, "1")
     await_sleep(cluster)
@@ -118,7 +115,8 @@ def test_slow_request_keeps_app_awake(full: None, folder: Folder, pause: int) ->
             assert response.read().endswith(b"late")
 
 
-def test_request_does_not_start_stopped_app(full: None, folder: Folder) -> None:
+@pytest.mark.release
+def test_request_does_not_start_stopped_app(folder: Folder) -> None:
     cluster = folder.cluster
     deploy(folder, "1")
     await_sleep(cluster)

@@ -1,4 +1,4 @@
-"""A short run of `scripts/faults`; with `--full`, also checks it finds planted bugs."""
+"""A short run of `scripts/faults`, and checks that it finds planted bugs."""
 
 from pathlib import Path
 
@@ -28,11 +28,8 @@ def test_guarantees_hold_under_faults(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("plant", "violation"), [("any-stamp", "ended without need"), ("all-at-once", "at once")]
 )
-def test_a_planted_bug_is_found(
-    tmp_path: Path, request: pytest.FixtureRequest, plant: str, violation: str
-) -> None:
-    if not request.config.getoption("--full"):
-        pytest.skip("runs with --full")
+@pytest.mark.release
+def test_a_planted_bug_is_found(tmp_path: Path, plant: str, violation: str) -> None:
     with running_hosts(tmp_path, plant) as hosts:
         trial = Trial(hosts, seed=1)
         with pytest.raises(AssertionError, match=violation):  # noqa: PT012 - in any round

@@ -1,4 +1,4 @@
-"""A short run of `scripts/faults --workload volumes`; with `--full`, also planted bugs."""
+"""A short run of `scripts/faults --workload volumes`, and checks with planted bugs."""
 
 from pathlib import Path
 
@@ -26,9 +26,8 @@ def test_no_commit_is_lost_in_a_partition_and_a_power_cut(tmp_path: Path) -> Non
         ("no-flush", "power-cut-both", "are missing|commits nothing"),
     ],
 )
-def test_a_planted_bug_is_found(tmp_path: Path, request, plant, fault, violation) -> None:
-    if not request.config.getoption("--full"):
-        pytest.skip("runs with --full")
+@pytest.mark.release
+def test_a_planted_bug_is_found(tmp_path: Path, plant, fault, violation) -> None:
     with volume_hosts(tmp_path, plant) as hosts:
         trial = VolumeTrial(hosts, 1, print)
         with pytest.raises(AssertionError, match=violation) as found:  # noqa: PT012 - any round

@@ -24,7 +24,6 @@ pytestmark = [
     pytest.mark.root,
     pytest.mark.machine,
     pytest.mark.timeout(1800),
-    pytest.mark.skipif("not config.getoption('full')", reason="takes minutes: add --full"),
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
 ]
 

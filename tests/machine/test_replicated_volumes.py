@@ -21,7 +21,6 @@ pytestmark = [
     pytest.mark.root,
     pytest.mark.machine,
     pytest.mark.timeout(Machine.patience),
-    pytest.mark.skipif("not config.getoption('full')", reason="takes minutes: add --full"),
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root to make an image"),
     pytest.mark.skipif(platform.machine() != "x86_64", reason="Debian's amd64 is emulated"),
 ]

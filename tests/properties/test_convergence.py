@@ -36,7 +36,6 @@ PROFILE = settings(
     max_examples=150,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
-    derandomize=True,
 )
 NODES = 3
 BAD = "app:3"

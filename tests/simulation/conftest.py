@@ -1,4 +1,4 @@
-"""Selects the seeds, turns logs off, and reduces garbage collection."""
+"""Turns logs off and reduces garbage collection."""
 
 import gc
 from collections.abc import Iterator
@@ -7,15 +7,6 @@ import pytest
 import structlog
 
 from tests.simulation.quiet import quiet
-
-
-def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    if "seed" not in metafunc.fixturenames:
-        return
-    one = metafunc.config.getoption("--seed")
-    count = metafunc.config.getoption("--seeds")
-    seeds = metafunc.module.SEEDS if count is None else range(count)
-    metafunc.parametrize("seed", seeds if one is None else [one])
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -11,21 +11,19 @@ from manager.dispatcher import assignment_sender
 from tests.simulation.world import simulate
 
 ROOT = Path(__file__).parents[2]
-FAILED_ONCE = (394, 516, 689, 872, 1122, 1261, 1420, 1912)
-"""Seeds beyond the usual ones that once found a bug, in the product or in the checks."""
-SEEDS = (*range(200), *FAILED_ONCE)
 
 
+@pytest.mark.seeds(12, full=200, fresh=100)
 def test_no_invariant_is_violated(seed: int) -> None:
     history = simulate(seed)
     assert not history.violations, history.report()
 
 
-@pytest.mark.parametrize("number", range(8))
-def test_no_invariant_is_violated_when_changes_are_combined(monkeypatch, number):
+@pytest.mark.seeds(2, full=8, fresh=8)
+def test_no_invariant_is_violated_when_changes_are_combined(monkeypatch, seed):
     """The simulated clusters are too small for the dispatcher to do that by itself."""
     monkeypatch.setattr(assignment_sender, "SMALL_CLUSTER", 0)
-    history = simulate(number)
+    history = simulate(seed)
     assert not history.violations, history.report()
 
 
@@ -38,6 +36,7 @@ def test_no_invariant_is_violated_when_changes_are_combined(monkeypatch, number)
         ("tests.simulation.releases", (1,)),
     ],
 )
+@pytest.mark.release
 def test_seed_produces_the_same_trace_in_every_process(
     package: str, seeds: tuple[int, ...]
 ) -> None:

@@ -10,12 +10,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Locator, expect, sync_playwright
 
 from tests.e2e.cluster import Cluster, eventually
 
-ONLY_FULL = pytest.mark.skipif("not config.getoption('full')", reason="runs with --full")
 PHONE: Any = {"width": 375, "height": 740}
 HOSTILE = "<img src=x onerror=alert(1)>\"'></td><script>alert(2)</script>{{7*7}}"
 TRANSFERRED_BYTES = "performance.getEntries().reduce((n, e) => n + (e.transferSize ?? 0), 0)"

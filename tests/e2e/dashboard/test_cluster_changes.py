@@ -12,14 +12,14 @@ from playwright.sync_api import expect
 
 from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
 from tests.e2e.cluster import Cluster, container_of, eventually
-from tests.e2e.dashboard.browser import ONLY_FULL, Dashboard, shoal
+from tests.e2e.dashboard.browser import Dashboard, shoal
 from tests.e2e.dashboard.screen import Screen
 from tests.e2e.dashboard.workloads import Workloads
 from tests.loopback import free_port
 from tests.tls_authority import TlsAuthority
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400), ONLY_FULL]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400), pytest.mark.release]
 
 
 @pytest.fixture(scope="module")

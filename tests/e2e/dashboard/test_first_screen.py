@@ -11,7 +11,6 @@ from playwright.sync_api import expect
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.dashboard.browser import (
     HOSTILE,
-    ONLY_FULL,
     PHONE,
     TRANSFERRED_BYTES,
     Dashboard,
@@ -87,7 +86,7 @@ def test_every_view_fits_a_phone_labels_its_controls_and_escapes_html(
         check(path)
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_failed_view_shows_an_error_and_recovers_on_retry(dashboard: Dashboard) -> None:
     page = dashboard.page
     dashboard.expect_errors("net::ERR_FAILED|Cannot read properties")

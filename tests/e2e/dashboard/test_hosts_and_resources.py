@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.cluster import Cluster, eventually
-from tests.e2e.dashboard.browser import HOSTILE, ONLY_FULL, PHONE, Dashboard
+from tests.e2e.dashboard.browser import HOSTILE, PHONE, Dashboard
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(240)]
 
@@ -109,8 +109,8 @@ def test_resource_lists_show_users_and_remove_only_unused_resources(
     "command",
     [
         "volume create",
-        pytest.param("network create", marks=ONLY_FULL),
-        pytest.param("image tag busybox", marks=ONLY_FULL),
+        pytest.param("network create", marks=pytest.mark.release),
+        pytest.param("image tag busybox", marks=pytest.mark.release),
     ],
 )
 def test_lists_update_after_changes_on_a_worker(
@@ -129,7 +129,7 @@ def test_lists_update_after_changes_on_a_worker(
     expect(dashboard.main.get_by_role("listitem").first).to_contain_text("removed on w1")
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_lists_are_sorted_filtered_and_refreshed(dashboard: Dashboard) -> None:
     page, names = dashboard.page, dashboard.main.locator("td:first-child")
     dashboard.go("/hosts")

@@ -4,10 +4,10 @@ import pytest
 from playwright.sync_api import Route, expect
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.dashboard.browser import ONLY_FULL, Dashboard
+from tests.e2e.dashboard.browser import Dashboard
 from tests.e2e.dashboard.workloads import Workloads
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300), ONLY_FULL]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300), pytest.mark.release]
 
 
 def tab_to(dashboard: Dashboard, text: str, key: str = "Tab") -> None:

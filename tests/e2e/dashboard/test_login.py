@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.cluster import Cluster, eventually
-from tests.e2e.dashboard.browser import ONLY_FULL, PHONE, Dashboard, shoal, sign_in_link
+from tests.e2e.dashboard.browser import PHONE, Dashboard, shoal, sign_in_link
 from tests.e2e.dashboard.workloads import NOWHERE, Workloads
 from tests.integration.access.oidc_provider import oidc_provider
 from tests.tls_authority import TlsAuthority
@@ -101,7 +101,7 @@ def test_page_on_published_port_cannot_access_dashboard_session(
         cluster.docker("m1", "service", "rm", "neighbour")
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_single_sign_on_redirects_to_the_requested_view(
     cluster: Cluster,
     dashboard: Dashboard,
@@ -144,7 +144,7 @@ def user(cluster: Cluster, tmp_path: Path) -> Iterator[str]:
     shoal(cluster, "access", "rm", "release")
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_client_certificate_signs_in_and_invalid_code_keeps_the_session(
     user: str, dashboard: Dashboard, open_dashboard: Callable[..., Dashboard], tmp_path: Path
 ) -> None:
@@ -163,7 +163,7 @@ def test_client_certificate_signs_in_and_invalid_code_keeps_the_session(
     guest.await_state()
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_deployer_cannot_add_privileges_and_viewer_is_read_only(
     cluster: Cluster, workloads: Workloads, user: str, open_dashboard: Callable[..., Dashboard]
 ) -> None:

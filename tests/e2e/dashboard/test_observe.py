@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.cluster import Cluster, container_of, eventually
-from tests.e2e.dashboard.browser import HOSTILE, ONLY_FULL, PHONE, Dashboard
+from tests.e2e.dashboard.browser import HOSTILE, PHONE, Dashboard
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -135,7 +135,7 @@ def test_task_pages_show_charts_stats_shell_and_files(
     expect(dashboard.main).to_contain_text("is a mounted secret")
 
 
-@ONLY_FULL
+@pytest.mark.release
 @pytest.mark.usefixtures("task")
 def test_logs_and_charts_are_filtered_and_logs_are_downloaded(dashboard: Dashboard) -> None:
     page, lines = dashboard.page, dashboard.page.locator(".log-text")
@@ -166,7 +166,7 @@ def test_logs_and_charts_are_filtered_and_logs_are_downloaded(dashboard: Dashboa
     expect(page.get_by_role("img", name="Ingress")).to_be_visible()
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_shell_runs_a_custom_command_and_a_directory_is_downloaded(
     task: str, dashboard: Dashboard
 ) -> None:

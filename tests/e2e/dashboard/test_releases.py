@@ -13,7 +13,6 @@ from playwright.sync_api import Locator, expect
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.dashboard.browser import (
     DESKTOP,
-    ONLY_FULL,
     PHONE,
     Dashboard,
     shoal,
@@ -158,7 +157,7 @@ def viewer_link(cluster: Cluster, dashboard: Dashboard, tmp_path: Path) -> Itera
     shoal(cluster, "access", "rm", "guest")
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_preview_is_hidden_from_viewer_and_aborted(
     folder: Folder,
     dashboard: Dashboard,
@@ -186,7 +185,7 @@ def test_preview_is_hidden_from_viewer_and_aborted(
     await_version(cluster, "one")
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_abort_says_how_to_undo_a_dependency_that_was_already_updated(
     folder: Folder, dashboard: Dashboard
 ) -> None:
@@ -201,7 +200,7 @@ def test_abort_says_how_to_undo_a_dependency_that_was_already_updated(
     deploy(folder, "one", "--no-canary", "--yes")
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_promotion_in_progress_is_aborted(folder: Folder, dashboard: Dashboard) -> None:
     slowly = updates(monitor="1ms", delay="1h") | {"replicas": 2}
     deploy(folder, "one", "--no-canary", deploy=updates(monitor="1ms") | {"replicas": 2})
@@ -218,7 +217,7 @@ def test_promotion_in_progress_is_aborted(folder: Folder, dashboard: Dashboard) 
     await_version(folder.cluster, "one")
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_rolled_back_canary_is_a_problem_until_dismissed(
     folder: Folder, dashboard: Dashboard, screen: Screen
 ) -> None:
@@ -235,7 +234,7 @@ def test_rolled_back_canary_is_a_problem_until_dismissed(
     expect(problem).to_have_count(0)
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_autoscaling_shows_sleep_and_is_paused_and_resumed(
     folder: Folder, dashboard: Dashboard
 ) -> None:

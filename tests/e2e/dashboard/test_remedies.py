@@ -6,11 +6,11 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.dashboard.browser import ONLY_FULL, Dashboard
+from tests.e2e.dashboard.browser import Dashboard
 from tests.e2e.dashboard.screen import Screen
 from tests.e2e.dashboard.workloads import NOWHERE, Workloads
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300), ONLY_FULL]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300), pytest.mark.release]
 
 ON_W1 = "--constraint=node.hostname==w1"
 

@@ -7,10 +7,10 @@ import pytest
 from playwright.sync_api import Locator, expect
 
 from tests.e2e.cluster import ROOT, Cluster, eventually
-from tests.e2e.dashboard.browser import ONLY_FULL, PHONE, Dashboard, sign_in_link
+from tests.e2e.dashboard.browser import PHONE, Dashboard, sign_in_link
 from tests.volume_watchdog import watchdog
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900), ONLY_FULL]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900), pytest.mark.release]
 
 PATIENCE_MS = 180_000
 

@@ -15,7 +15,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.cluster import Cluster, container_of, eventually
-from tests.e2e.dashboard.browser import ONLY_FULL, Dashboard, sign_in_link
+from tests.e2e.dashboard.browser import Dashboard, sign_in_link
 from tests.e2e.dashboard.screen import Screen
 from tests.e2e.dashboard.workloads import Workloads
 from tests.e2e.host_registry import LOGIN, registry_on
@@ -155,7 +155,10 @@ def test_expired_registry_password_is_reported_and_fixed(
 
 @pytest.mark.parametrize(
     ("fault", "repair"),
-    [("kill w1", "start w1"), pytest.param("link w1 down", "link w1 up", marks=ONLY_FULL)],
+    [
+        ("kill w1", "start w1"),
+        pytest.param("link w1 down", "link w1 up", marks=pytest.mark.release),
+    ],
 )
 def test_down_node_is_reported_until_it_returns(
     cluster: Cluster, workloads: Workloads, screen: Screen, fault: str, repair: str

@@ -8,7 +8,7 @@ from aiosmtpd.handlers import Mailbox
 from playwright.sync_api import expect
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.dashboard.browser import HOSTILE, ONLY_FULL, PHONE, Dashboard
+from tests.e2e.dashboard.browser import HOSTILE, PHONE, Dashboard
 from tests.e2e.dashboard.workloads import NOWHERE, Workloads
 from tests.http_receiver import http_receiver
 from tests.loopback import free_port
@@ -75,7 +75,7 @@ def test_activity_page_updates_live(cluster: Cluster, dashboard: Dashboard) -> N
     expect(entries.first).to_contain_text("root on m1")
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_each_channel_type_receives_a_test_message(
     cluster: Cluster, dashboard: Dashboard, tmp_path: Path
 ) -> None:
@@ -108,7 +108,7 @@ def test_each_channel_type_receives_a_test_message(
     assert {mail["X-RcptTo"] for mail in inbox.mailbox} == {"a@ops.test, b@ops.test"}
 
 
-@ONLY_FULL
+@pytest.mark.release
 def test_activity_is_filtered_by_tab_and_loads_older_entries(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:

@@ -256,7 +256,7 @@ async def test_calls_go_first_to_the_manager_of_the_session(lab: Lab, rig: Rig) 
             assert agent.manager_addresses() == (own.address, other.address)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.seeds(4)
 async def test_agent_leaves_a_hanging_manager_for_another(
     lab: Lab, rig: Rig, seed: int
 ) -> None:

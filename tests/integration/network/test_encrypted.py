@@ -40,6 +40,7 @@ from tests.integration.network.sniffing import (
     userspace_programs,
     userspace_sockets,
 )
+from tests.tools import UNSUPPORTED
 
 pytestmark = [
     pytest.mark.root,
@@ -308,7 +309,7 @@ async def test_damage_is_repaired(sealed: Sealed, damage: str) -> None:
         if damage == "kill":
             programs = userspace_programs(f"{PREFIX}a")
             if not programs:
-                pytest.skip("this kernel has WireGuard itself: there is no program to kill")
+                pytest.skip(f"{UNSUPPORTED}: the kernel has WireGuard, so no program runs")
             for pid in programs:
                 os.kill(pid, signal.SIGKILL)
         else:

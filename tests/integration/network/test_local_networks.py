@@ -37,6 +37,7 @@ from tests.integration.network.lab import (
     set_bridge_filter,
     within,
 )
+from tests.tools import UNSUPPORTED
 
 pytestmark = [
     pytest.mark.root,
@@ -174,9 +175,7 @@ def use_a_link_index(netns: Path | str) -> int:
     return index
 
 
-@pytest.mark.skipif(
-    kernel_version() < (6, 8), reason="a query does not finish a link's activation"
-)
+@pytest.mark.skipif(kernel_version() < (6, 8), reason=f"{UNSUPPORTED}: needs Linux 6.8")
 async def test_new_interface_is_active_at_once(host: HostNetwork) -> None:
     """The kernel activates it late on a busy host, and if both veth ends have one index."""
     await host.set_local_networks([made(1), made(2)])

@@ -36,6 +36,7 @@ from tests.integration.network.lab import (
     running,
     serving,
 )
+from tests.tools import UNSUPPORTED
 
 pytestmark = [
     pytest.mark.root,
@@ -207,7 +208,7 @@ async def test_ipv6_client_reaches_ipv4_only_container(networks: Networks) -> No
                 await ask(namespace("a"), address, 7171)
 
 
-@pytest.mark.skipif(not has_sctp(), reason="this kernel has no SCTP")
+@pytest.mark.skipif(not has_sctp(), reason=f"{UNSUPPORTED}: the kernel has no SCTP")
 async def test_sctp_port_is_reachable_on_host_loopback(networks: Networks) -> None:
     one = await networks["b"].attach("one", ON_GWBRIDGE)
     await publish(networks, replace(ingress(5060, one), protocol="sctp"))

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.common.linux.loop_devices import device_of
 from tests.contract.data_path_nodes import SIZE, UID, promote, real_nodes
+from tests.tools import UNSUPPORTED
 
 pytestmark = pytest.mark.root
 
@@ -18,7 +19,7 @@ async def test_limit_lasts_as_long_as_the_mount(tmp_path: Path) -> None:
             (engine,) = (node.run / UID).glob("engine-*")
             settings = Path("/sys/block", device_of(engine / "disk"), "bdi")
             if not (settings / "strict_limit").exists():
-                pytest.skip("needs Linux 6.2")
+                pytest.skip(f"{UNSUPPORTED}: needs Linux 6.2")
             files = settings / "max_ratio", settings / "strict_limit"
             assert [int(file.read_text()) for file in files] == [10, 1]
             await end()

@@ -20,6 +20,7 @@ from agent.replication.qemu.launcher import Launcher
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.pidfd import ProcessID, identify, is_alive
 from shoal.common.linux.process_files import process_file
+from tests.tools import UNSUPPORTED
 
 pytestmark = [
     pytest.mark.root,
@@ -117,7 +118,7 @@ async def test_process_is_protected_against_low_memory(
 ) -> None:
     status = process_file("self", "status")
     if not int(status.partition("CapEff:")[2].split()[0], 16) & _CAP_SYS_RESOURCE:
-        pytest.skip("needs CAP_SYS_RESOURCE")
+        pytest.skip(f"{UNSUPPORTED}: needs CAP_SYS_RESOURCE")
     report = "cat /proc/self/oom_score_adj /proc/self/stat >&2"
     await (await starter.start(("sh", "-c", report), tmp_path, "link")).wait()
     score, stat = launcher.error_output(tmp_path, "link").splitlines()

@@ -18,6 +18,7 @@ from shoal.common.host.replication_support import run_self_test
 from shoal.common.linux.mountinfo import mount_points_below
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
+from tests.tools import UNSUPPORTED
 from tests.volume_watchdog import engines_below
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
@@ -61,7 +62,7 @@ def test_missing_or_damaged_program_is_named(tmp_path: Path) -> None:
 def test_self_test_finds_the_corruption_of_debian_12s_build(tmp_path: Path) -> None:
     program = f"/usr/bin/{STORAGE_DAEMON}"
     if " version 7.2." not in run_program((program, "--version")).output:
-        pytest.skip("needs Debian 12's qemu-system-common")
+        pytest.skip(f"{UNSUPPORTED}: needs Debian 12's qemu-system-common")
     with pytest.raises(FailedPrecondition, match="returned other data than was written"):  # noqa: PT012
         for _ in range(3):  # the fault is a race
             run_self_test(program, tmp_path)
@@ -140,9 +141,8 @@ def test_sandbox_without_a_network_tries_the_download_once(tmp_path, monkeypatch
     assert second == []
 
 
-def test_fetched_build_passes_the_self_test_after_a_move(tmp_path: Path, request) -> None:
-    if not request.config.getoption("--full"):
-        pytest.skip("runs with --full")
+@pytest.mark.release
+def test_fetched_build_passes_the_self_test_after_a_move(tmp_path: Path) -> None:
     download_qemu(tmp_path / "qemu")
     moved = shutil.move(tmp_path / "qemu", tmp_path / "other name")
     run_self_test(find_qemu(Path(moved, "bin")).storage_daemon, tmp_path / "test")

@@ -5,13 +5,13 @@ import pytest
 from tests.simulation.replication import planted_faults
 from tests.simulation.replication.world import RESTORE, simulate
 
-SEEDS = range(40)
 SOON = 20
 """The number of seeds within which a fault must be found."""
 
 LOST, BOTH = "an acknowledged write is lost", "two nodes acknowledge"
 
 
+@pytest.mark.seeds(6, full=40, fresh=40)
 def test_no_invariant_is_violated(seed: int) -> None:
     history = simulate(seed)
     assert not history.violations, history.report()

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from tests.unit.agent.mesh.model_network import Network, Router
 
-SEEDS = range(3)
 DISTANT = {"delay": 0.075, "loss": 0.02}
 
 
@@ -47,7 +46,7 @@ def test_every_kind_of_host_gets_its_best_path():
     assert dual.path_to(cloud).round_trip_seconds == pytest.approx(0.02)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.seeds(6)
 def test_random_mesh_connects_despite_wrong_clocks_and_loss(seed):
     network = Network(seed, skew=3600, **DISTANT)
     network.add("dual", is_manager=True)
@@ -61,7 +60,7 @@ def test_random_mesh_connects_despite_wrong_clocks_and_loss(seed):
     assert network.seconds_until(network.is_connected) < 20
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(3)
 def test_all_hosts_boot_at_once_without_a_quorum(seed):
     network = Network(seed)
     two_relays_and_two_homes(network)
@@ -70,7 +69,7 @@ def test_all_hosts_boot_at_once_without_a_quorum(seed):
     assert network.seconds_until(network.is_connected) < 5
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(3)
 def test_new_host_reaches_a_manager_behind_nat_before_it_is_reported(seed):
     network = Network(seed, skew=seed)
     network.add("symmetric", is_manager=True)
@@ -83,7 +82,7 @@ def test_new_host_reaches_a_manager_behind_nat_before_it_is_reported(seed):
     assert network.seconds_until(network.is_connected) < 6
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(3)
 def test_changed_public_address_causes_a_short_gap(seed):
     network = Network(seed)
     relays, homes = two_relays_and_two_homes(network)
@@ -93,7 +92,7 @@ def test_changed_public_address_causes_a_short_gap(seed):
         assert network.longest_gap(sender, homes[0], 5) < 2
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(3)
 def test_other_relay_takes_over(seed):
     network = Network(seed, skew=seed * 10.3)
     relays, homes = two_relays_and_two_homes(network)
@@ -192,7 +191,7 @@ def test_restarted_agent_changes_neither_endpoint_nor_report():
     assert [manager.counts[what] for what in ("writes", "resets", "reports")] == before
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(3)
 def test_busy_path_returns_from_its_relay(seed):
     network = Network(seed, delay=0.02)
     network.add(is_manager=True)
@@ -273,7 +272,7 @@ def test_hosts_that_ignore_pings_keep_their_path(silent):
     assert (network.count("writes"), network.count("resets")) == before
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(3)
 def test_hosts_that_ignore_pings_return_from_their_relay(seed):
     network = Network(seed)
     hosts = [network.add() for _ in range(3)]

@@ -49,7 +49,7 @@ def test_file_list_is_batched_into_few_messages() -> None:
     assert len(batches_of(streams_of(ListBatcher().feed(sent))[1])) == 3
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.seeds(20)
 def test_interleaved_lists_survive_split_frames(seed: int) -> None:
     chance, listed = random.Random(seed), defaultdict[int, list[str]](list)
     sent = frame(1, b"", kind=1) + frame(3, b"", kind=1)

@@ -1,0 +1,68 @@
+"""The result of a step, and the summary of a run."""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from xml.etree import ElementTree
+
+from tests.tools import UNSUPPORTED
+
+
+@dataclass
+class Result:
+    title: str
+    code: int
+    seconds: float
+    passed: int | None = None
+    """None for a step that is not pytest."""
+    failures: list[str] = field(default_factory=list)
+    skips: Counter[str] = field(default_factory=Counter)
+
+    def read_report(self, junit_file: Path) -> None:
+        self.passed = 0
+        for case in ElementTree.parse(junit_file).iter("testcase"):
+            if case.find("failure") is not None or case.find("error") is not None:
+                self.failures.append(f"{case.get('classname')}::{case.get('name')}")
+            elif (skip := case.find("skipped")) is not None:
+                reason = skip.get("message")
+                self.skips[skip.text if reason == "collection skipped" else reason] += 1
+            else:
+                self.passed += 1
+
+    def verdict(self) -> str:
+        if self.code:
+            return f"FAILED ({self.code})"
+        if any(not reason.startswith(UNSUPPORTED) for reason in self.skips):
+            return "INCOMPLETE"
+        if self.skips:
+            return "passed with skips"
+        return "no tests" if self.passed == 0 else "passed"
+
+
+def summarize(results: Sequence[Result], *, must_be_complete: bool) -> tuple[str, bool]:
+    """Return the table, and whether the run succeeded."""
+    counts = [result.passed for result in results if result.passed is not None]
+    total = Result(
+        "total",
+        int(any(result.code for result in results)),
+        sum(result.seconds for result in results),
+        sum(counts) if counts else None,
+        skips=sum((result.skips for result in results), Counter()),
+    )
+    lines = []
+    for result in results:
+        lines.append(_row(result))
+        lines += [f"    FAILED {test}" for test in result.failures]
+        lines += [f"    {n} skipped: {reason}" for reason, n in result.skips.most_common()]
+    lines.append(_row(total))
+    is_incomplete = total.verdict() == "INCOMPLETE"
+    if is_incomplete:
+        lines.append("Some tests did not run. Provide what they need, and run them again.")
+    failed = total.code or total.passed == 0 or (is_incomplete and must_be_complete)
+    return "\n".join(lines), not failed
+
+
+def _row(result: Result) -> str:
+    row = f"{result.title:<18} {result.verdict():<18} {result.seconds:5.0f} s"
+    return f"{row} {result.passed:6} tests passed" if result.passed else row

@@ -1,0 +1,75 @@
+"""The runner and the seeds plugin, with a real pytest on a small project."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.runner.execution import run_step
+from tests.runner.plan import Step
+from tests.runner.results import summarize
+from tests.seeds import FAILED_SEEDS, failed_seeds
+
+ROOT = Path(__file__).parents[3]
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT), prepend=os.pathsep)
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    Path("pytest.ini").touch()
+    FAILED_SEEDS.parent.mkdir()
+    FAILED_SEEDS.touch()
+
+    def run_pytest(source, *arguments):
+        Path("test_it.py").write_text(f"import pytest\nfrom tests.tools import *\n{source}")
+        step = Step("unit", "unit", ("pytest", "-p", "tests.seeds", *arguments))
+        return run_step(step, tmp_path)
+
+    return run_pytest
+
+
+def test_missing_tool_is_named_and_fails_a_release(run):
+    result = run("def test_a(): pass\ndef test_b(): tool('absent-program')")
+    table, succeeded = summarize([result], must_be_complete=True)
+    assert "1 skipped: needs absent-program" in table
+    assert table.count("INCOMPLETE") == 2
+    assert not succeeded
+    assert summarize([result], must_be_complete=False) == (table, True)
+
+
+def test_feature_that_the_kernel_lacks_is_named_and_allows_a_release(run):
+    result = run("def test_a(): pass\ndef test_b(): pytest.skip(f'{UNSUPPORTED}: no SCTP')")
+    table, succeeded = summarize([result], must_be_complete=True)
+    assert "no SCTP" in table
+    assert (result.verdict(), succeeded) == ("passed with skips", True)
+
+
+@pytest.mark.parametrize(
+    "source", ["", "import absent_module", "import os; os._exit(0)", "def test_a(): 1 / 0"]
+)
+def test_run_fails_unless_a_test_passes(run, source):
+    assert not summarize([run(source)], must_be_complete=False)[1]
+
+
+def test_fresh_seed_that_fails_is_kept_once_and_runs_from_then_on(run):
+    source = "@pytest.mark.seeds(2, full=4, fresh=3)\ndef test_a(seed): assert seed != 101"
+    assert run(source, "--full", "--fresh-seed=100").passed == 6
+    later = run(source)
+    assert (later.passed, later.failures) == (2, ["test_it::test_a[101]"])
+    assert failed_seeds(Path()) == {"test_it.py::test_a": [101]}
+
+
+def test_seed_determines_the_examples_of_hypothesis(run):
+    source = """
+from hypothesis import given, settings, strategies
+@pytest.mark.parametrize("copy", "ab")
+@settings(max_examples=10, derandomize=True, deadline=None)
+@given(number=strategies.integers())
+def test_a(request, copy, number):
+    with open(f"{copy}{request.node.callspec.params['seed']}", "a") as file:
+        print(number, file=file)
+"""
+    assert run(source, "--fresh-seed=7").passed == 8
+    assert Path("a7").read_text() == Path("b7").read_text() != Path("a8").read_text()
