@@ -10,6 +10,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from shoal.cli.distribution.debian_package import build_package
+from shoal.cli.distribution.lock import LockError
 from shoal.common.host.own_files import ROOT
 from shoal.model.api.packages import ARCHITECTURES
 
@@ -41,6 +42,8 @@ def main() -> None:
         print(wheel, flush=True)
         for architecture in arguments.arch or ARCHITECTURES:
             print(build_package(wheel, architecture, arguments.compression), flush=True)
+    except LockError as error:
+        sys.exit(f"dist: {error}")
     except subprocess.CalledProcessError as error:
         sys.exit(f"dist: command failed: {shlex.join(map(str, error.cmd))}")
 

@@ -1,4 +1,4 @@
-"""One directory with Shoal's wheel and its libraries, for all supported Pythons.
+"""One directory with Shoal's wheel and its locked libraries, for all supported Pythons.
 
 uv installs them, because pip evaluates environment markers for the Python that runs it, not for
 the target Python.
@@ -10,10 +10,20 @@ import subprocess
 import sys
 from email import message_from_string
 from email.message import Message
+from importlib.metadata import distributions
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from zipfile import ZipFile
 
+from shoal.cli.distribution.lock import (
+    LOCK,
+    LockError,
+    parse_lock,
+    required_names,
+    requirements_text,
+    select_pins,
+)
+from shoal.common.host.own_files import ROOT
 from shoal.model.api.packages import ARCHITECTURES
 
 PYTHON_MINORS = (11, 12, 13, 14)
@@ -32,27 +42,45 @@ def install_wheel(wheel: Path, architecture: str, target: Path) -> str:
 
     Compiled modules have their Python's version in their names, so all fit into one directory.
     """
-    platform = f"{ARCHITECTURES[architecture]}-manylinux_{GLIBC.replace('.', '_')}"
-    required = wheel_metadata(wheel).get_all("Requires-Dist", [])
-    libraries = [library for library in required if "extra ==" not in library]
-    resolve = ("compile", "--no-header", "--no-annotate", "-")
-    pins = _uv(platform, PYTHON_MINORS[0], *resolve, stdin="\n".join(libraries))
+    requirements = _locked_requirements(wheel)
     # For equal file names the oldest Python's file wins: it works with the newer ones.
     for minor in reversed(PYTHON_MINORS):
         with TemporaryDirectory(dir=target.parent) as scratch:
-            words = ("install", "--link-mode=copy", "--target", scratch, *libraries)
-            _uv(platform, minor, *words, "-c", "-", stdin=pins)
+            command = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "-r", "-"]
+            command += ["--require-hashes", "--link-mode=copy", "--target", scratch]
+            command += target_flags(architecture, minor)
+            subprocess.run(command, input=requirements, text=True, check=True)
             shutil.copytree(scratch, target, copy_function=os.replace, dirs_exist_ok=True)
     # their shebangs point to the builder's Python
     shutil.rmtree(target / "bin", ignore_errors=True)
     (target / ".lock").unlink(missing_ok=True)
+    found = [
+        f"{library.name}=={library.version}\n" for library in distributions(path=[str(target)])
+    ]
+    if len({line.partition("==")[0] for line in found}) < len(found):
+        raise LockError(
+            f"{LOCK} has a library whose version depends on the Python: limit it to one"
+            " version in pyproject.toml"
+        )
     with ZipFile(wheel) as archive:
         archive.extractall(target)
-    return pins
+    return "".join(sorted(map(str.lower, found)))
 
 
-def _uv(platform: str, minor: int, *words: str, stdin: str = "") -> str:
-    command = [sys.executable, "-m", "uv", "pip", *words, "--quiet", "--only-binary=:all:"]
-    command += ["--system-certs", "--python", sys.executable]
-    command += [f"--python-platform={platform}", f"--python-version=3.{minor}"]
-    return subprocess.check_output(command, input=stdin, text=True)
+def target_flags(architecture: str, minor: int) -> list[str]:
+    """Return the flags that make uv choose the wheels for a host."""
+    platform = f"{ARCHITECTURES[architecture]}-manylinux_{GLIBC.replace('.', '_')}"
+    return [
+        *("--only-binary=:all:", "--system-certs", "--python", sys.executable),
+        *(f"--python-platform={platform}", f"--python-version=3.{minor}"),
+    ]
+
+
+def _locked_requirements(wheel: Path) -> str:
+    with ZipFile(wheel) as archive:
+        # Wheels of 0.3.0 and earlier have no lock, and run with this version's libraries.
+        has_lock = LOCK in archive.namelist()
+        lock = archive.read(LOCK).decode() if has_lock else (ROOT / LOCK).read_text()
+    return requirements_text(
+        select_pins(parse_lock(lock), required_names(wheel_metadata(wheel)))
+    )

@@ -21,10 +21,11 @@ PACKAGE_CACHE = Path("/var/cache/shoal/packages")
 
 # These select the same files as `tool.setuptools` in pyproject.toml.
 _PACKAGES = ("agent", "manager", "proto", "shoal")
-_SUFFIXES = (".py", ".pyi", ".json", ".typed", ".service")
+_SUFFIXES = (".py", ".pyi", ".json", ".typed", ".service", ".lock")
 _BUNDLE = "manager/dashboard/static/"
 _DATA = (_BUNDLE, "shoal/cli/distribution/debian/")
 
+_INFO = f"shoal-{shoal.__version__}.dist-info"
 _WHEEL = "Wheel-Version: 1.0\nGenerator: shoal\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
 _ENTRY_POINTS = "[console_scripts]\nshoal = shoal.cli.__main__:main\n"
 
@@ -47,13 +48,12 @@ def pack_wheel(root: Path = ROOT) -> bytes:
     """Return a wheel of the files as they are now."""
     from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo  # late: few agents pack a wheel
 
-    info = f"shoal-{shoal.__version__}.dist-info"
     files = {name: (root / name).read_bytes() for name in _names(root)}
-    files[f"{info}/METADATA"] = _metadata(root, info)
-    files[f"{info}/WHEEL"] = _WHEEL.encode()
-    files[f"{info}/entry_points.txt"] = _ENTRY_POINTS.encode()
+    files[f"{_INFO}/METADATA"] = own_metadata(root)
+    files[f"{_INFO}/WHEEL"] = _WHEEL.encode()
+    files[f"{_INFO}/entry_points.txt"] = _ENTRY_POINTS.encode()
     record = "".join(f"{name},{_hash(data)},{len(data)}\n" for name, data in files.items())
-    files[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()
+    files[f"{_INFO}/RECORD"] = f"{record}{_INFO}/RECORD,,\n".encode()
     packed = io.BytesIO()
     with ZipFile(packed, "w") as archive:
         for name, data in files.items():
@@ -79,12 +79,13 @@ def _package_files(root: Path, package: str) -> Iterator[str]:
                 yield prefix + name
 
 
-def _metadata(root: Path, info: str) -> bytes:
+def own_metadata(root: Path = ROOT) -> bytes:
+    """Return the METADATA file of this Shoal's wheel."""
     if not is_checkout(root):
         try:
-            return (root / info / "METADATA").read_bytes()
+            return (root / _INFO / "METADATA").read_bytes()
         except FileNotFoundError as error:
-            raise FailedPrecondition(f"{root} lacks {info}: install Shoal again") from error
+            raise FailedPrecondition(f"{root} lacks {_INFO}: install Shoal again") from error
     project = tomllib.loads((root / "pyproject.toml").read_text("utf-8"))["project"]
     lines = [
         *("Metadata-Version: 2.1", "Name: shoal", f"Version: {shoal.__version__}"),
