@@ -1,10 +1,12 @@
 """A host that is set up over the user's `ssh` and `sudo`.
 
 Commands run in /bin/sh with an English locale, whatever the account's shell and language. A
-password for sudo is asked once, and is the first line of each command's standard input.
+password for sudo is asked once, and is the first line of each command's standard input. The
+rest follows only when the command has started, because sudo-rs reads beyond that line.
 """
 
 import asyncio
+import hashlib
 import shlex
 import signal
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Sequence
@@ -46,6 +48,7 @@ elif ! command -v sudo >/dev/null; then echo none
 elif sudo -k -n /bin/sh -c : 2>/dev/null; then echo sudo
 else echo password; fi"""
 _PASSWORD_TRIES = 3
+_SUDO_SECONDS = 120
 _ERROR_LINES = 8
 
 Input = bytes | Path | AsyncIterable[bytes]
@@ -111,9 +114,20 @@ class RemoteHost:
         return finished._replace(output=bytes(output))
 
     async def upload(self, source: Input, path: str, *, as_root: bool = False) -> None:
-        """Write a file on the host. It appears at `path` only when it is complete."""
-        partial = f"{path}.partial"
-        await self.run(("sh", "-c", 'cat >"$1"', "sh", partial), stdin=source, as_root=as_root)
+        """Write a file on the host. It appears at `path` only if its checksum is right."""
+        partial, sent = f"{path}.partial", hashlib.sha256()
+
+        async def chunks() -> AsyncIterator[bytes]:
+            async for chunk in _chunks(source):
+                sent.update(chunk)
+                yield chunk
+
+        await self.run(
+            ("sh", "-c", 'cat >"$1"', "sh", partial), stdin=chunks(), as_root=as_root
+        )
+        if await self._checksum(partial, as_root=as_root) != sent.hexdigest():
+            await self.run(("rm", "-f", "--", partial), as_root=as_root)
+            raise self._damaged(path)
         await self.run(("mv", "-f", "--", partial, path), as_root=as_root)
 
     async def download(self, path: str, target: Path, *, as_root: bool = False) -> None:
@@ -121,6 +135,14 @@ class RemoteHost:
         argv = "cat", "--", path
         with target.open("wb") as file:
             self._check(argv, await self._exchange(argv, b"", file.write, as_root=as_root))
+        if not await self.has_copy(target, path, as_root=as_root):
+            raise self._damaged(path)
+
+    async def has_copy(self, local: Path, path: str, *, as_root: bool = False) -> bool:
+        """Whether the host's file at `path` has the checksum of a local file."""
+        with local.open("rb") as file:
+            own = await asyncio.to_thread(hashlib.file_digest, file, "sha256")
+        return await self._checksum(path, as_root=as_root) == own.hexdigest()
 
     @asynccontextmanager
     async def api(self) -> AsyncIterator[Client]:
@@ -131,8 +153,7 @@ class RemoteHost:
         @asynccontextmanager
         async def dial() -> AsyncIterator[RemoteConnection]:
             async with self._login.start(self._command(argv, as_root=True)) as process:
-                process.writer.write(self._password_line(as_root=True))
-                await process.skip_login_output()
+                await self._await_start(process, as_root=True, has_input=True)
                 yield RemoteConnection.of(process.reader, process.writer)
 
         with first_error(), socket_directory() as directory:
@@ -214,8 +235,32 @@ class RemoteHost:
             script = f"{_ENVIRONMENT}; exec {sudo} /bin/sh -c {shlex.quote(script)}"
         return for_any_shell(script)
 
-    def _password_line(self, *, as_root: bool) -> bytes:
-        return f"{self._password}\n".encode() if as_root and self._password else b""
+    async def _await_start(
+        self, process: RemoteProcess, *, as_root: bool, has_input: bool
+    ) -> None:
+        """Answer sudo, and read up to the command's own output."""
+        if needs_password := as_root and bool(self._password):
+            process.writer.write(f"{self._password}\n".encode())
+        if not has_input:  # then sudo cannot wait for another password
+            await _send(b"", process)
+        try:
+            async with asyncio.timeout(_SUDO_SECONDS if needs_password and has_input else None):
+                await process.skip_login_output()
+        except TimeoutError:
+            raise PermissionDenied(
+                f"{self.name}: sudo did not accept the password within {_SUDO_SECONDS} s.\n"
+                "  Run the command again to continue."
+            ) from None
+
+    async def _checksum(self, path: str, *, as_root: bool) -> str:
+        said = await self.run(("sh", "-c", 'sha256sum <"$1"', "sh", path), as_root=as_root)
+        return said.partition(" ")[0]
+
+    def _damaged(self, path: str) -> FailedPrecondition:
+        return FailedPrecondition(
+            f"{self.name}: {path} was damaged in transit: its checksum differs.\n  Run the"
+            " command again. If that fails too, log in as root, without sudo."
+        )
 
     async def _exchange(
         self,
@@ -230,9 +275,8 @@ class RemoteHost:
                 self._login.start(self._command(argv, as_root=as_root), errors) as process,
                 asyncio.TaskGroup() as group,
             ):
-                process.writer.write(self._password_line(as_root=as_root))
+                await self._await_start(process, as_root=as_root, has_input=stdin != b"")
                 sending = group.create_task(_send(stdin, process), name="remote input")
-                await process.skip_login_output()
                 while data := await process.reader.read(CHUNK):
                     receive(data)
                 status = await process.wait()
@@ -289,7 +333,8 @@ async def _send(source: Input, process: RemoteProcess) -> None:
 
 async def _chunks(source: Input) -> AsyncIterator[bytes]:
     if isinstance(source, bytes):
-        yield source
+        if source:
+            yield source
     elif isinstance(source, Path):
         with source.open("rb") as file:
             while chunk := file.read(CHUNK):

@@ -55,7 +55,9 @@ _PRUNE = 'find "$1" -mindepth 1 -maxdepth 1 ! -name "$2" -exec rm -rf {} +'
 _START_UNLESS_DONE = """
 [ ! -x /usr/sbin/policy-rc.d ] && systemctl -q is-active shoal.service || shoal install --yes
 """
-_ADD_REPLICATION = ("shoal", "install", "--yes", "--packages-only", "--replication")
+# The compressed members of a package have checksums of their own.
+_VERIFY = 'exec >/dev/null; dpkg-deb --ctrl-tarfile "$1" && dpkg-deb --fsys-tarfile "$1"'
+_REPLICATION_SECONDS = 180
 
 
 class Target(Struct, kw_only=True):
@@ -64,7 +66,7 @@ class Target(Struct, kw_only=True):
     Attributes:
         status: dpkg's status of the package, such as `installed`; empty if it has none.
         has_build: that package is the build that is being installed.
-        cached: the architectures whose packages are in its cache.
+        cached: the architectures whose packages are in its cache, undamaged.
     """
 
     host: RemoteHost
@@ -132,12 +134,13 @@ class Installer:
         package, *files = said.splitlines()
         status, _, digest = package.partition(" ")
         is_packaged = status not in ("", "not-installed", "config-files")
+        present = [name for name in ARCHITECTURES if self._path(name).name in files]
         return Target(
             host=host,
             facts=facts,
             status=status if is_packaged else "",
             has_build=is_packaged and digest == self._source.digest,
-            cached={name for name in ARCHITECTURES if self._path(name).name in files},
+            cached={name for name in present if await self._is_cached(host, name)},
         )
 
     def is_installed(self, target: Target) -> bool:
@@ -165,6 +168,11 @@ class Installer:
         needed = sorted({name for target in everyone for name in missing(target)})
         if needed:
             self._source.use_built_packages(self._progress.display.note)
+            at_hand = set(self._source.files).union(*(target.cached for target in everyone))
+            for name in sorted({*needed} & {*self._source.in_cluster} - at_hand):
+                await self._take_from_cluster(
+                    next(t for t in everyone if name in missing(t)), name
+                )
             await self._build_unavailable(needed, everyone, targets[0])
         for architecture in sorted({name for target in everyone for name in missing(target)}):
             await self._fetch(architecture, everyone)
@@ -186,9 +194,15 @@ class Installer:
 
     async def add_replication(self, target: Target) -> None:
         """Add what replicated volumes need to the package. A host can join without it."""
+        what = "the programs for replicated volumes"
+        apt = RemoteApt(target.host, self._progress, what)
         try:
-            await target.host.run(_ADD_REPLICATION, as_root=True)
+            await apt.run_shoal_install(
+                "--packages-only", "--replication", seconds=_REPLICATION_SECONDS
+            )
+            self._progress.step(target.name, "Installed", what)
         except FailedPrecondition as error:
+            self._progress.step(target.name, "Skipped", what)
             self._progress.display.note(
                 f"{target.name} cannot hold replicated volumes until `shoal install"
                 f" --replication` succeeds there: {error}"
@@ -208,11 +222,35 @@ class Installer:
     def _path(self, architecture: str) -> Path:
         return self._cache / package_name(self._source.version, architecture)
 
+    async def _is_cached(self, host: RemoteHost, architecture: str) -> bool:
+        """Whether the cached package equals the given one or, without one, is undamaged."""
+        if file := self._source.files.get(architecture):
+            return await host.has_copy(file, str(self._path(architecture)), as_root=True)
+        return await self._is_intact(host, architecture)
+
+    async def _is_intact(self, host: RemoteHost, architecture: str) -> bool:
+        verify = ("sh", "-c", _VERIFY, "sh", str(self._path(architecture)))
+        return not (await host.attempt(verify, as_root=True)).status
+
+    async def _take_from_cluster(self, target: Target, architecture: str) -> None:
+        """Bring the manager's package to a host, whose dpkg checks it."""
+        self._progress.step(target.name, "Fetching", "the cluster's package")
+        await self._source.download(architecture, self._scratch / f"{architecture}.deb")
+        with self._progress.about(target.name):
+            await self._upload(target, architecture)
+            if await self._is_intact(target.host, architecture):
+                return
+        self._progress.display.note(
+            f"Not using the manager's {self._path(architecture)}: it is damaged."
+        )
+        target.cached.remove(architecture)
+        del self._source.files[architecture]
+
     async def _build_unavailable(
         self, needed: Sequence[str], everyone: Sequence[Target], builder: Target
     ) -> None:
         source = self._source
-        available = {*source.files, *source.in_cluster}.union(*(t.cached for t in everyone))
+        available = set(source.files).union(*(t.cached for t in everyone))
         if not (architectures := [name for name in needed if name not in available]):
             return
         names = " and ".join(architectures)
@@ -238,15 +276,11 @@ class Installer:
         builder.cached.update(architectures)
 
     async def _fetch(self, architecture: str, everyone: Sequence[Target]) -> None:
-        """Get a package onto this machine, from a host's cache or from the cluster."""
+        """Get a package onto this machine from a host's cache."""
         if architecture in self._source.files:
             return
         file = self._scratch / f"{architecture}.deb"
-        holder = next((target for target in everyone if architecture in target.cached), None)
-        if holder is None:
-            self._progress.step(everyone[0].name, "Fetching", "the cluster's package")
-            await self._source.download(architecture, file)
-            return
+        holder = next(target for target in everyone if architecture in target.cached)
         self._progress.step(holder.name, "Fetching", f"the package for {architecture}")
         with self._progress.about(holder.name):
             await holder.host.download(str(self._path(architecture)), file, as_root=True)

@@ -6,12 +6,17 @@ from collections.abc import Sequence
 
 from shoal.cli.client.remote_host import RemoteHost
 from shoal.cli.cluster.progress import HostProgress
+from shoal.cli.install.apt_locks import (
+    LOCK_SECONDS,
+    RETRY_SECONDS,
+    WAIT_VARIABLE,
+    lock_obstacle,
+)
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
 
-_LOCK_SECONDS = 900
-_RETRY_SECONDS = 3
+_TIMED_OUT = 124
 _LINES = 12
 # With a file as its output, dpkg also finishes if the connection is lost.
 _RUN = """
@@ -25,8 +30,6 @@ _INSTALL = (
     *("apt-get", "install", "-qy", "--no-install-recommends", "--no-remove"),
     *("-o", "Dpkg::Use-Pty=0", "-o", "Dpkg::Options::=--force-confold"),
 )
-_LOCKED = re.compile(r"^E: Could not get lock |^dpkg: error: .* locked by", re.MULTILINE)
-_HOLDER = re.compile(r"process \d+ \([^)]*\)|process with pid \d+")
 _ROUTINE = re.compile(
     r"(Reading|Building|Solving|Selecting|Preparing|Unpacking|Setting up|Processing|Fetched"
     r"|Need to get|After this|Get:|Hit:|Ign:|\(Reading|\d+ upgraded)"
@@ -74,32 +77,38 @@ class RemoteApt:
             raise _failure(f"dpkg could not set up {self._detail}", _cause(output))
         return not status
 
+    async def run_shoal_install(self, *flags: str, seconds: int) -> None:
+        """Run `shoal install` with a time limit, which excludes the wait for a lock."""
+        limited = ("env", f"{WAIT_VARIABLE}=no", "timeout", str(seconds))
+        status, output = await self._run((*limited, "shoal", "install", "--yes", *flags))
+        if status == _TIMED_OUT:
+            raise FailedPrecondition(
+                f"it did not finish within {seconds} s. Check the host's DNS and its access to"
+                " the package archives."
+            )
+        if status:
+            raise FailedPrecondition(f"it failed with status {status}:{_cause(output)}")
+
     async def _wait_for_cloud_init(self) -> None:
         """At the first boot, cloud-init rewrites apt's sources and then runs apt itself."""
         said = await self._host.attempt(("cloud-init", "status"), as_root=True)
         if b"status: running" in said.output:
             self._progress.step(self._host.name, "Waiting", "for cloud-init to finish")
-            wait = ("timeout", str(_LOCK_SECONDS), "cloud-init", "status", "--wait")
+            wait = ("timeout", str(LOCK_SECONDS), "cloud-init", "status", "--wait")
             await self._host.attempt(wait, as_root=True)  # apt can work although it failed
 
     async def _run(self, argv: Sequence[str]) -> tuple[int, str]:
-        """Retry while a lock is held. apt's own timeout covers only one of its three locks."""
+        """Retry while a lock is held."""
         self._progress.step(self._host.name, "Installing", self._detail)
-        deadline = monotonic() + _LOCK_SECONDS
+        since = monotonic()
         while True:
             done = await self._host.attempt(("sh", "-c", _RUN, "sh", *argv), as_root=True)
             output = done.output.decode(errors="replace") + done.errors
-            if not done.status or not _LOCKED.search(output):
+            if not done.status or not (obstacle := lock_obstacle(output, since)):
                 self._progress.step(self._host.name, "Installing", self._detail)
                 return done.status, output
-            holder = printable(found[0]) if (found := _HOLDER.search(output)) else "a process"
-            if monotonic() > deadline:
-                raise FailedPrecondition(
-                    f"{holder} has held apt's lock for {_LOCK_SECONDS // 60} minutes. Run the"
-                    " command again when it has ended."
-                )
-            self._progress.step(self._host.name, "Waiting", f"{holder} holds apt's lock")
-            await asyncio.sleep(_RETRY_SECONDS)
+            self._progress.step(self._host.name, "Waiting", obstacle)
+            await asyncio.sleep(RETRY_SECONDS)
 
 
 def _cause(output: str) -> str:

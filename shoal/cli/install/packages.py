@@ -5,14 +5,17 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache, partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, TemporaryFile
 
+from shoal.cli.install.apt_locks import RETRY_SECONDS, WAIT_VARIABLE, lock_obstacle
 from shoal.cli.install.layout import is_packaged, own_program
 from shoal.cli.install.steps import Step
+from shoal.common.clock import monotonic
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
 
@@ -63,9 +66,14 @@ def _installed() -> set[str]:
 def install_packages(packages: Sequence[str]) -> None:
     """Install or upgrade packages."""
     _refresh()
-    with _services_forbidden():
-        if _apt_get("-y", "install", "--no-install-recommends", "--", *packages):
-            raise FailedPrecondition(f"apt-get could not install {' '.join(packages)}")
+    install = ("-y", "install", "--no-install-recommends", "--", *packages)
+    status = _apt_get("--download-only", *install)
+    # `check` waits for dpkg's lock while its holder may still restart services.
+    if not (status := status or _apt_get("check")):
+        with _services_forbidden():
+            status = _apt_get(*install, runs_dpkg=True)
+    if status:
+        raise FailedPrecondition(f"apt-get could not install {' '.join(packages)}")
     for service in filter(None, map(_SERVICES.get, packages)):
         command = (
             ("systemctl", "--no-reload", "disable", f"{service}.service")
@@ -80,7 +88,7 @@ def install_packages(packages: Sequence[str]) -> None:
 def _services_forbidden() -> Iterator[None]:
     """Keep packages from starting their services, then restore the policy."""
     for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda received, _: sys.exit(128 + received))
+        signal.signal(number, _exit_once)
     if os.path.lexists(_POLICY) and not os.path.lexists(_SAVED_POLICY):
         _POLICY.rename(_SAVED_POLICY)
     try:
@@ -91,6 +99,11 @@ def _services_forbidden() -> Iterator[None]:
         _POLICY.unlink(missing_ok=True)
         if os.path.lexists(_SAVED_POLICY):
             _SAVED_POLICY.rename(_POLICY)
+
+
+def _exit_once(number: int, _frame: object) -> None:
+    signal.signal(number, signal.SIG_IGN)  # `timeout` sends its signal twice
+    sys.exit(128 + number)
 
 
 def _get_docker() -> None:
@@ -114,7 +127,41 @@ def _refresh() -> None:
         print("shoal: apt-get update failed; using the existing package lists", file=sys.stderr)
 
 
-def _apt_get(*words: str, directory: str | None = None) -> int:
-    environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive", "LC_ALL": "C.UTF-8"}
-    command = ("apt-get", "-qq", *words)
-    return subprocess.call(command, env=environment, cwd=directory, stdout=sys.stderr)
+def _apt_get(*words: str, directory: str | None = None, runs_dpkg: bool = False) -> int:
+    """Run apt-get and return its status. Retry while another process holds a lock."""
+    since, shown = monotonic(), ""
+    while True:
+        status, errors = _attempt(words, directory, runs_dpkg=runs_dpkg)
+        obstacle = lock_obstacle(errors, since) if status else ""
+        if not obstacle:
+            sys.stderr.write(errors)
+            return status
+        if os.environ.get(WAIT_VARIABLE) == "no":
+            raise FailedPrecondition(f"{obstacle}:\n{errors}")
+        if obstacle != shown:
+            print(f"shoal: waiting: {obstacle}", file=sys.stderr)
+            shown = obstacle
+        time.sleep(RETRY_SECONDS)
+
+
+def _attempt(
+    words: Sequence[str], directory: str | None, *, runs_dpkg: bool
+) -> tuple[int, str]:
+    """Return apt-get's status and errors. dpkg finishes even if this command is interrupted."""
+    with TemporaryFile("w+", errors="replace") as errors:
+        process = subprocess.Popen(
+            ("apt-get", "-qq", *words),
+            env={**os.environ, "DEBIAN_FRONTEND": "noninteractive", "LC_ALL": "C.UTF-8"},
+            cwd=directory,
+            stdout=sys.stderr,
+            stderr=errors,
+            start_new_session=runs_dpkg,
+        )
+        try:
+            process.wait()
+        finally:
+            if not runs_dpkg:
+                process.terminate()
+            process.wait()
+        errors.seek(0)
+        return process.returncode, errors.read()

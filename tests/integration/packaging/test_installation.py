@@ -3,12 +3,15 @@
 import argparse
 import asyncio
 import fcntl
-import os
 import subprocess
+import sys
 from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
+import msgspec
 import pytest
+import typing_extensions
 from msgspec.structs import replace
 
 from shoal.cli.apps.display import PlainDisplay
@@ -17,11 +20,17 @@ from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.installation import Installer, install_hosts
 from shoal.cli.cluster.package_source import choose_source
 from shoal.cli.cluster.progress import HostProgress
-from shoal.common.host.own_files import PACKAGE_CACHE
+from shoal.common.host.debian_archive import unpack_packages
+from shoal.common.host.own_files import PACKAGE_CACHE, ROOT
 from shoal.model.api.apps import Progress
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import FailedPrecondition, PermissionDenied
 from tests.integration.client.ssh_server import needs_sshd
-from tests.integration.packaging.small_packages import SOURCE, small_package
+from tests.integration.packaging.small_packages import (
+    SOURCE,
+    damaged,
+    serving_package,
+    small_package,
+)
 from tests.laptop import Laptop
 from tests.scratch_system import ScratchSystem, scratch_system
 
@@ -36,6 +45,19 @@ Description: dpkg\\nVersion: ${Version}\\nArchitecture: ${Architecture}\\n' dpkg
 mv status /var/lib/dpkg/status
 rm -rf /etc/apt/{sources.list*,apt.conf.d/*} /etc/dpkg/dpkg.cfg.d /usr/local/bin/*
 mkdir -p /var/lib/apt/lists /run/systemd/system
+"""
+_ADD_SUDO_RS = """
+install -m 4755 sudo-rs /usr/local/bin/sudo
+useradd -d / -s /bin/sh pi; echo pi:secret | chpasswd
+echo 'pi ALL=(ALL) ALL' >/etc/sudoers; chmod 440 /etc/sudoers
+printf '%s required pam_unix.so nodelay\\n' auth account session >/etc/pam.d/sudo
+"""
+_ADD_SLOW_PACKAGE = """
+mkdir -p slow/DEBIAN; chmod 755 slow/DEBIAN
+printf '%s\\n' 'Package: slow' 'Version: 1' 'Architecture: all' >slow/DEBIAN/control
+printf '%s\\n' '#!/bin/sh' 'touch /run/begun' 'until [ -e /run/go ]; do sleep 0.1; done' \\
+    >slow/DEBIAN/postinst
+chmod 755 slow/DEBIAN/postinst; dpkg-deb -b slow; rm -f /usr/sbin/policy-rc.d
 """
 
 
@@ -73,22 +95,33 @@ async def install(host: RemoteHost, package: Path, rows: Rows | None = None) -> 
     rows = rows or Rows()
     arguments = argparse.Namespace(packages=[package])
     await install_hosts([host], [await read_facts(host)], arguments, HostProgress(rows), None)
-    return list(dict.fromkeys(row.state for row in rows.seen))
+    return list(dict.fromkeys(row.state for row in rows.seen if "replicated" not in row.detail))
+
+
+@contextmanager
+def apt_locked(system: ScratchSystem) -> Iterator[None]:
+    with Path(f"/proc/{system.pid}/root/var/lib/dpkg/lock-frontend").open("w") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX)
+        yield
+
+
+async def install_beside_apt(
+    system: ScratchSystem, host: RemoteHost, package: Path
+) -> list[str]:
+    """Hold apt's lock until the progress shows the wait."""
+    rows = Rows()
+    async with asyncio.TaskGroup() as group:
+        with apt_locked(system):
+            task = group.create_task(install(host, package, rows))
+            task.add_done_callback(lambda _: rows.is_waiting.set())
+            await rows.is_waiting.wait()
+    return task.result()
 
 
 async def test_install_waits_for_apts_lock_and_is_done_once(system, host, tmp_path) -> None:
-    package, rows = small_package(tmp_path, NATIVE), Rows()
-    lock = os.open(
-        f"/proc/{system.pid}/root/var/lib/dpkg/lock-frontend", os.O_RDWR | os.O_CREAT
-    )
-    fcntl.lockf(lock, fcntl.LOCK_EX)
-    async with asyncio.TaskGroup() as group:
-        first = group.create_task(install(host, package, rows))
-        try:
-            await rows.is_waiting.wait()
-        finally:
-            os.close(lock)
-    assert first.result() == ["Uploading", "Installing", "Waiting", "Installed"]
+    package = small_package(tmp_path, NATIVE)
+    states = await install_beside_apt(system, host, package)
+    assert states == ["Uploading", "Installing", "Waiting", "Installed"]
     assert await install(host, package) == []
     system.run("rm /run/shoal-started")
     assert await install(host, package) == ["Installed"]
@@ -146,3 +179,110 @@ async def test_keeper_gets_the_package_of_each_architecture(system, host, tmp_pa
     foreign.cached.add(OTHER)  # both names are one system, so only the keeper may upload
     await installer.deliver([keeper, foreign], keepers=[keeper])
     assert system.run(f"ls {PACKAGE_CACHE / SOURCE}").split() == [p.name for p in packages]
+
+
+@pytest.mark.release
+async def test_replication_step_waits_for_apts_lock(system, host, tmp_path) -> None:
+    package = small_package(tmp_path, NATIVE)
+    await install(host, package)
+    system.run("rm /run/replication; touch /run/needs-apt")
+    assert await install_beside_apt(system, host, package) == ["Waiting"]
+    assert system.run("ls /run/replication")
+
+
+async def test_replication_step_is_shown_and_ends_at_its_limit(
+    system, host, tmp_path, monkeypatch, capsys
+) -> None:
+    monkeypatch.setattr("shoal.cli.cluster.installation._REPLICATION_SECONDS", 1)
+    system.run("touch /run/silent")
+    await install(host, small_package(tmp_path, NATIVE), rows := Rows())
+    states = [row.state for row in rows.seen if "replicated volumes" in row.detail]
+    assert (states[0], states[-1]) == ("Installing", "Skipped")
+    assert "did not finish within 1 s. Check the host's DNS" in "".join(capsys.readouterr())
+    system.until("! pgrep -f '^sleep 1000'", 10)
+
+
+@pytest.mark.release
+def test_install_on_the_host_waits_for_the_lock_and_never_interrupts_dpkg(system) -> None:
+    system.run(_ADD_SLOW_PACKAGE)
+    code = "from shoal.cli.install.packages import *; install_packages(['/tmp/slow.deb'])"
+    own = [ROOT / "shoal", Path(msgspec.__file__).parent, Path(typing_extensions.__file__)]
+    subprocess.run(["cp", "-r", *own, f"/proc/{system.pid}/root/tmp"], check=True)
+    command = f'{Path(sys.executable).resolve()} -c "{code}"'
+    with apt_locked(system):
+        assert "E: Could not get lock" in system.run(f"! SHOAL_APT_WAIT=no {command}")
+        system.run(f"timeout 600 {command} >log 2>&1 & echo $! >pid")
+        system.until("grep 'waiting: .* holds apt' log || ! cat log", 60)
+        system.run("test ! -e /usr/sbin/policy-rc.d")  # the holder may restart its services
+    system.until("test -e /run/begun || ! cat log", 60)
+    system.run("kill -ALRM $(cat pid); sleep 1; touch /run/go")
+    system.until("test ! -e /usr/sbin/policy-rc.d", 60)
+    assert "Status: install ok installed" in system.run("dpkg -s slow")
+
+
+@pytest.mark.parametrize("is_given", [True, False], ids=["given", "built by a host"])
+async def test_damaged_package_in_the_cache_is_not_used(
+    system, host, tmp_path, is_given
+) -> None:
+    package = small_package(tmp_path, NATIVE)
+    source, facts = await choose_source([package], None), await read_facts(host)
+    if not is_given:
+        source.files.clear()
+    installer, whole = Installer(source, HostProgress(Rows()), tmp_path), package.read_bytes()
+    system.run(f"mkdir -p {PACKAGE_CACHE / SOURCE}")
+    for content in (whole, *damaged(whole)):
+        await host.upload(content, str(PACKAGE_CACHE / SOURCE / package.name))
+        assert bool((await installer.survey(host, facts)).cached) == (content == whole)
+    assert await install(host, package) == ["Uploading", "Installing", "Installed"]
+
+
+async def test_damaged_package_of_the_manager_is_built_again(system, host, tmp_path) -> None:
+    facts = replace(await read_facts(host), architecture="amd64")
+
+    async def deliver() -> None:
+        installer = Installer(await choose_source([], cluster), HostProgress(Rows()), tmp_path)
+        await installer.deliver([await installer.survey(host, facts)], keepers=[])
+
+    async with serving_package(tmp_path) as cluster:
+        await deliver()
+        system.run(f"rm {PACKAGE_CACHE}/*/*.deb")
+        (kept,) = tmp_path.glob("cache/*/*.deb")
+        kept.write_bytes(damaged(kept.read_bytes())[-1])
+        with pytest.raises(FailedPrecondition, match="the tools that build the package"):
+            await deliver()  # this host is offline
+
+
+async def test_transfer_that_loses_bytes_is_refused(system, host, tmp_path) -> None:
+    system.run("""echo whole >file; mv /usr/bin/cat /usr/bin/cat.real
+        echo 'cat.real "$@" | tail -c +2' >/usr/bin/cat; chmod +x /usr/bin/cat""")
+    with pytest.raises(FailedPrecondition, match="a: /tmp/new was damaged in transit"):
+        await host.upload(b"whole", "/tmp/new")
+    assert system.run("ls") == "file"
+    with pytest.raises(FailedPrecondition, match="a: /tmp/file was damaged in transit"):
+        await host.download("/tmp/file", tmp_path / "file")
+
+
+@pytest.fixture
+def with_sudo_rs(system: ScratchSystem, tmp_path: Path) -> None:
+    """Debian 13's version reads more of its input than the password."""
+    unpack_packages(["sudo-rs"], tmp_path / "rs")
+    subprocess.run(["chmod", "-R", "u-s", tmp_path / "rs"], check=True)
+    system.bring(tmp_path / "rs/usr/bin/sudo-rs")
+    system.run(_ADD_SUDO_RS)
+
+
+@pytest.mark.release
+@pytest.mark.usefixtures("with_sudo_rs")
+async def test_install_through_sudo_rs_with_a_password(system, tmp_path, monkeypatch) -> None:
+    module = "shoal.cli.client.remote_host"
+    monkeypatch.setattr(f"{module}.read_secret", lambda _: "secret")
+    async with open_hosts(["pi@a"]) as (host,):
+        assert await host.run(("wc", "-c"), stdin=bytes(99999), as_root=True) == "99999\n"
+        assert "Installed" in await install(host, small_package(tmp_path, NATIVE))
+        system.run("echo pi:changed | chpasswd")
+        monkeypatch.setattr(f"{module}._SUDO_SECONDS", 1)
+        with pytest.raises(PermissionDenied, match="sudo did not accept the password"):
+            await host.upload(b"text", "/tmp/new", as_root=True)
+    with pytest.raises(FailedPrecondition, match="pi@a: sudo refused"):
+        async with open_hosts(["pi@a"]):
+            pass

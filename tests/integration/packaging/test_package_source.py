@@ -2,36 +2,25 @@
 
 import io
 from collections.abc import AsyncIterator
-from contextlib import aclosing
 from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
 
-from agent.api.packages import PackageHandlers
 from shoal import __version__
 from shoal.cli.client.api import Client
 from shoal.cli.cluster import package_source
 from shoal.cli.cluster.package_files import read_package
 from shoal.cli.cluster.package_source import choose_source
-from shoal.common.engine_http.router import Router
-from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.own_files import pack_wheel, source_digest
 from shoal.model.api.shoal_routes import HOST_PACKAGE_DOWNLOAD
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
-from tests.integration.packaging.small_packages import SOURCE, small_package
+from tests.integration.packaging.small_packages import SOURCE, serving_package, small_package
 
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[Client]:
-    """A host of this code that keeps the package for amd64."""
-    cache = tmp_path / "cache" / source_digest()
-    cache.mkdir(parents=True)
-    small_package(cache, version=__version__, source=cache.name)
-    router, socket = Router(), tmp_path / "api"
-    router.bind_all(PackageHandlers(cache.parent))
-    async with EngineServer(router) as server, aclosing(Client("m1", str(socket))) as client:
-        await server.serve_unix(socket)
+    async with serving_package(tmp_path) as client:
         yield client
 
 
