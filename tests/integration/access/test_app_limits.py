@@ -122,6 +122,23 @@ async def test_routing_name_of_a_limited_user_never_resolves_to_another_app(port
     assert "shop.test" in str(await port.ask("GET /shoal/v1/ingress/certificates", user))
 
 
+@pytest.mark.parametrize(("apps", "status"), [(["shop"], 200), ([], 403)])
+async def test_deployer_changes_app_secrets_only_if_limited_to_apps(port: Port, apps, status):
+    user, url = await limited(port), f"{port.url}/shoal/v1/apps/shop/secrets"
+
+    async def change(**body) -> int:
+        async with port.http.post(url, json={**body, "NoDeploy": True}, ssl=user) as response:
+            await response.read()
+            return response.status
+
+    assert await change(Set={"old": "YQ=="}) == 200
+    await port.as_root(f"POST {USERS}/deployer", {"Apps": apps})
+    assert await change(Set={"new": "Yg=="}) == status
+    assert await change(Remove=["old"]) == status
+    names = [secret.name for secret in port.manager.memory.secrets() if not secret.replaced]
+    assert names == ["shop_new" if apps else "shop_old"]
+
+
 async def test_secret_of_a_privileged_service_stays_with_admins(port: Port) -> None:
     user = await limited(port)
     references = {}
