@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from agent.network.dns.messages import RESOLVER
+from agent.network.desired_state import RESOLVER
 from shoal.model.container import HostConfig
 from shoal.model.validate.container_settings import HOST_GATEWAY
 

@@ -26,6 +26,8 @@ Any other name is the id of a local network or of a cluster network.
 
 ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - what Docker calls it; reserving it is the point
 ANY_ADDRESS6 = "::"
+RESOLVER = "127.0.0.11"
+"""Address of the DNS server inside each container, as with Docker."""
 DEFAULT_VNI = 4095
 DEFAULT_VXLAN_PORT = 4789
 

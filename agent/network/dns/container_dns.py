@@ -28,7 +28,7 @@ from typing import ParamSpec, Protocol, TypeVar
 import msgspec
 import structlog
 
-from agent.network.dns.messages import RESOLVER
+from agent.network.desired_state import RESOLVER
 from agent.network.dns.namespace_sockets import (
     open_dns_sockets,
     open_rule_events,
@@ -41,10 +41,14 @@ from agent.network.dns.server import DnsServer, Sockets, Upstream
 from agent.network.dns.upstream import HostServers, open_here
 from agent.network.load_balancing import Backends, changed_backends
 from agent.network.nftables.container_rules import ContainerRules
+from agent.network.nftables.resolver_rules import PORT
+from shoal.common.clock import monotonic
 from shoal.model.errors import AlreadyExists, Internal, NotFound
 
 _log = structlog.get_logger(__name__)
 _RETRY_SECONDS = 1.0
+_CHECK_SHARE = 0.05
+"""The share of time for checks while containers keep changing their firewalls."""
 _PREFIX = "names/"
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -258,10 +262,17 @@ class ContainerDns:
             group.create_task(self._server.run())
             while True:
                 await self._retry_needed.wait()
-                await asyncio.sleep(_RETRY_SECONDS)
                 async with self._lock:
                     self._retry_needed.clear()
+                    started = monotonic()
                     await self._check_containers()
+                await asyncio.sleep(self._pause_after(monotonic() - started))
+
+    def _pause_after(self, check_seconds: float) -> float:
+        """Return the delay of the next check: short, as a container needs its rules for DNS."""
+        if any(container.failing for container in self._containers.values()):
+            return _RETRY_SECONDS
+        return min(check_seconds / _CHECK_SHARE, _RETRY_SECONDS)
 
     async def stop(self) -> None:
         """Shut down, leaving nftables rules and stored sockets in place. Idempotent."""
@@ -331,7 +342,7 @@ class ContainerDns:
             if not isinstance(cause, OSError) or cause.errno != errno.EADDRINUSE:
                 raise
             self._log_problem(
-                container, f"another process in it uses port 53 of {RESOLVER}: no DNS"
+                container, f"another process in it uses port {PORT} of {RESOLVER}: no DNS"
             )
             return
         container.sockets = opened
@@ -438,7 +449,8 @@ class ContainerDns:
 
 
 def _descriptor_names(container: str) -> tuple[str, str]:
-    return f"{_PREFIX}{container}/udp", f"{_PREFIX}{container}/tcp"
+    """The names include the port, so that an agent that uses another one closes the sockets."""
+    return f"{_PREFIX}{container}/udp{PORT}", f"{_PREFIX}{container}/tcp{PORT}"
 
 
 def _changed_vips(

@@ -15,9 +15,6 @@ NO_ERROR, FORMAT_ERROR, SERVER_FAILURE, NO_NAME, NOT_IMPLEMENTED = 0, 1, 2, 3, 4
 REFUSED = 5
 _BAD_VERSION = 16
 
-RESOLVER = "127.0.0.11"
-"""Address of the DNS server inside each container, as with Docker."""
-
 TTL = 1
 """Seconds. Short, because tasks come and go and a query takes only 0.1 ms. With 0, some
 resolvers would not use the answer at all.

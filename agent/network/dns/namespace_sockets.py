@@ -10,13 +10,13 @@ import struct
 from collections.abc import Callable
 from typing import TypeVar
 
-from agent.network.dns.messages import RESOLVER
+from agent.network.desired_state import RESOLVER
 from agent.network.dns.server import Sockets
 from agent.network.netlink.channel import NETLINK_NETFILTER, NFTABLES_GROUP, Channel, Events
 from agent.network.netns import in_namespace
+from agent.network.nftables.resolver_rules import PORT
 from agent.network.sysctls import keep_half_closed_connections, shorten_conntrack_timeouts
 
-_PORT = 53
 _BACKLOG = 64
 _SMALL_BUFFER = struct.pack("=i", 4096)
 _SIOCGSKNS = 0x894C
@@ -78,11 +78,11 @@ def _run_inside(descriptor: int, work: Callable[[], T]) -> T:
 def _listen() -> Sockets:
     datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     try:
-        datagrams.bind((RESOLVER, _PORT))
+        datagrams.bind((RESOLVER, PORT))
         listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            listener.bind((RESOLVER, _PORT))
+            listener.bind((RESOLVER, PORT))
             listener.listen(_BACKLOG)
         except BaseException:
             listener.close()

@@ -34,7 +34,7 @@ class Upstream(msgspec.Struct, frozen=True):
 
 
 class Sockets(msgspec.Struct, frozen=True):
-    """The two non-blocking sockets of a container at 127.0.0.11:53."""
+    """The two non-blocking sockets that get a container's queries for 127.0.0.11:53."""
 
     datagrams: socket.socket
     listener: socket.socket

@@ -1,4 +1,4 @@
-"""Applies virtual IPs to one container's nftables table, and repairs it.
+"""Applies virtual IPs and the DNS redirect to one container's nftables table, and repairs it.
 
 The table is read only at startup, and when the generation number shows that another program
 changed the rules. So the cost of a change does not depend on the size of the table.
@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 import msgspec
 import structlog
 
+from agent.network.desired_state import RESOLVER
 from agent.network.load_balancing import (
     Backends,
     VipChange,
@@ -27,7 +28,7 @@ from agent.network.load_balancing import (
 )
 from agent.network.netlink.channel import Channel, Request
 from agent.network.nftables import messages as nft
-from agent.network.nftables import vip_rules
+from agent.network.nftables import resolver_rules, vip_rules
 from agent.network.nftables.conntrack import count_flows, delete_flows
 from agent.network.nftables.vip_rules import Family, PickChain
 
@@ -35,10 +36,15 @@ _log = structlog.get_logger(__name__)
 
 
 class _Table(msgspec.Struct):
-    """The table's contents, as read or as last written."""
+    """The table's contents, as read or as last written.
+
+    Attributes:
+        redirects_dns: False if an agent before 0.4 wrote it.
+    """
 
     vips: dict[str, VipState]
     picks: set[PickChain]
+    redirects_dns: bool = True
 
     def backends(self) -> dict[str, Backends]:
         return {address: state.target for address, state in self.vips.items()}
@@ -95,6 +101,9 @@ class ContainerRules:
                 vips = apply_changes({}, plan_changes({}, wanted))
                 after = _Table(vips, vip_rules.pick_chains_for(vips.values()))
                 requests = vip_rules.replacement(list(vips.values()))
+            adds_redirect = found is None or not found.redirects_dns
+            if adds_redirect:
+                requests += resolver_rules.chain_requests(resolver_rules.supported_chains())
             try:
                 self._transact(requests)
             except OSError as error:
@@ -104,6 +113,8 @@ class ContainerRules:
             self._table = after
             if found is None:  # the new table has no record of earlier non-TCP flows
                 self._flows_recorded = count_flows(self._channel) == 0
+            if adds_redirect:
+                self._delete_untranslated_queries()
             self._delete_lost_flows(todo)
             return
         raise OSError(errno.EAGAIN, "a container's rules change all the time")
@@ -133,6 +144,11 @@ class ContainerRules:
         if requests:
             nft.transact(self._channel, requests, self._generation)
             self._generation += 1
+
+    def _delete_untranslated_queries(self) -> None:
+        """Make NAT apply to DNS clients whose flows are older than its rules."""
+        if any(chain.kind == "nat" for chain in resolver_rules.supported_chains()):
+            delete_flows(self._channel, {(RESOLVER, RESOLVER)})
 
     def _delete_lost_flows(self, done: Iterable[VipChange]) -> None:
         """Delete UDP and ping flows to removed backends.
@@ -172,9 +188,14 @@ class ContainerRules:
                 }
         except (OSError, ValueError):
             return None
-        if nft.read_chains(self._channel, vip_rules.TABLE) != vip_rules.all_chains(table.picks):
+        chains = nft.read_chains(self._channel, vip_rules.TABLE)
+        vip_chains = vip_rules.all_chains(table.picks)
+        table.redirects_dns = chains != vip_chains
+        dns_chains = resolver_rules.supported_chains() if table.redirects_dns else ()
+        if chains != vip_chains | {dns.name for dns in dns_chains}:
             return None
-        for chain, rule in vip_rules.all_rules(table.picks):
+        dns_rules = [(dns.name, list(rule)) for dns in dns_chains for rule in dns.rules]
+        for chain, rule in (*vip_rules.all_rules(table.picks), *dns_rules):
             there = found[chain]
             if not there or not nft.same_expressions(rule, there.pop(0)):
                 return None

@@ -42,6 +42,8 @@ _BEGIN_KIND, _END_KIND = 0x10, 0x11
 _END = Request("end of the transaction", _END_KIND, 0, _BATCH)
 
 DROP, ACCEPT = 0, 1
+SOURCE_PORT, DESTINATION_PORT = 0, 2
+"""Offsets in the header of TCP and UDP."""
 _GOTO = -4
 _REGISTER_VERDICT, _REGISTER, _REGISTER_32 = 0, 1, 8
 _MAP, _EVALUATED = 0x8, 0x20
@@ -218,15 +220,23 @@ def load_protocol(offset: int = 0) -> bytes:
     return _expression("meta", _number(1, _register(offset)), _number(2, 16))
 
 
-def load_port(offset: int = 0) -> bytes:
-    """`th dport`, stored at `offset` bytes in the register."""
-    fields = (_number(1, _register(offset)), _number(2, 2), _number(3, 2), _number(4, 2))
+def load_port(offset: int = 0, field: int = DESTINATION_PORT) -> bytes:
+    """`th dport` or `th sport`, stored at `offset` bytes in the register."""
+    fields = (_number(1, _register(offset)), _number(2, 2), _number(3, field), _number(4, 2))
     return _expression("payload", *fields)
 
 
-def load_value(data: bytes) -> bytes:
-    """Load a constant."""
-    return _expression("immediate", _number(1, _REGISTER), nested(2, attribute(1, data)))
+def set_port(field: int) -> bytes:
+    """Set a port to the value in the register, and correct the checksum of TCP or UDP."""
+    where = (_number(2, 2), _number(3, field), _number(4, 2))
+    return _expression("payload", _number(5, _REGISTER), *where, _number(8, 1))
+
+
+def load_value(data: bytes, offset: int = 0) -> bytes:
+    """Load a constant, at `offset` bytes in the register."""
+    return _expression(
+        "immediate", _number(1, _register(offset)), nested(2, attribute(1, data))
+    )
 
 
 def find_socket() -> bytes:

@@ -25,6 +25,7 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 _FIRST_RANDOM, _LAST_RANDOM = 32768, 60999
 _STREAM = socket.SOCK_STREAM
 _BACKLOG = 128
+_DNS_PORT = 53
 _Key = tuple[str, str, int]
 
 
@@ -88,7 +89,7 @@ class ReservedPorts:
         kind = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}.get(binding.protocol)
         if self._is_reserved(binding) or kind is None:
             return ""
-        return f", by {port_owner(binding.host_port, kind)}"
+        return f", by {port_owner(binding.host_port, kind)}{_advice(binding)}"
 
     def _is_reserved(self, binding: PortBinding) -> bool:
         protocol, _, port = _key(binding)
@@ -122,9 +123,23 @@ def check_available(binding: PortBinding) -> None:
         return
     kind = socket.SOCK_DGRAM if binding.protocol == "udp" else _STREAM
     owner = port_owner(binding.host_port, kind)
-    holder = "a container (see docker ps)" if owner.pid == os.getpid() else owner
+    holder = (
+        "a container (see docker ps)"
+        if owner.pid == os.getpid()
+        else f"{owner}{_advice(binding)}"
+    )
     raise FailedPrecondition(
         f"port {binding.host_port}/{binding.protocol} is in use by {holder}"
+    )
+
+
+def _advice(binding: PortBinding) -> str:
+    """Return what to do if a local resolver, such as systemd-resolved, may have the port."""
+    if (binding.host_ip, binding.host_port) != (ANY_ADDRESS, _DNS_PORT):
+        return ""
+    return (
+        "; if that is the host's own resolver, publish the port on one IP address of the host,"
+        f" as in IP:53:53/{binding.protocol}"
     )
 
 

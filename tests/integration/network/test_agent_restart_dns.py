@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDescriptorKeeper
 from agent.network.host_network import HostNetwork
+from agent.network.nftables.resolver_rules import PORT
 from shoal.model.assignment import Subnet
 from shoal.model.ids import NetworkID
 from tests.integration.network.lab import (
@@ -79,7 +80,7 @@ async def resolve(netns: str, name: str) -> list[str]:
 def has_server(netns: str) -> bool:
     with inside(netns, lambda: socket.socket(type=socket.SOCK_DGRAM)) as made:
         try:
-            made.bind(("127.0.0.11", 53))
+            made.bind(("127.0.0.11", PORT))
         except OSError:
             return True
     return False

@@ -6,6 +6,8 @@ import os
 import random
 import signal
 import socket
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
@@ -16,11 +18,22 @@ from agent.network.dns.container_dns import LIKE_HOST, ContainerDns, DnsForwardi
 from agent.network.dns.network_views import NetworkView, local_view
 from agent.network.dns.zones import NamedContainer
 from agent.network.netlink.channel import Channel
-from agent.network.nftables import messages
+from agent.network.nftables import messages, resolver_rules
 from agent.network.nftables.messages import read_generation
 from shoal.model.errors import AlreadyExists
 from tests.integration.network.lab import eventually, inside
-from tests.integration.network.lan import address, ask, lan, path, rules, run, serving, talk
+from tests.integration.network.lan import (
+    address,
+    ask,
+    ask_datagram,
+    datagrams_to,
+    lan,
+    path,
+    rules,
+    run,
+    serving,
+    talk,
+)
 from tests.integration.supervisor.running import host
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -176,6 +189,112 @@ async def test_deleted_nftables_table_is_restored(keeper: Keeper) -> None:
         await made.dns.close("client")
 
 
+@pytest.fixture(params=["rewrite", "nat"])
+def redirect(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The rules of a normal host, and those of a host in a user namespace."""
+    if request.param == "nat":
+        monkeypatch.setattr(resolver_rules, "supported_chains", resolver_rules.nat_chains)
+
+
+async def assert_resolves() -> None:
+    assert found(await resolve("one")) == found(await resolve_by_tcp("one")) == [address("one")]
+
+
+@pytest.mark.usefixtures("redirect")
+async def test_container_listens_on_port_53_and_resolves_names(keeper: Keeper) -> None:
+    async with contextlib.AsyncExitStack() as servers:
+        async with running(keeper) as made:
+            await made.dns.set_views("cluster", {"n": view("one")})
+            await made.open("client", "n")
+            await servers.enter_async_context(serving("client", port=53))
+            await assert_resolves()
+            for source, target in (
+                ("one", address("client")),
+                ("one", address("client", 6)),
+                ("client", "127.0.0.1"),
+            ):
+                assert await ask(source, target, 53) == "client"
+                with datagrams_to(source, target, 53) as datagrams:
+                    assert await ask_datagram(datagrams) == "client"
+            await made.dns.close("client")
+        handles = run("client", "nft", "--handle", "list", "ruleset").stdout
+        async with running(keeper) as made:  # as after a restart of the whole daemon
+            await made.dns.set_views("cluster", {"n": view("one")})
+            await made.open("client", "n")
+            await assert_resolves()
+            assert run("client", "nft", "--handle", "list", "ruleset").stdout == handles
+
+
+@pytest.mark.usefixtures("redirect")
+@pytest.mark.parametrize("damage", ["flush ruleset", "flush chain inet shoal queries"])
+async def test_open_client_socket_resolves_again_after_a_flush(
+    keeper: Keeper, damage: str
+) -> None:
+    query = bytes(dnslib.DNSRecord.question("one").pack())
+    loop = asyncio.get_running_loop()
+    async with running(keeper) as made:
+        await made.dns.set_views("cluster", {"n": view("one")})
+        await made.open("client", "n")
+        before = rules("client")
+        with datagrams_to("client", *RESOLVER) as client:
+            assert run("client", "nft", damage).returncode == 0
+            client.send(query)
+            with pytest.raises(ConnectionRefusedError):
+                await loop.sock_recv(client, 4096)
+            await eventually(lambda: rules("client") == before)
+            await made.dns.run_inside("client", lambda: None)  # waits for the repair to end
+            client.send(query)
+            async with asyncio.timeout(5):
+                answer = await loop.sock_recv(client, 4096)
+        assert found(dnslib.DNSRecord.parse(answer)) == [address("one")]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "iptables -t nat -F; iptables -F; iptables -X; iptables-save | iptables-restore",
+        'saved=$(nft list ruleset); echo "flush ruleset; $saved" | nft -f -',
+        """for chain in INPUT OUTPUT; do
+            iptables -P $chain DROP
+            iptables -A $chain -m conntrack --ctstate ESTABLISHED -j ACCEPT
+            iptables -A $chain -p udp --dport 53 -j ACCEPT
+            iptables -A $chain -p tcp --dport 53 -j ACCEPT
+        done""",
+    ],
+    ids=["iptables flush", "nft save and restore", "only port 53"],
+)
+async def test_names_resolve_behind_the_containers_own_firewall(
+    keeper: Keeper, script: str
+) -> None:
+    """Docker loses its DNS rules to such scripts (moby/libnetwork#1938, moby/moby#40428)."""
+    async with running(keeper) as made:
+        await made.dns.set_views("cluster", {"n": NetworkView(zone=view("one").zone)})
+        await made.open("client", "n")
+        done = run("client", "sh", "-ec", script)
+        assert done.returncode == 0, done.stderr
+        await assert_resolves()
+
+
+_QUERY_THROUGH_RULES = """
+import socket, subprocess
+from agent.network.dns.namespace_sockets import open_dns_sockets
+from agent.network.netlink.channel import NETLINK_NETFILTER, Channel
+from agent.network.nftables.container_rules import ContainerRules
+
+subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+rules = ContainerRules("c", Channel(NETLINK_NETFILTER))
+rules.replace_all({})
+sockets = open_dns_sockets(rules.fileno())
+socket.create_connection(("127.0.0.11", 53), timeout=5)
+"""
+
+
+def test_queries_reach_the_server_on_a_host_in_a_user_namespace() -> None:
+    command = ["unshare", "-Urn", sys.executable, "-c", _QUERY_THROUGH_RULES]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+
+
 async def test_unchanged_rules_are_not_polled(
     keeper: Keeper, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -230,7 +349,7 @@ async def test_a_restart_takes_over_sockets_and_rules(keeper: Keeper) -> None:
 async def test_dns_port_in_use_is_retried(keeper: Keeper) -> None:
     def taken() -> socket.socket:
         thief = socket.socket(type=socket.SOCK_DGRAM)
-        thief.bind(RESOLVER)
+        thief.bind((RESOLVER[0], resolver_rules.PORT))
         return thief
 
     async with running(keeper) as made:
