@@ -2,7 +2,7 @@
 
 import sys
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 if not (sys.flags.isolated and sys.flags.no_site):  # `isolated_python` scripts use no asyncio
     from shoal import asyncio_timeout_fix

@@ -23,6 +23,7 @@ from shoal.common.host.release_files import newest_format
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity
 from shoal.model.errors import ClusterError, NotFound, Unavailable
+from shoal.model.releases import OLDEST_VERSION
 
 _log = structlog.get_logger(__name__)
 
@@ -51,6 +52,7 @@ class RemoteMemberAPI:
         request = members_pb2.AdmitRequest(
             peer_url=peer_url,
             version=__version__,
+            oldest_version=OLDEST_VERSION,
             state_format=newest.state,
             etcd_version=newest.etcd,
         )

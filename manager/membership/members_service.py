@@ -20,7 +20,6 @@ from manager.store.kv import KV, Member
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from proto import members_pb2, members_pb2_grpc
-from shoal import __version__
 from shoal.common.clock import Clock
 from shoal.common.cluster.rpc import MANAGERS, Access
 from shoal.common.host.etcd_known_bugs import find_version
@@ -29,7 +28,7 @@ from shoal.model.changes import Group, Update
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node
-from shoal.model.releases import FIRST_VERSION, Format, admission_refusal
+from shoal.model.releases import FIRST_VERSION, Format, Release, admission_refusal
 from shoal.model.states import NodeRole
 
 ACCESS: Access = {
@@ -212,7 +211,8 @@ class MembersService(members_pb2_grpc.MembersServicer):
             return ""  # the first version can read any store whose format was never raised
         stored = Format(risen.state, find_version((await self._kv.status()).version)[:2])
         newest = Format(request.state_format, tuple(request.etcd_version))
-        return admission_refusal(__version__, stored, request.version or FIRST_VERSION, newest)
+        joining = Release(request.version or FIRST_VERSION, request.oldest_version)
+        return admission_refusal(stored, joining, newest)
 
     async def _caller(self, context: Any) -> NodeID:
         """Return the calling node, rejecting it unless the store lists it as a manager.

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from shoal import __version__
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.objects import KeyedObject
 
@@ -14,8 +15,21 @@ STATE_FORMAT = 1
 FIRST_VERSION = "0.1.0"
 """The version assumed for a manager that reports none."""
 
+OLDEST_VERSION = "0.1.0"
+"""The oldest version that this one takes over from, and shares a cluster with."""
+
 CLUSTER_FORMAT = "cluster"
 """The key of the single `ClusterFormat` record."""
+
+
+class Release(Struct, frozen=True):
+    """A version of Shoal, and the oldest one that it works with, or "" if it has not said."""
+
+    version: str
+    oldest: str = ""
+
+
+THIS_RELEASE = Release(__version__, OLDEST_VERSION)
 
 
 class Format(Struct, frozen=True):
@@ -92,40 +106,66 @@ def series(version: str) -> tuple[int, int]:
     return int(found[1]), int(found[2])
 
 
-def are_adjacent(one: str, other: str) -> bool:
-    """Whether two versions work together: they are at most one minor version apart.
+def _oldest_series(release: Release) -> tuple[int, int]:
+    """Return how far back a release reaches; an unknown one, to the previous minor version."""
+    if release.oldest:
+        return series(release.oldest)
+    major, minor = series(release.version)
+    if (major, minor) <= series(THIS_RELEASE.version):
+        return series(THIS_RELEASE.oldest)
+    return major, max(minor - 1, 0)
 
-    0.1 counts as 0.2, since 0.2 only added store keys. So 0.3 works with both.
-    """
-    (major, minor), (other_major, other_minor) = (
-        max(series(version), (0, 2)) for version in (one, other)
-    )
-    return major == other_major and abs(minor - other_minor) <= 1
+
+def _series_text(numbers: tuple[int, int]) -> str:
+    return f"{numbers[0]}.{numbers[1]}"
 
 
-def check_step(present: str, wanted: str) -> None:
-    """Raise FailedPrecondition unless a host may switch between these versions."""
-    if are_adjacent(present, wanted):
+def work_together(one: Release, other: Release) -> bool:
+    """Whether two releases are compatible. The newer one decides: only it knows both."""
+    older, newer = sorted((one, other), key=lambda release: series(release.version))
+    return _oldest_series(newer) <= series(older.version)
+
+
+def accepts_only_neighbors(version: str) -> bool:
+    """Whether a version's own check refuses all that is over one minor version away."""
+    return re.match(r"0\.[23]\b", version) is not None
+
+
+def downgrade_step(present: str, wanted: str) -> str:
+    """Return the version that `wanted` needs a host to run first, or "" if there is none."""
+    major, minor = series(wanted)
+    if accepts_only_neighbors(wanted) and series(present) > (major, minor + 1):
+        return f"{major}.{minor + 1}.0"
+    return ""
+
+
+def check_step(present: Release, wanted: Release) -> None:
+    """Raise FailedPrecondition unless a host may switch between these releases."""
+    if step := downgrade_step(present.version, wanted.version):
+        advice = f"it would refuse to start, so downgrade all nodes to {step} first"
+    elif work_together(present, wanted):
         return
-    major, minor = series(present)
-    advice = (
-        f"install {major}.{minor + 1} on all nodes first"
-        if series(wanted) > (major, minor)
-        else "a node can be downgraded only one minor version at a time"
-    )
+    elif series(wanted.version) < series(present.version):
+        advice = f"it can be downgraded only as far as {_series_text(_oldest_series(present))}"
+    else:
+        advice = f"install {_series_text(_oldest_series(wanted))} on all nodes first"
+        if not wanted.oldest:
+            advice += ", or give the oldest version that it upgrades from with --oldest"
     raise FailedPrecondition(
-        f"Shoal {wanted} is too far from {present}, which this host ran last: {advice}"
+        f"Shoal {wanted.version} is too far from {present.version}, which this host ran last:"
+        f" {advice}"
     )
 
 
-def check_peer(present: str, wanted: str, peer: str, peer_version: str) -> None:
+def check_peer(present: Release, wanted: Release, peer: str, peer_version: str) -> None:
     """Raise FailedPrecondition if the new version is too far from a peer's."""
-    low, high = sorted((series(present), series(peer_version)))
-    comes_closer = low <= series(wanted) <= high
-    if not comes_closer and not are_adjacent(wanted, peer_version):
+    low, high = sorted((series(present.version), series(peer_version)))
+    comes_closer = low <= series(wanted.version) <= high
+    of_peer = present if low == high else Release(peer_version)
+    if not comes_closer and not work_together(wanted, of_peer):
         raise FailedPrecondition(
-            f"Shoal {wanted} is too far from {peer_version}, which {peer} runs: install"
-            f" {present} on all nodes first"
+            f"Shoal {wanted.version} is too far from {peer_version}, which {peer} runs: install"
+            f" {present.version} on all nodes first"
         )
 
 
@@ -147,9 +187,10 @@ def check_format(version: str, newest: Format, stored: Format) -> None:
         )
 
 
-def admission_refusal(own: str, stored: Format, version: str, newest: Format) -> str:
-    """Return why a manager on `version` may not join managers on `own`, or ""."""
-    if not are_adjacent(own, version):
+def admission_refusal(stored: Format, joining: Release, newest: Format) -> str:
+    """Return why a manager of that release may not join managers of this one, or ""."""
+    own, version = THIS_RELEASE.version, joining.version
+    if not work_together(THIS_RELEASE, joining):
         return f"Shoal {version} is too far from the managers' {own}: install that version"
     if not newest.reads(stored):
         return (

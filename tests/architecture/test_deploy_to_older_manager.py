@@ -1,7 +1,9 @@
-"""A manager of version 0.2.0 accepts the documents that today's `shoal deploy` sends."""
+"""A manager of 0.2.0 or 0.3.0 accepts the documents that today's `shoal deploy` sends."""
 
 import json
 from pathlib import Path
+
+import pytest
 
 from shoal.cli.apps.domain_flag import with_domains
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
@@ -15,13 +17,14 @@ _COMPOSE = """
     """
 
 
+@pytest.mark.parametrize("release", ["second", "third"], indirect=True)
 def test_domain_key_and_flag_work_with_an_older_manager(
-    second: Version, tmp_path: Path
+    release: Version, tmp_path: Path
 ) -> None:
     project = with_domains(
         project_of(tmp_path, {"compose.yaml": _COMPOSE}), {"api": "b.test:80"}
     )
     sent = json.dumps(project.document).encode()
-    labels = json.loads(second.run("converted_labels.py", told=sent))
+    labels = json.loads(release.run("converted_labels.py", told=sent))
     assert labels["web"][DOMAIN_LABEL] == "a.test:80"
     assert labels["api"][DOMAIN_LABEL] == "b.test:80"

@@ -25,7 +25,7 @@ def records(lines: bytes) -> dict[str, list[object]]:
 
 def rewritten(writer: Version, by: Version) -> Iterator[tuple[str, object, object]]:
     """Yield each record of a shared kind, as `writer` wrote it and `by` rewrote it."""
-    written = writer.run("stored.py", "write")
+    written = writer.describe("stored.py", "write")
     before, after = records(written), records(by.run("stored.py", "rewrite", told=written))
     assert writer is TODAY or after.keys() == before.keys(), "a stored kind is no longer read"
     for kind in after:

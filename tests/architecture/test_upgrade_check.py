@@ -1,6 +1,8 @@
-"""A running supervisor of 0.2.0 restarts itself once this version has replaced its files."""
+"""A running supervisor of a release restarts itself once this version has replaced it."""
 
 import subprocess
+
+import pytest
 
 from tests.upgrade.versions import TODAY
 
@@ -13,6 +15,7 @@ print(import_error((*programs.shared, programs.agent, programs.manager)))
 """
 
 
-def test_supervisor_of_0_2_accepts_this_version(second, tmp_path):
-    command = [second.python, "-c", _CHECK_WITH_OTHER_PYTHON, TODAY.python]
+@pytest.mark.parametrize("release", ["second", "third"], indirect=True)
+def test_supervisor_of_a_release_accepts_this_version(release, tmp_path):
+    command = [release.python, "-c", _CHECK_WITH_OTHER_PYTHON, TODAY.python]
     assert subprocess.check_output(command, cwd=tmp_path, text=True).strip() == ""

@@ -1,5 +1,5 @@
 """Fixtures for the released versions."""
 
-from tests.upgrade.versions import first, release, second
+from tests.upgrade.versions import first, release, second, third
 
-__all__ = ["first", "release", "second"]
+__all__ = ["first", "release", "second", "third"]

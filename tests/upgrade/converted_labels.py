@@ -1,10 +1,13 @@
-"""Run with the Python of 0.2.0: converts the document on stdin and prints service labels."""
+"""Run with a release's Python: converts the document on stdin and prints service labels."""
 
 import importlib
 import json
 import sys
 
+import shoal
+
 if __name__ == "__main__":
-    conversion = importlib.import_module("manager.compose.conversion")
+    package = "manager" if shoal.__version__ == "0.2.0" else "manager.apps"
+    conversion = importlib.import_module(f"{package}.compose.conversion")
     app = conversion.convert("shop", json.load(sys.stdin), {}, {})
     json.dump({name: service.spec.labels for name, service in app.services.items()}, sys.stdout)

@@ -57,6 +57,23 @@ SINCE_SECOND = (
 )
 """The same for the files, sealed values and log entries that version 0.2.0 added."""
 
+SINCE_THIRD = (
+    "agent.replication.qemu.daemons:Endpoint",
+    "agent.replication.qemu.launcher:ProcessID",
+    "agent.replication.state_store:SavedState",
+    "agent.volumes.placeholders:Placeholder",
+    "agent.volumes.records:OutdatedVolume",
+    "agent.volumes.seeding.record_file:Seed",
+    "agent.volumes.seeding.record_file:Summary",
+    "manager.apps.settings.source_history:_Record",
+    "manager.apps.settings.stored:Settings",
+    "shoal.cli.client.saved_clusters:SavedClusters",
+    "shoal.cli.migrate.progress:Progress",
+    "shoal.common.host.mesh_file:MeshMembership",
+    "shoal.model.access.token_format:Token",
+)
+"""The same for version 0.3.0, with what it keeps on a user's machine."""
+
 FORMER_MODULES = {
     "agent.build.builder.cache_mounts": "agent.building.cache_mounts",
     "agent.disk.state_files": "agent.state_files",
@@ -87,7 +104,8 @@ STORE = "shoal/"
 def kinds() -> Mapping[str, Any]:
     """Return every stored type by name."""
     found = {f"{STORE}{table}": kind for table, kind in _PARTS.items()}
-    files = FILES if shoal.__version__ == "0.1.0" else (*FILES, *SINCE_SECOND)
+    added = {"0.1.0": (), "0.2.0": SINCE_SECOND}
+    files = FILES + added.get(shoal.__version__, SINCE_SECOND + SINCE_THIRD)
     return found | {name: _struct(name) for name in files}
 
 

@@ -12,6 +12,8 @@ from shoal.model.releases import STATE_FORMAT, Format
 from tests.unit.manager.store.simulated_store import simulated_store
 from tests.upgrade.versions import Version
 
+pytestmark = pytest.mark.release
+
 _READ = """import sys
 from manager.store.memory import Entry, Memory
 Memory().reset([Entry(sys.argv[1], sys.stdin.buffer.read(), 1)], 1)"""

@@ -16,6 +16,7 @@ from tests.packages import native_package
 from tests.scratch_system import ScratchSystem, connect, scratch_system
 
 pytestmark = [
+    pytest.mark.release,
     pytest.mark.root,
     pytest.mark.e2e,
     pytest.mark.timeout(600),

@@ -1,14 +1,19 @@
-"""Agents of the released versions, on a node that has or had a copy of a replicated volume."""
+"""Agents of versions before 0.3, on a node that has or had a copy of a replicated volume."""
 
 import shutil
 from pathlib import Path
+
+import pytest
 
 from agent.volumes import conversions
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from tests.upgrade.versions import Version
 
+pytestmark = pytest.mark.release
 
+
+@pytest.mark.parametrize("release", ["first", "second"], indirect=True)
 def test_earlier_agent_fails_to_use_a_replicated_volume_until_it_is_plain_again(
     release: Version, tmp_path: Path
 ) -> None:

@@ -1,26 +1,35 @@
 """Runnable versions of Shoal: this checkout and earlier commits."""
 
+import fcntl
+import hashlib
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
 import venv
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
+from shoal import __version__
 from tests.e2e.cluster import ROOT
+from tests.packages import GIT
 
 FIRST = "5faa628"
 """The oldest commit whose clusters can be upgraded; its state format is 1."""
 SECOND = "1d9d592f"
 """Version 0.2.0, which adds keys to that format."""
-RELEASES = (FIRST, SECOND)
-"""The released commits."""
+THIRD = "3bf87d54"
+"""Version 0.3.0, which adds more keys, and the mesh."""
+RELEASES = {FIRST: "0.1.0", SECOND: "0.2.0", THIRD: "0.3.0"}
+"""The released commits, with their versions."""
 
+_CACHE = ROOT / "build" / "releases"
 _PACKAGES = ("shoal", "manager", "agent", "proto")
 _COMMAND = """#!{python}
 import sys
@@ -39,6 +48,15 @@ class Version(NamedTuple):
     def shoal(self) -> Path:
         return self.python.with_name("shoal")
 
+    @property
+    def number(self) -> str:
+        return __version__ if self.commit == "HEAD" else RELEASES[self.commit]
+
+    @cache  # noqa: B019 - there are only a few versions
+    def describe(self, script: str, *words: str) -> bytes:
+        """Like `run`, for output that depends on nothing but the version."""
+        return self.run(script, *words)
+
     def run(self, script: str, *words: str, told: bytes = b"") -> bytes:
         """Run a script of this folder with this version and return its output."""
         command = [str(self.python), str(Path(__file__).with_name(script)), *words]
@@ -51,20 +69,21 @@ TODAY = Version(Path(sys.executable))
 
 
 @pytest.fixture(scope="session")
-def first() -> Iterator[Version]:
-    """The first version, unpacked once for the whole run."""
-    with earlier(FIRST) as version:
-        yield version
+def first(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return _cached(FIRST, tmp_path_factory)
 
 
 @pytest.fixture(scope="session")
-def second() -> Iterator[Version]:
-    """Version 0.2.0, unpacked once for the whole run."""
-    with earlier(SECOND) as version:
-        yield version
+def second(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return _cached(SECOND, tmp_path_factory)
 
 
-@pytest.fixture(params=["first", "second"], ids=RELEASES)
+@pytest.fixture(scope="session")
+def third(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return _cached(THIRD, tmp_path_factory)
+
+
+@pytest.fixture(params=["first", "second", "third"], ids=list(RELEASES))
 def release(request: pytest.FixtureRequest) -> Version:
     """Each released version."""
     version: Version = request.getfixturevalue(request.param)
@@ -73,32 +92,54 @@ def release(request: pytest.FixtureRequest) -> Version:
 
 @contextmanager
 def earlier(commit: str) -> Iterator[Version]:
-    """Unpack an earlier commit, to run with this Python's libraries.
+    """Unpack and compile an earlier commit, to run with this Python's libraries."""
+    with tempfile.TemporaryDirectory(prefix="shoal-earlier-") as place:
+        python = _install(commit, Path(place))
+        folders = [Path(place, package) for package in _PACKAGES]
+        subprocess.run([python, "-m", "compileall", "-q", *folders], check=True, env=_plain())
+        yield Version(python, commit)
 
-    Skips the test if the clone lacks the commit.
-    """
-    git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]
+
+def unpack(commit: str, root: Path, *paths: str) -> None:
+    """Extract files of a commit, by default all. Skips the test if the clone lacks it."""
     known = subprocess.run(
-        [*git, "cat-file", "-e", f"{commit}^{{commit}}"], capture_output=True
+        [*GIT, "cat-file", "-e", f"{commit}^{{commit}}"], capture_output=True
     )
     if known.returncode != 0:
         pytest.skip(
             f"commit {commit}, whose clusters are to be taken over, is not in this clone's"
             " history: `git fetch --unshallow` brings it"
         )
-    with tempfile.TemporaryDirectory(prefix="shoal-earlier-") as place:
-        root = Path(place)
-        packed = subprocess.run(
-            [*git, "archive", commit, *_PACKAGES, "scripts", "tests", "Makefile"],
-            check=True,
-            capture_output=True,
-        )
-        subprocess.run(["tar", "-x", "-C", place], input=packed.stdout, check=True)
-        yield Version(_environment(root), commit)
+    packed = subprocess.check_output([*GIT, "archive", commit, *paths])
+    root.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-x", "-C", root], input=packed, check=True)
 
 
-def _environment(root: Path) -> Path:
-    """Create a venv with the packages under `root` and this Python's libraries."""
+def _cached(commit: str, temporary: pytest.TempPathFactory) -> Version:
+    """Return a release that is unpacked once for all workers and later runs."""
+    with suppress(OSError):  # `build` may belong to root
+        _CACHE.mkdir(parents=True, exist_ok=True)
+    shared = _CACHE if os.access(_CACHE, os.W_OK) else _directory_of_run(temporary)
+    recipe = Path(__file__).read_bytes() + f"{ROOT} {sys.prefix} {sys.version}".encode()
+    place = shared / f"{commit}-{os.geteuid()}"
+    root = place / hashlib.sha256(recipe).hexdigest()[:8]
+    with place.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (root / "complete").exists():
+            shutil.rmtree(place, ignore_errors=True)
+            _install(commit, root)
+            (root / "complete").touch()
+    return Version(root / ".venv/bin/python", commit)
+
+
+def _directory_of_run(temporary: pytest.TempPathFactory) -> Path:
+    own = temporary.getbasetemp()
+    return own.parent if "PYTEST_XDIST_WORKER" in os.environ else own
+
+
+def _install(commit: str, root: Path) -> Path:
+    """Unpack a commit, and return the Python of a venv with it and this Python's libraries."""
+    unpack(commit, root, *_PACKAGES, "scripts", "tests", "Makefile")
     home = root / ".venv"
     venv.create(home, symlinks=True)
     python = home / "bin" / "python"
@@ -106,12 +147,11 @@ def _environment(root: Path) -> Path:
     # A .pth file only adds paths: this checkout's own .pth files are not read, so its packages
     # stay out.
     lines = [str(root), *(entry for entry in sys.path if entry.endswith("site-packages"))]
+    lines.append("import sys; sys.dont_write_bytecode = False")  # compile each module once
     (home / library / "earlier.pth").write_text("\n".join(lines) + "\n")
     command = home / "bin" / "shoal"
     command.write_text(_COMMAND.format(python=python))
     command.chmod(0o755)
-    folders = [str(root / package) for package in _PACKAGES]
-    subprocess.run([python, "-m", "compileall", "-q", *folders], check=True, env=_plain())
     return python
 
 

@@ -26,6 +26,7 @@ class PackageFile(Struct, frozen=True, kw_only=True):
     version: str
     source: str
     architecture: str
+    oldest: str = ""
 
 
 def read_package(path: Path) -> PackageFile:
@@ -44,7 +45,13 @@ def read_package(path: Path) -> PackageFile:
             f"{path} is not a package of Shoal 0.3 or later: build one with `make dist`"
         )
     architecture = control.get("Architecture", "")
-    return PackageFile(path=path, version=version, source=source, architecture=architecture)
+    return PackageFile(
+        path=path,
+        version=version,
+        source=source,
+        architecture=architecture,
+        oldest=control.get("Shoal-Oldest", ""),
+    )
 
 
 def built_packages() -> list[Path]:

@@ -15,6 +15,7 @@ from shoal.common.linux.programs import run_program
 from shoal.model.api.packages import WHEEL, HostPackages
 from shoal.model.api.shoal_routes import HOST_PACKAGE_DOWNLOAD, HOST_PACKAGE_LIST
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.releases import OLDEST_VERSION
 
 _BUNDLE_SECONDS = 900
 
@@ -27,6 +28,7 @@ class PackageSource(Struct, kw_only=True):
         files: its Debian packages on this machine, by architecture.
         cluster: a manager that runs it, and has packages for `in_cluster`.
         is_own: it is the code of this command.
+        oldest: the oldest version that it works with, if that is known.
     """
 
     version: str
@@ -35,6 +37,7 @@ class PackageSource(Struct, kw_only=True):
     cluster: Client | None = None
     in_cluster: tuple[str, ...] = ()
     is_own: bool = False
+    oldest: str = ""
 
     @property
     def has_wheel(self) -> bool:
@@ -89,6 +92,7 @@ async def choose_source(paths: Sequence[Path], cluster: Client | None) -> Packag
         digest=chosen.source,
         files={package.architecture: package.path for package in given},
         is_own=chosen.source == own,
+        oldest=given[0].oldest if given else "" if offered else OLDEST_VERSION,
     )
     if offered and offered.source == chosen.source:
         source.cluster, source.in_cluster = cluster, offered.architectures

@@ -31,8 +31,11 @@ from shoal.cli.cluster.package_source import PackageSource, choose_source
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
 from shoal.cli.cluster.upgrade_plan import (
     ClusterNode,
+    check_command,
     check_no_downgrade,
     check_quorum,
+    check_refusal,
+    downgrade_notes,
     upgrade_order,
 )
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
@@ -42,7 +45,7 @@ from shoal.common.host.release_files import REFUSED_STATUS
 from shoal.model.api.packages import HostPackages
 from shoal.model.api.shoal_routes import HOST_PACKAGE_LIST, UPGRADE_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
-from shoal.model.releases import UpgradeStatus
+from shoal.model.releases import Release, UpgradeStatus
 
 _ANSWER_SECONDS = 60
 _HEALTH_SECONDS = 180
@@ -122,6 +125,9 @@ class _Upgrade:
         """
         check = partial(self._check, may_downgrade=may_downgrade)
         self._targets = await self._progress.on_each(hosts, check)
+        present = {target.facts.shoal_version for target in self._targets}
+        for note in downgrade_notes(present, self._source.version):
+            self._progress.display.note(printable(note))
         stopped = [target for target in self._targets if not target.facts.is_running]
         await self._deliver(stopped, keepers=[])
         for target in stopped:
@@ -176,10 +182,11 @@ class _Upgrade:
         if not self._installer.is_installed(target):
             for objection in system_objections(host.name, facts):
                 raise FailedPrecondition(objection.text)
-            check = "shoal", "upgrade", "check", self._source.version
-            answer = await host.attempt(check, as_root=True)
+            present = facts.shoal_version
+            wanted = Release(self._source.version, self._source.oldest)
+            answer = await host.attempt(check_command(present, wanted), as_root=True)
             if answer.status == REFUSED_STATUS:
-                raise FailedPrecondition(printable(answer.errors.removeprefix("shoal: ")))
+                check_refusal(present, wanted, printable(answer.errors.removeprefix("shoal: ")))
         self._progress.step(host.name, "Checked", f"has Shoal {facts.shoal_version}")
         return target
 

@@ -1,11 +1,12 @@
 """Decides whether a cluster can be upgraded, and in which order. Pure."""
 
 import re
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterable, Sequence
 
 from msgspec import Struct
 
 from shoal.model.errors import FailedPrecondition
+from shoal.model.releases import Release, accepts_only_neighbors, check_step, downgrade_step
 
 
 class ClusterNode(Struct, frozen=True, kw_only=True):
@@ -53,6 +54,33 @@ def check_no_downgrade(present: str, wanted: str) -> None:
             f"it has Shoal {present}, which is newer than this command's {wanted}. Update Shoal"
             " on this machine, or downgrade with --package."
         )
+
+
+def check_command(present: str, wanted: Release) -> tuple[str, ...]:
+    """Return the command that asks a host's installed version about another one."""
+    can_tell = wanted.oldest and not accepts_only_neighbors(present)
+    flags = (f"--oldest={wanted.oldest}",) if can_tell else ()
+    return "shoal", "upgrade", "check", wanted.version, *flags
+
+
+def check_refusal(present: str, wanted: Release, refusal: str) -> None:
+    """Raise a host's refusal, unless it only assumed that the versions are too far apart.
+
+    0.2 and 0.3 cannot be told how far back a release reaches. `preinst` has the same rule.
+    """
+    if not (wanted.oldest and accepts_only_neighbors(present) and "is too far from" in refusal):
+        raise FailedPrecondition(refusal)
+    check_step(Release(present), wanted)
+
+
+def downgrade_notes(present: Iterable[str], wanted: str) -> list[str]:
+    """Describe the way back to those of the hosts' versions that have no direct one."""
+    return [
+        f"Shoal {version} does not start after {wanted}: to return to it, you would have to"
+        f" downgrade to {step} first."
+        for version in sorted(filter(accepts_only_neighbors, present))
+        if (step := downgrade_step(wanted, version))
+    ]
 
 
 def _release(version: str) -> list[int]:

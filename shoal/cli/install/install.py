@@ -56,7 +56,7 @@ def run(arguments: argparse.Namespace) -> int:
         return 0
     config = unit_config()
     if os.geteuid() == 0:
-        check_host(config, shoal.__version__)
+        check_host(config)
     steps += links.docker_path_steps(config, is_required=arguments.docker_socket)
     steps += links.command_steps(unit_files.unit_program())
     steps += _service_steps(config, arguments)

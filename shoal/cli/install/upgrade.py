@@ -18,8 +18,15 @@ from shoal.common.host.release_files import REFUSED_STATUS, check_release, load_
 from shoal.common.host.systemd_unit import require_root, unit_config, unit_config_file
 from shoal.model import releases
 from shoal.model.api.shoal_routes import HOST_RELEASE, UPGRADE_STATUS
-from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
-from shoal.model.releases import Format, HostRelease, NodeRelease, UpgradeStatus
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.releases import (
+    THIS_RELEASE,
+    Format,
+    HostRelease,
+    NodeRelease,
+    Release,
+    UpgradeStatus,
+)
 
 _ASK_SECONDS = 30.0
 
@@ -40,10 +47,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         add_connection_arguments(action)
     text = "check whether this host can install a version"
     check = actions.add_parser("check", help=text, description=text)
-    check.add_argument("version", metavar="VERSION", help="such as 0.3.0")
+    check.add_argument("version", metavar="VERSION", help="such as 0.4.0")
     check.add_argument("--format", type=int, default=releases.STATE_FORMAT, metavar="NUMBER",
                        help="the newest store format that the version reads")  # fmt: skip
     check.add_argument("--etcd", metavar="VERSION", help="the etcd version that it ships with")
+    check.add_argument(
+        "--oldest",
+        default="",
+        metavar="VERSION",
+        help="the oldest version that it upgrades from (default for a newer version: the"
+        " minor version before it)",
+    )
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -57,14 +71,16 @@ def run(arguments: argparse.Namespace) -> int:
         ) from error
 
 
-def check_host(config: HostConfig, version: str, newest: Format | None = None) -> None:
+def check_host(
+    config: HostConfig, release: Release = THIS_RELEASE, newest: Format | None = None
+) -> None:
     """Raise FailedPrecondition if a version is incompatible with data or peers."""
-    check_release(config, version, newest)
+    check_release(config, release, newest)
     last = load_last_start(config)
-    if last is not None and releases.series(last.version) != releases.series(version):
+    if last is not None and releases.series(last.version) != releases.series(release.version):
         for peer, peer_version in asyncio.run(_peer_versions(config)).items():
             if peer_version:
-                releases.check_peer(last.version, version, peer, peer_version)
+                releases.check_peer(last.release, release, peer, peer_version)
 
 
 async def _peer_versions(config: HostConfig) -> dict[str, str]:
@@ -85,10 +101,12 @@ def _check(arguments: argparse.Namespace) -> int:
     if {"docker_host", "docker_context"} & vars(arguments).keys():
         raise FailedPrecondition("`shoal upgrade check` reads a host's files: run it there")
     require_root()
-    releases.series(arguments.version)
+    wanted = Release(arguments.version, arguments.oldest)
+    if releases.series(wanted.version) < releases.series(wanted.oldest or wanted.version):
+        raise InvalidArgument(f"--oldest {wanted.oldest} is newer than {wanted.version}")
     etcd = releases.series(arguments.etcd) if arguments.etcd else ()
     try:
-        check_host(unit_config(), arguments.version, Format(arguments.format, etcd))
+        check_host(unit_config(), wanted, Format(arguments.format, etcd))
         check_keys_known_to(arguments.version, unit_config_file())
         check_mesh_known_to(arguments.version, unit_config())
     except FailedPrecondition as error:

@@ -18,9 +18,12 @@ from shoal.common.host.mesh_file import is_in_a_mesh
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import (
+    OLDEST_VERSION,
     STATE_FORMAT,
+    THIS_RELEASE,
     Format,
     MemberFormat,
+    Release,
     check_format,
     check_has_mesh,
     check_step,
@@ -33,11 +36,16 @@ REFUSED_STATUS = os.EX_CONFIG
 
 
 class LastStart(msgspec.Struct, frozen=True, kw_only=True):
-    """A supervisor's version, Python environment and process id."""
+    """A supervisor's release, Python environment and process id."""
 
     version: str
     prefix: str = ""
     pid: int = 0
+    oldest: str = ""
+
+    @property
+    def release(self) -> Release:
+        return Release(self.version, self.oldest)
 
 
 def last_start_path(config: HostConfig) -> Path:
@@ -49,7 +57,9 @@ def load_last_start(config: HostConfig) -> LastStart | None:
 
 
 def record_start(config: HostConfig) -> None:
-    start = LastStart(version=__version__, prefix=sys.prefix, pid=os.getpid())
+    start = LastStart(
+        version=__version__, prefix=sys.prefix, pid=os.getpid(), oldest=OLDEST_VERSION
+    )
     _save(last_start_path(config), start)
 
 
@@ -67,7 +77,7 @@ def newest_format(config: HostConfig) -> Format:
 
 
 def check_release(
-    config: HostConfig, version: str = __version__, newest: Format | None = None
+    config: HostConfig, release: Release = THIS_RELEASE, newest: Format | None = None
 ) -> None:
     """Raise FailedPrecondition if a version (default: this one) cannot start here."""
     if not (hasattr(os, "pidfd_open") and hasattr(os, "memfd_create")):
@@ -76,13 +86,13 @@ def check_release(
             " cannot run a host: make its environment with `/usr/bin/python3 -m venv`"
         )
     if last := load_last_start(config):
-        check_step(last.version, version)
+        check_step(last.release, release)
     if is_in_a_mesh(config):
-        check_has_mesh(version)
+        check_has_mesh(release.version)
     if member := load_member_format(config.state):
         newest = newest or newest_format(config)
         known = Format(newest.state) if is_etcd_configured(config) else newest
-        check_format(version, known, member.current)
+        check_format(release.version, known, member.current)
 
 
 def _member_path(state: str) -> Path:

@@ -4,7 +4,14 @@ import pytest
 
 from shoal.model import releases
 from shoal.model.errors import FailedPrecondition
-from shoal.model.releases import Format, MemberFormat, NodeRelease, upgrade_status
+from shoal.model.releases import (
+    THIS_RELEASE,
+    Format,
+    MemberFormat,
+    NodeRelease,
+    Release,
+    upgrade_status,
+)
 
 OLD, NEW = Format(1, (3, 4)), Format(1, (3, 5))
 
@@ -14,31 +21,52 @@ def manager(name: str, version: str = "0.2.0", newest: Format | None = NEW) -> N
     return NodeRelease(id=name, hostname=name, is_manager=True, version=version, member=member)
 
 
-def test_version_0_3_works_with_both_earlier_releases() -> None:
-    for earlier in ("0.1.0", "0.2.0"):
-        assert releases.admission_refusal("0.3.0", OLD, earlier, NEW) == ""
-        releases.check_peer("0.3.0", "0.3.1", "m1", earlier)
-        assert not releases.are_adjacent(earlier, "0.4.0")
+@pytest.mark.parametrize("earlier", ["0.1.0", "0.2.0", "0.3.0"])
+def test_this_version_works_with_every_earlier_release(earlier: str) -> None:
+    assert releases.admission_refusal(OLD, Release(earlier), NEW) == ""
+    for this in (THIS_RELEASE, Release(THIS_RELEASE.version)):
+        releases.check_step(Release(earlier), this)
+        releases.check_peer(Release("0.3.0"), this, "m1", earlier)
+
+
+@pytest.mark.parametrize("version", ["0.9.0", "1.0.0"])
+def test_later_release_decides_whether_it_works_with_this_one(version: str) -> None:
+    later = Release(version, oldest="0.2.0")
+    releases.check_step(THIS_RELEASE, later)
+    releases.check_step(later, THIS_RELEASE)
+    releases.check_peer(THIS_RELEASE, later, "m1", "0.2.0")
+    releases.check_peer(later, THIS_RELEASE, "m1", version)
+    assert releases.admission_refusal(OLD, later, NEW) == ""
+    with pytest.raises(FailedPrecondition, match="which m1 runs"):
+        releases.check_peer(THIS_RELEASE, later, "m1", "0.1.0")
+    with pytest.raises(FailedPrecondition, match=r"install 0\.8 on all nodes first$"):
+        releases.check_step(THIS_RELEASE, Release(version, oldest="0.8.0"))
+
+
+@pytest.mark.parametrize("wanted", ["0.2", "0.2.0"])
+def test_downgrade_to_0_2_names_the_step_through_0_3(wanted: str) -> None:
+    with pytest.raises(FailedPrecondition, match=r"downgrade all nodes to 0\.3\.0 first"):
+        releases.check_step(THIS_RELEASE, Release(wanted))
 
 
 @pytest.mark.parametrize("other", ["0.9.0", "0.9.7", "0.10.0", "0.8.3", "0.10.0~rc1"])
 def test_versions_one_minor_apart_work_together(other: str) -> None:
-    assert releases.are_adjacent("0.9.2", other)
+    assert releases.work_together(Release("0.9.2"), Release(other))
 
 
 @pytest.mark.parametrize(
     ("wanted", "advice"),
-    [("0.11.0", "install 0.10"), ("1.9.0", "0.10"), ("0.7.9", "downgraded")],
+    [("0.11.0", "install 0.10"), ("1.9.0", "--oldest"), ("0.7.9", "downgraded")],
 )
-def test_skipping_a_minor_version_is_rejected(wanted: str, advice: str) -> None:
+def test_unknown_release_may_not_skip_a_minor_version(wanted: str, advice: str) -> None:
     with pytest.raises(FailedPrecondition, match=advice):
-        releases.check_step("0.9.2", wanted)
+        releases.check_step(Release("0.9.2"), Release(wanted))
 
 
 def test_a_host_may_catch_up_but_not_run_ahead() -> None:
-    releases.check_peer("0.2.0", "0.3.0", "m1", "0.6.0")
+    releases.check_peer(Release("0.12.0"), Release("0.13.0"), "m1", "0.16.0")
     with pytest.raises(FailedPrecondition, match="which m1 runs"):
-        releases.check_peer("0.3.0", "0.4.0", "m1", "0.2.0")
+        releases.check_peer(Release("0.13.0"), Release("0.14.0"), "m1", "0.12.0")
 
 
 def test_format_rises_to_the_newest_that_all_managers_support() -> None:
@@ -65,6 +93,6 @@ def test_manager_lacking_the_current_format_is_named() -> None:
 
 
 def test_a_manager_joins_only_a_store_that_it_can_open() -> None:
-    assert releases.admission_refusal("0.2.0", OLD, "0.3.0", NEW) == ""
-    assert "etcd 3.5" in releases.admission_refusal("0.2.0", NEW, "0.2.0", OLD)
-    assert "too far" in releases.admission_refusal("0.2.0", NEW, "0.4.0", NEW)
+    assert releases.admission_refusal(OLD, THIS_RELEASE, NEW) == ""
+    assert "etcd 3.5" in releases.admission_refusal(NEW, THIS_RELEASE, OLD)
+    assert "too far" in releases.admission_refusal(NEW, Release("0.9.0", "0.8.0"), NEW)

@@ -8,7 +8,12 @@ import pytest
 
 from shoal import __version__
 from shoal.common.host.config import HostConfig
-from shoal.common.host.release_files import REFUSED_STATUS, check_release, save_member_format
+from shoal.common.host.release_files import (
+    REFUSED_STATUS,
+    check_release,
+    record_start,
+    save_member_format,
+)
 from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import Format, MemberFormat
 
@@ -22,6 +27,14 @@ def test_host_with_distant_version_exits_without_changing_state(tmp_path: Path) 
     assert done.returncode == REFUSED_STATUS
     assert "too far from 99.0.0" in done.stderr
     assert [file.name for file in tmp_path.iterdir()] == ["release.json"]
+
+
+def test_host_starts_after_a_distant_version_that_works_with_it(tmp_path: Path) -> None:
+    config = HostConfig(state=str(tmp_path))
+    record_start(config)
+    file = tmp_path / "release.json"
+    file.write_text(file.read_text().replace(__version__, "99.0.0"))
+    check_release(config)
 
 
 @pytest.mark.parametrize("older", [Format(1, (3, 5)), Format(2, (3, 4))])
