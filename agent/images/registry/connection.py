@@ -10,7 +10,7 @@ import itertools
 import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from http import HTTPStatus
 from typing import Any, TypeVar
 
@@ -30,7 +30,7 @@ from agent.images.registry.errors import RegistryError, unreachable
 from shoal import __version__
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.outbound import http_client
-from shoal.model.errors import Unavailable
+from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.registry_auth import RegistryAuth
 
 _log = structlog.get_logger(__name__)
@@ -102,6 +102,7 @@ class Connection:
         self._scope = scope
         self._on_wait = on_wait
         self._find_auth = find_auth
+        self._is_pull = {part.rpartition(":")[2] for part in scope.split()} == {"pull"}
         self._tls: dict[Endpoint, ssl.SSLContext] = {}
         self._authorization: dict[Endpoint, str] = {}
         self._answered: set[Endpoint] = set()
@@ -180,7 +181,7 @@ class Connection:
         while True:
             for endpoint in tuple(self._endpoints):
                 try:
-                    return endpoint, await self._ask_authorized(endpoint, request)
+                    return endpoint, await self._ask_with_any_login(endpoint, request)
                 except Unavailable as error:
                     if not self._has_fallback(endpoint):
                         raise
@@ -209,6 +210,56 @@ class Connection:
             self._endpoints.remove(endpoint)
         if endpoint.is_mirror:
             _log.warning("mirror failed", url=str(endpoint.url), reason=reason)
+
+    async def _ask_with_any_login(
+        self, endpoint: Endpoint, request: Request
+    ) -> aiohttp.ClientResponse:
+        """Send a request. If a pull's login is refused, try `find_auth`, and then no login.
+
+        A stored login may have expired. If none is accepted, the error is the first refusal.
+        """
+        auth, find_auth = self._auth, self._find_auth  # a concurrent request may change them
+        try:
+            return await self._ask_authorized(endpoint, request)
+        except RegistryError as refusal:
+            is_registry = not endpoint.is_mirror and endpoint.peer_tls is None
+            if not (self._is_pull and is_registry and refusal.denies_access):
+                raise
+            self._answered.add(endpoint)
+            if auth is not None and find_auth is not None:
+                try:
+                    return await self._ask_as(find_auth, endpoint, request)
+                except RegistryError as error:
+                    if not error.denies_access:
+                        raise
+                    refusal.helper_failure = "it has no login that the registry accepts"
+                except FailedPrecondition as error:
+                    refusal.helper_failure = str(error)
+            if auth is not None or find_auth is not None:
+                with suppress(RegistryError):  # the image is not public
+                    return await self._ask_as(None, endpoint, request)
+            raise
+
+    async def _ask_as(
+        self, find_auth: FindAuth | None, endpoint: Endpoint, request: Request
+    ) -> aiohttp.ClientResponse:
+        """Send a request with other credentials, and keep using them if it succeeds."""
+        other = Connection(
+            self._session,
+            [endpoint],
+            self._settings,
+            None,
+            self._scope,
+            self._on_wait,
+            find_auth,
+        )
+        other._tls = self._tls
+        response = await other._ask_authorized(endpoint, request)
+        self._auth, self._find_auth = None, find_auth
+        self._authorization[endpoint] = other._authorization.get(endpoint, "")
+        instead = "the credential helper" if find_auth else "no login"
+        _log.warning("registry refused a login", url=str(endpoint.url), using=instead)
+        return response
 
     async def _ask_authorized(
         self, endpoint: Endpoint, request: Request

@@ -37,6 +37,7 @@ class RegistryError(Exception):
         retry_after: seconds that the registry asks to wait.
         is_login_wrong: the registry did not accept user name or password.
         is_from_token_service: the error came from the registry's token service.
+        helper_failure: why the host's credential helper, which was tried next, failed too.
     """
 
     def __init__(
@@ -57,7 +58,14 @@ class RegistryError(Exception):
             self.text = f"token service returned {status}{reason}"
         self.retry_after = retry_after
         self.is_login_wrong = is_login_wrong
+        self.helper_failure = ""
         super().__init__(self.text)
+
+    @property
+    def denies_access(self) -> bool:
+        """Whether another login may succeed. OAuth responds to an expired token with 400."""
+        is_bad_grant = self.is_from_token_service and self.status == HTTPStatus.BAD_REQUEST
+        return self.status in (_UNAUTHORIZED, _FORBIDDEN) or is_bad_grant
 
     @property
     def is_temporary(self) -> bool:
@@ -84,7 +92,7 @@ def pull_error(reference: Reference, error: RegistryError, helper: str = "") -> 
         reason = error.text if error.has_own_reason else _DENIED
         return NotFound(
             f"pull access denied for {reference.familiar_name}, repository does not exist or "
-            f"may require 'docker login': {reason}"
+            f"may require 'docker login': {reason}{_helper_failure(error)}"
         )
     if error.code == "BLOB_UNKNOWN":
         return NotFound(f"{reference.familiar} is incomplete at its registry: {error.text}")
@@ -93,7 +101,9 @@ def pull_error(reference: Reference, error: RegistryError, helper: str = "") -> 
         return NotFound(f"manifest for {reference.familiar} not found: {reason}")
     if error.is_temporary:
         return unreachable(reference.domain, error.text)
-    return Internal(f"{reference.familiar} could not be pulled: {error.text}")
+    return Internal(
+        f"{reference.familiar} could not be pulled: {error.text}{_helper_failure(error)}"
+    )
 
 
 def push_error(
@@ -120,7 +130,12 @@ def _wrong_login(reference: Reference, helper: str, error: RegistryError) -> Una
     what = _WRONG_LOGIN
     if helper:
         what = f"registry {reference.domain} refuses the credentials of {helper}"
-    return Unauthenticated(f"unauthorized: {what}{_own_reason(error)}")
+    return Unauthenticated(f"unauthorized: {what}{_own_reason(error)}{_helper_failure(error)}")
+
+
+def _helper_failure(error: RegistryError) -> str:
+    reason = error.helper_failure
+    return f"; the host's credential helper failed too: {reason}" if reason else ""
 
 
 def _own_reason(error: RegistryError) -> str:

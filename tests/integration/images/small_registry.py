@@ -20,6 +20,7 @@ class Registry:
 
     Attributes:
         locked: `Basic` or `Bearer` to require authentication as `LOGIN`.
+        is_public: a client without a login gets a token.
         asked: request counts per method and resource type.
         breaks: the number of blob responses to abort halfway.
         has_arrived: the condition to wait for before aborting a response.
@@ -36,6 +37,8 @@ class Registry:
         self.blobs: dict[str, bytes] = {}
         self.manifests: dict[str, tuple[str, bytes]] = {}
         self.locked = ""
+        self.is_public = False
+        self.wrong_login_status = 401
         self.challenge = ""
         self.token_refusal = "incorrect username or password"
         self.scopes: list[str] = []
@@ -85,7 +88,9 @@ class Registry:
         errors = {"errors": [{"code": "UNAUTHORIZED", "message": "authentication required"}]}
         realm = f'realm="http://{request.host}/token",service="here"{self.challenge}'
         return web.json_response(
-            errors, status=401, headers={"WWW-Authenticate": f"{self.locked} {realm}"}
+            errors,
+            status=self.wrong_login_status if shown else 401,
+            headers={"WWW-Authenticate": f"{self.locked} {realm}"},
         )
 
     async def token(self, request: web.Request) -> web.Response:
@@ -94,6 +99,7 @@ class Registry:
         self.scopes += request.query.getall("scope", [])
         form = await request.post()
         known = request.headers.get("Authorization") == f"Basic {encoded(LOGIN)}"
+        known |= self.is_public and not form and "Authorization" not in request.headers
         if not known and form.get("refresh_token") != "kept":
             return web.json_response({"details": self.token_refusal}, status=401)
         kept = {"refresh_token": "kept"} if "offline_token" in request.query else {}

@@ -25,6 +25,8 @@ real_registry = test_push.registry
 
 GIVES = """read server; echo "$1 $server" >>"$0.asked"
 echo '{"ServerURL": "", "Username": "me", "secret": "pass word"}'"""
+GIVES_EXPIRED = """echo '{"Username": "me", "Secret": "old"}'"""
+EXPIRED = RegistryAuth(username="me", password="old")
 SECRET = "hush-hush"
 
 Install = Callable[[str], Path]
@@ -112,6 +114,61 @@ async def test_request_credentials_take_precedence_over_the_helper(
         await store.pull(f"{host}/x:1", RegistryAuth(username="me", password="old"))
 
 
+@pytest.mark.parametrize(
+    ("scheme", "status", "expired"),
+    [
+        ("Basic", 401, EXPIRED),
+        ("Basic", 403, EXPIRED),  # as ECR responds
+        ("Bearer", 401, EXPIRED),
+        ("Bearer", 401, RegistryAuth(identity_token="old")),
+        ("Bearer", 401, RegistryAuth(registry_token="old")),
+    ],
+)
+async def test_pull_with_expired_login_uses_the_helper(
+    store: ImageStore,
+    host: str,
+    registry: Registry,
+    install: Install,
+    scheme: str,
+    status: int,
+    expired: RegistryAuth,
+) -> None:
+    registry.locked, registry.wrong_login_status = scheme, status
+    program = install(GIVES)
+    assert (await store.pull(f"{host}/x:1", expired)).repo_tags == (f"{host}/x:1",)
+    assert program.with_name(f"{program.name}.asked").read_text() == f"get {host}\n"
+    with pytest.raises(NotFound, match=r"manifest for .* not found"):
+        await store.pull(f"{host}/x:2", expired)
+
+
+@pytest.mark.parametrize(
+    ("login", "script"), [(EXPIRED, "exit 3"), (EXPIRED, GIVES_EXPIRED), (None, GIVES_EXPIRED)]
+)
+async def test_public_image_is_pulled_anonymously_after_all_logins_fail(
+    store: ImageStore,
+    host: str,
+    registry: Registry,
+    install: Install,
+    login: RegistryAuth | None,
+    script: str,
+) -> None:
+    registry.locked, registry.is_public = "Bearer", True
+    install(script)
+    assert (await store.pull(f"{host}/x:1", login)).repo_tags == (f"{host}/x:1",)
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"), [("exit 3", "exit status 3"), (GIVES_EXPIRED, "no login")]
+)
+async def test_error_for_expired_login_also_says_why_the_helper_failed(
+    store: ImageStore, host: str, registry: Registry, install: Install, script: str, reason: str
+) -> None:
+    registry.locked = "Basic"
+    install(script)
+    with pytest.raises(Unauthenticated, match=f"or password; .*helper.*{reason}"):
+        await store.pull(f"{host}/x:1", EXPIRED)
+
+
 async def test_public_registry_needs_no_helper(
     store: ImageStore, host: str, install: Install
 ) -> None:
@@ -190,5 +247,7 @@ async def test_push_without_credentials_uses_the_helper(
     with pytest.raises(Unauthenticated, match="refuses the credentials of docker-credential-x"):
         await Pusher(store).push(parse_reference(name), None, lambda _: None)
     install("""echo '{"Username": "tester", "Secret": "secret"}'""")
+    with pytest.raises(Unauthenticated):  # a push never changes to another account
+        await Pusher(store).push(parse_reference(name), EXPIRED, lambda _: None)
     pushed = await Pusher(store).push(parse_reference(name), None, lambda _: None)
     assert (await store.puller.describe(name)).digest == pushed.digest
