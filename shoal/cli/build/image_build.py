@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import platform
-import tempfile
 from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -29,6 +28,7 @@ from shoal.cli.build.settings import BuildSettings
 from shoal.cli.build.solve_request import directory_name, solve_request
 from shoal.cli.build.ssh_service import SshService, ssh_agents
 from shoal.cli.client.api import Client
+from shoal.cli.client.command import socket_directory
 from shoal.cli.compose.project import Project
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
@@ -66,9 +66,8 @@ class ImageBuild:
             BuildFailed: for any reason.
         """
         try:
-            # Not in TMPDIR: socket paths are limited to about 100 bytes.
-            with tempfile.TemporaryDirectory(prefix="shoal-", dir="/tmp") as work:
-                return await self._build(Path(work), images, group)
+            with socket_directory() as work:
+                return await self._build(work, images, group)
         except grpc.aio.AioRpcError as error:
             is_lost = (
                 error.code() == grpc.StatusCode.UNAVAILABLE and not error.trailing_metadata()

@@ -32,7 +32,9 @@ from shoal.cli.client.failover import connect_to_manager
 from shoal.cli.client.relay import relay
 from shoal.cli.client.ssh import ssh_dialer
 from shoal.cli.client.version_check import check_version
-from shoal.model.errors import first_of
+from shoal.model.errors import FailedPrecondition, first_of
+
+_MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 to its name
 
 
 def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
@@ -130,9 +132,25 @@ def first_error() -> Iterator[None]:
 
 @contextmanager
 def socket_directory() -> Iterator[Path]:
-    """Yield a private directory. Not in TMPDIR: socket paths are limited to about 100 bytes."""
-    with TemporaryDirectory(prefix="shoal-", dir="/tmp") as directory:
-        yield Path(directory)
+    """Yield a private directory for sockets. /tmp comes first, because its path is short."""
+    reasons = []
+    parents = "/tmp", os.environ.get("TMPDIR"), os.environ.get("XDG_RUNTIME_DIR")  # noqa: S108
+    for parent in dict.fromkeys(Path(name).absolute() for name in parents if name):
+        if len(bytes(parent)) > _MAX_PARENT_BYTES:
+            reasons.append(f"{parent}: too long")
+            continue
+        try:
+            made = TemporaryDirectory(prefix="shoal-", dir=parent)
+        except OSError as error:
+            reasons.append(f"{parent}: {error.strerror}")
+            continue
+        with made as directory:
+            yield Path(directory)
+        return
+    raise FailedPrecondition(
+        f"cannot create a directory for sockets ({'; '.join(reasons)}). Set TMPDIR to a"
+        f" writable directory whose path has at most {_MAX_PARENT_BYTES} bytes."
+    )
 
 
 @asynccontextmanager
