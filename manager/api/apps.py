@@ -21,8 +21,9 @@ from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.callers import caller_sees
+from shoal.common.engine_http.callers import caller_apps, caller_sees
 from shoal.common.engine_http.router import handles
+from shoal.model.access.image_names import NameChanges
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import (
     API_VERSION,
@@ -105,8 +106,10 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_PLAN)
     async def plan(self, call: Call) -> web.StreamResponse:
-        deployer = await self._deployer()
-        target = await deployer.project(call.parts["app"], await call.body(DeployRequest))
+        deployer, request = await self._deployer(), await call.body(DeployRequest)
+        target = await deployer.project(call.parts["app"], request)
+        if caller_apps():
+            self._backend.access.images.check_names(NameChanges(given=request.build_tags))
         return call.json(await deployer.dry_run(target))
 
     @handles(shoal_routes.APP_DEPLOY)

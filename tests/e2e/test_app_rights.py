@@ -313,6 +313,21 @@ def test_build_reads_and_renames_no_image_or_cache_of_another_app(
     world.cluster.docker("m1", "rmi", "kiosk-try")
 
 
+def test_forbidden_image_name_is_refused_before_the_build(world: World, tmp_path: Path) -> None:
+    (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN false\n")
+
+    def deploy(service: dict[str, Any], flag: str) -> subprocess.CompletedProcess[str]:
+        (tmp_path / "compose.yaml").write_text(json.dumps({"services": {"new": service}}))
+        return world.user.shoal("deploy", "--app", OWN, flag, cwd=tmp_path)
+
+    named, tagged = {"build": ".", "image": "mine"}, {"build": {"tags": ["mine"]}}
+    for service, flag in ((named, "--dry-run"), (tagged, "--dry-run"), (named, "--yes")):
+        done = deploy(service, flag)
+        assert done.returncode == 1
+        assert "you may not name an image mine" in done.stderr
+    succeeds(deploy({"build": ".", "image": f"{OWN}-new:1"}, "--dry-run"))
+
+
 def test_apps_of_two_tokens_share_no_cache_mount_or_step(world: World, tmp_path: Path) -> None:
     step = "RUN --mount=type=secret,id=key cp /run/secrets/key /text"
     service = {"build": {"context": ".", "secrets": ["key"]}, "deploy": {"replicas": 0}}

@@ -200,7 +200,9 @@ def _publishes_exposed_ports(project: Project) -> bool:
 
 
 async def _plan(client: Client, project: Project, request: DeployRequest) -> Plan:
-    plan_builds(project, request.unbuilt)  # rejects an invalid `build`
+    builds = plan_builds(project, request.unbuilt)  # rejects an invalid `build`
+    tags = tuple(tag for build in builds.values() for tag in build.tags)
+    request = replace(request, build_tags=tags)
     return await client.call("POST", APP_PLAN.path(app=project.name), Plan, body=request)
 
 

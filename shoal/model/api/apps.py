@@ -56,6 +56,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         variables: what else it takes to interpolate them again.
         images: by service, the name of the image that was built for it on the manager's host.
         unbuilt: for a plan, services whose images are yet to be built.
+        build_tags: for a plan, the image names that those builds will set.
         credentials: by registry.
         services: deploy only these and what they depend on; all if empty.
         no_deps: skip the dependencies of `services`.
@@ -80,6 +81,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     variables: ProjectVariables = ProjectVariables()
     images: Mapping[str, str] = field(default_factory=dict)
     unbuilt: tuple[str, ...] = ()
+    build_tags: tuple[str, ...] = ()
     credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
     services: tuple[str, ...] = ()
     no_deps: bool = False
