@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.compose.app_spec import AppService
+from manager.apps.platform_notices import platform_notices
 from manager.apps.target import Target
 from manager.view import View, managers_in, nodes_without_image_sharing
 from shoal.model.api.apps import DeployRequest
@@ -110,14 +111,15 @@ class ImagePinner:
         try:
             reference = parse_reference(image_of(spec)).tagged()
             async with self._slots:
-                return replace(
-                    service, spec=_with_pin(spec, await self._pin(service, reference))
-                )
+                pinned = _with_pin(spec, await self._pin(service, reference))
         except ClusterError as error:
             self._refusals.append(
                 f"service {short_name(spec)}: image {image_of(spec)}: {error}"
             )
             return service
+        is_built = image_of(spec) in self._built
+        self._notices += platform_notices(self._view, spec, pinned, is_built=is_built)
+        return replace(service, spec=pinned)
 
     async def _pin(self, service: AppService, reference: Reference) -> _Pin:
         name, policy = short_name(service.spec), service.pull_policy

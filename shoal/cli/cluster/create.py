@@ -13,10 +13,11 @@ from shoal.cli.client.command import run_command
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, edit_clusters
 from shoal.cli.cluster import forming, layout
+from shoal.cli.cluster.architectures import architecture_warnings
 from shoal.cli.cluster.checks import check_hosts, same_machines
 from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
 from shoal.cli.cluster.host_options import add_host_arguments, find_host, options_of_hosts
-from shoal.cli.cluster.nodes import wait_while
+from shoal.cli.cluster.nodes import list_nodes, wait_while
 from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
 from shoal.cli.cluster.udp_probe import Probed, probe_udp
 from shoal.cli.subcommands import Subcommands
@@ -154,6 +155,8 @@ class _Creation:
                 raise FailedPrecondition(
                     f"{error}\nThe cluster exists. To finish it, run the command again."
                 ) from error
+        for warning in architecture_warnings(await list_nodes(first.client)):
+            self._progress.display.note(warning)
         with edit_clusters() as saved:
             saved.named(self._name).first_key = ""
             return saved.named(self._name)

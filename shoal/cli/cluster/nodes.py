@@ -9,10 +9,12 @@ from shoal.cli.client.api import Client
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.packages import ARCHITECTURES
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshTopology
 from shoal.model.spec.node import NodeSpec
+from shoal.model.spec.task import Platform
 
 _POLL_SECONDS = 0.25
 _SETTLE_SECONDS = 180
@@ -24,6 +26,7 @@ class _Version(SwarmJSON, frozen=True, kw_only=True):
 
 class _Description(SwarmJSON, frozen=True, kw_only=True):
     hostname: str = ""
+    platform: Platform = Platform()
 
 
 class _Status(SwarmJSON, frozen=True, kw_only=True):
@@ -48,6 +51,12 @@ class Node(SwarmJSON, frozen=True, kw_only=True):
     @property
     def name(self) -> str:
         return printable(self.description.hostname or self.id)
+
+    @property
+    def architecture(self) -> str:
+        """As images name it; empty if it is unknown."""
+        machine = self.description.platform.architecture
+        return next((name for name in ARCHITECTURES if ARCHITECTURES[name] == machine), "")
 
     @property
     def is_manager(self) -> bool:

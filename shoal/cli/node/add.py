@@ -8,6 +8,7 @@ from functools import partial
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import host_info
+from shoal.cli.cluster.architectures import architecture_warnings
 from shoal.cli.cluster.checks import check_hosts, same_machines
 from shoal.cli.cluster.enrollment import Recruit, enroll
 from shoal.cli.cluster.host_facts import proven_difference
@@ -81,6 +82,8 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
         else:
             print(f"Added {recruit.facts.hostname} as a {arguments.role}.")
     sys.stdout.flush()
+    for warning in architecture_warnings(await list_nodes(cluster), earlier=nodes):
+        print(warning, file=sys.stderr)
     await advise_on_managers(cluster)
     if has_mesh:
         await _warn_of_single_relays(cluster)

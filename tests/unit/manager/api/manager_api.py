@@ -198,12 +198,12 @@ def node_of(node: NodeID, *, manager: bool = False) -> Node:
     )
 
 
-async def describe(made: Manager, node: NodeID) -> None:
+async def describe(made: Manager, node: NodeID, architecture: str = "x86_64") -> None:
     """Write a node's description as its agent does."""
     report = NodeReport(
         description=NodeDescription(
             hostname=HOSTNAMES[node],
-            platform=Platform(architecture="x86_64", os="linux"),
+            platform=Platform(architecture=architecture, os="linux"),
             resources=Resources(nano_cpus=2_000_000_000, memory_bytes=4 << 30),
             engine=EngineDescription(engine_version="28.2.2"),
         ),

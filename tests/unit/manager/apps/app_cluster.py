@@ -90,6 +90,7 @@ class AppCluster:
         self.manager = manager
         self.memory = manager.memory
         self.release: int | None = 1
+        self.platforms: list[dict[str, str]] = []
         self.agent_version = __version__
         self.events: list[DeployEvent] = []
         self.node_files = NodeFiles(manager.memory)
@@ -186,7 +187,9 @@ class AppCluster:
         self.registry_headers.append(headers["X-Registry-Auth"])
         pinned = path.partition("@sha256:")[2][:64]
         digest = pinned or hashlib.sha256(f"{path}{self.release}".encode()).hexdigest()
-        return 200, encode({"Descriptor": {"digest": f"sha256:{digest}"}})
+        return 200, encode(
+            {"Descriptor": {"digest": f"sha256:{digest}"}, "Platforms": self.platforms}
+        )
 
     def on_events(self, events: Sequence[Event]) -> None:
         for task in (event.after for event in events):

@@ -6,6 +6,7 @@ from manager.control.credentials import registry_auth_of
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
+from tests.unit.manager.api.manager_api import describe
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
 LOGINS = {name: RegistryAuth(username=name, password="p") for name in ("a.test", "docker.io")}
@@ -59,3 +60,17 @@ async def test_build_is_rejected_while_a_node_lacks_image_sharing(shop: AppClust
         await shop.deploy(project(web=BUILT), images={"web": "mine"})
     assert not shop.registry_headers
     assert (await shop.deploy(project(web="web"))).succeeded
+
+
+@simulated
+async def test_deploy_names_the_node_that_cannot_run_a_built_image(shop: AppCluster) -> None:
+    pi = next(node for node in shop.memory.nodes() if node.hostname == "w1")
+    await describe(shop.manager, pi.id, "aarch64")
+    shop.platforms = [{"architecture": "amd64", "os": "linux"}]
+    elsewhere = {"deploy": {"placement": {"constraints": ["node.hostname!=w1"]}}}
+    document = project(
+        web=BUILT, chosen=BUILT | {"platform": "linux/amd64"}, away=BUILT | elsewhere
+    )
+    assert (await shop.deploy(document, images={"web": "mine"})).succeeded
+    assert "web cannot run on w1: its image is not made for linux/arm64" in shop.notices
+    assert shop.notices.count("cannot run on") == 1
