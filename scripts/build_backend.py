@@ -5,8 +5,12 @@ into a warning when it makes an editable install.
 """
 
 import shutil
+import sys
 from collections.abc import Callable
 from typing import ParamSpec
+
+if sys.platform == "win32":
+    sys.exit("Shoal does not run on Windows itself. Install it inside WSL: `wsl --install`.")
 
 from dashboard_bundle import ROOT, STATIC, ensure_bundle
 from setuptools import build_meta

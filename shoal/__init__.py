@@ -4,6 +4,9 @@ import sys
 
 __version__ = "0.4.0"
 
+if sys.platform == "win32":
+    sys.exit("Shoal does not run on Windows itself. Install it inside WSL: `wsl --install`.")
+
 if not (sys.flags.isolated and sys.flags.no_site):  # `isolated_python` scripts use no asyncio
     from shoal import asyncio_timeout_fix
 

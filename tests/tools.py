@@ -17,4 +17,4 @@ def tool(name: str, installed_in: str = "tools") -> Path:
     for directory in (_VENV / installed_in / "bin", _DOCKER_PLUGINS, None):
         if found := shutil.which(name, path=directory):
             return Path(found)
-    pytest.skip(f"needs {name}: install it, or install micromamba and run scripts/test")
+    pytest.skip(f"needs {name}: run scripts/install --tests")

@@ -23,7 +23,7 @@ def s3_server(tmp_path: Path, address: str = "127.0.0.1") -> Iterator[Destinatio
     command = (str(tool("rclone", "s3")), "serve", "s3", *flags, str(tmp_path))
     environment = {"HOME": str(tmp_path)}
     if b" s3 " not in subprocess.check_output((*command[:2], "--help"), env=environment):
-        pytest.skip("needs rclone 1.65 or later: install micromamba and run scripts/test")
+        pytest.skip("needs rclone 1.65 or later: run scripts/install --tests")
     with subprocess.Popen(
         command, env=environment, stderr=subprocess.PIPE, text=True
     ) as server:

@@ -47,7 +47,8 @@ def _install(installer: Sequence[str], pins: Collection[Pin]) -> bool:
         file.write(requirements_text(pins))
         file.flush()
         command = [sys.executable, "-m", *installer, *_FLAGS, "-r", file.name]
-        command += ["--only-binary=:all:", f"--no-binary={WITHOUT_WHEEL}"]
+        if any(pin.name == WITHOUT_WHEEL for pin in pins):
+            command.append(f"--no-binary={WITHOUT_WHEEL}")  # piwheels has an unlocked wheel
         return subprocess.call(command) == 0
 
 

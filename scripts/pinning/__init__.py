@@ -1,0 +1,1 @@
+"""Refreshes and fetches what a release pins; docs/design/pins.md has the design."""

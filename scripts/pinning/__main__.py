@@ -1,0 +1,47 @@
+"""The command line of `scripts/pins`."""
+
+import argparse
+import asyncio
+import subprocess
+import sys
+
+from scripts.pinning import libraries, programs, traefik_image
+from shoal.model.errors import ClusterError
+
+_COMMANDS = {
+    "libraries": "lock the newest Python libraries, or only the newest of each NAME",
+    "programs": "pin the newest conda-forge builds of the programs that tests run",
+    "traefik": "pin the newest official image of Traefik's minor version",
+    "lock": "adapt the lock to pyproject.toml, and upgrade nothing else",
+    "audit": "look up the locked libraries in the OSV vulnerability database",
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        prog="scripts/pins",
+        description="Without a command: refresh libraries, programs and traefik.",
+    )
+    commands = parser.add_subparsers(dest="command", metavar="COMMAND")
+    parsers = {name: commands.add_parser(name, help=text) for name, text in _COMMANDS.items()}
+    parser.set_defaults(names=[])
+    parsers["libraries"].add_argument("names", nargs="*", metavar="NAME")
+    arguments = parser.parse_args()
+    if arguments.command == "audit":
+        libraries.audit()
+    if arguments.command == "lock":
+        libraries.write_lock()
+    if arguments.command in (None, "libraries"):
+        libraries.upgrade(arguments.names)
+    if arguments.command in (None, "programs"):
+        asyncio.run(programs.refresh())
+    if arguments.command in (None, "traefik"):
+        print(asyncio.run(traefik_image.refresh()))
+
+
+try:
+    main()
+except ClusterError as error:
+    sys.exit(f"pins: {error}")
+except subprocess.CalledProcessError as error:  # uv has printed the reason
+    sys.exit(error.returncode)

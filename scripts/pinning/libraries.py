@@ -1,0 +1,68 @@
+"""Writes the lock of Python libraries with uv, and audits it."""
+
+import json
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from itertools import product
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from shoal.cli.distribution.install_locked import WITHOUT_WHEEL
+from shoal.cli.distribution.libraries import PYTHON_MINORS, target_flags
+from shoal.cli.distribution.lock import LOCK, parse_lock
+from shoal.common.host.own_files import ROOT
+from shoal.model.api.packages import ARCHITECTURES
+from shoal.model.errors import NotFound
+
+_UV = (sys.executable, "-m", "uv")
+_COMPILE = (*_UV, "pip", "compile", "--quiet")
+
+
+def upgrade(names: Sequence[str]) -> None:
+    """Lock the newest versions of these libraries, or of all."""
+    if unknown := set(names) - {pin.name for pin in parse_lock((ROOT / LOCK).read_text())}:
+        raise NotFound(f"{LOCK} has no library named {', '.join(sorted(unknown))}")
+    write_lock(*[f"--upgrade-package={name}" for name in names] or ["--upgrade"])
+
+
+def write_lock(*flags: str) -> None:
+    """Replace the lock, unless a supported host could not install the new one."""
+    before = _requirements(ROOT / LOCK)
+    with TemporaryDirectory() as scratch:
+        draft = Path(shutil.copy(ROOT / LOCK, scratch))
+        command = [*_COMPILE, "pyproject.toml", "--all-extras", "--universal", *flags]
+        command += ["--generate-hashes", f"--python-version=3.{PYTHON_MINORS[0]}"]
+        command += ["--system-certs", "--custom-compile-command=scripts/pins lock"]
+        subprocess.check_call([*command, "--output-file", draft], cwd=ROOT)
+        check_wheels(draft)
+        shutil.copy(draft, ROOT / LOCK)
+    changed = [line for line in _requirements(ROOT / LOCK) if line not in before]
+    print("\n".join(changed) or "No library has a new version.")
+
+
+def check_wheels(lock: Path) -> None:
+    """Fail unless each library has a wheel for each supported Python and architecture."""
+    for architecture, minor in product(ARCHITECTURES, PYTHON_MINORS):
+        flags = [*target_flags(architecture, minor), f"--no-binary={WITHOUT_WHEEL}"]
+        subprocess.check_output([*_COMPILE, lock, *flags])
+
+
+def audit(*flags: str) -> None:
+    """Fail if a library that Linux hosts or the tests get has a known vulnerability."""
+    settings = (
+        "/// script",
+        f'requires-python = ">=3.{PYTHON_MINORS[0]}"',
+        f"dependencies = {json.dumps(_requirements(ROOT / LOCK))}",
+        """tool.uv.environments = ["sys_platform == 'linux'"]""",
+        "///",
+    )
+    with TemporaryDirectory() as scratch:
+        script = Path(scratch, "locked.py")  # uv audits scripts, but no requirements files
+        script.write_text("".join(f"# {line}\n" for line in settings))
+        subprocess.check_call([*_UV, "audit", "--system-certs", "--script", script, *flags])
+
+
+def _requirements(lock: Path) -> list[str]:
+    return [pin.requirement for pin in parse_lock(lock.read_text())]
