@@ -72,6 +72,8 @@ def visible_ingress(view: View, status: IngressStatus) -> IngressStatus:
     return replace(
         status,
         spec=IngressSpec(email=status.spec.email, acme_directory=status.spec.acme_directory),
+        image="",
+        pinned_image="",
         routes=tuple(route for route in status.routes if route.service in own),
         problems=tuple(problem for problem in status.problems if problem.service in own),
     )

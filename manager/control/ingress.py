@@ -43,7 +43,8 @@ class IngressSwitch:
             return Group(changes, "ingress settings changed"), None
 
         await self._writer.write(decide)
-        wanted, service = proxy_spec(spec), proxy_service(self._view)
+        service = proxy_service(self._view)
+        wanted = proxy_spec(spec, service)
         if service is None:
             await self._services.create(wanted)
             return

@@ -17,6 +17,7 @@ from shoal.model.constraints import first_unmet
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
 from shoal.model.ingress.domain_label import INGRESS_PORTS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.ingress.traefik_source import AUTO, IMAGE, OFFICIAL_IMAGE
 from shoal.model.objects import Node, Service, Task
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.states import Availability, TaskState
@@ -29,10 +30,11 @@ def ingress_status(view: View) -> IngressStatus:
     spec = settings.spec if settings is not None else IngressSpec()
     if service is None:
         return IngressStatus(on=False, configured=settings is not None, spec=spec)
+    container = service.spec.task_template.container_spec
     current = [
         task
         for task in sorted(view.tasks_of_service(service.id), key=creation_order)
-        if task.spec.container_spec == service.spec.task_template.container_spec
+        if task.spec.container_spec == container
         and task.spec.force_update == service.spec.task_template.force_update
     ]
     leaving = {
@@ -55,6 +57,8 @@ def ingress_status(view: View) -> IngressStatus:
         routes=table.routes,
         problems=table.problems,
         has_mesh=has_mesh(view),
+        image=container.image if container else "",
+        pinned_image=OFFICIAL_IMAGE if spec.traefik in (AUTO, IMAGE) else "",
     )
 
 

@@ -9,6 +9,7 @@ from shoal.model.ingress.domain_label import INGRESS_PORTS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.ingress.traefik_source import (
     CAPABLE_LABEL,
+    IMAGE,
     PROXY_SERVICE,
     SOURCE_LABEL,
     is_proxy,
@@ -28,7 +29,7 @@ from shoal.model.spec.task import ContainerSpec, Placement, Privileges, RestartP
 _SECOND = 1_000_000_000
 
 
-def proxy_spec(spec: IngressSpec) -> ServiceSpec:
+def proxy_spec(spec: IngressSpec, current: Service | None = None) -> ServiceSpec:
     """Return Traefik's service spec; agents add its binary, flags and config file."""
     constraints = [f"engine.labels.{CAPABLE_LABEL}==true"]
     if spec.node_label:
@@ -38,7 +39,7 @@ def proxy_spec(spec: IngressSpec) -> ServiceSpec:
         mode=ServiceMode(global_=Global()),
         task_template=TaskSpec(
             container_spec=ContainerSpec(
-                image=traefik_image(spec.traefik),
+                image=_image(spec.traefik, current),
                 labels={SOURCE_LABEL: spec.traefik},
                 args=spec.traefik_arguments,
                 read_only=True,
@@ -61,6 +62,15 @@ def proxy_spec(spec: IngressSpec) -> ServiceSpec:
             )
         ),
     )
+
+
+def _image(source: str, current: Service | None) -> str:
+    """Keep another release's official image, so that a changed setting needs no registry."""
+    container = current.spec.task_template.container_spec if current else None
+    if container is None or container.labels[SOURCE_LABEL] != source:
+        return traefik_image(source)
+    is_official = container.image.startswith("traefik:") and not source.startswith(f"{IMAGE}:")
+    return container.image if is_official else traefik_image(source)
 
 
 def _label_constraint(spec: IngressSpec) -> str:

@@ -36,7 +36,7 @@ def main() -> None:
     if arguments.command in (None, "programs"):
         asyncio.run(programs.refresh())
     if arguments.command in (None, "traefik"):
-        print(asyncio.run(traefik_image.refresh()))
+        print(traefik_image.refresh())
 
 
 try:

@@ -39,12 +39,14 @@ from shoal.cli.cluster.upgrade_plan import (
     upgrade_order,
 )
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.ingress.upgrade import print_upgrade_hint
 from shoal.cli.subcommands import Subcommands
 from shoal.common.error_text import printable
 from shoal.common.host.release_files import REFUSED_STATUS
 from shoal.model.api.packages import HostPackages
-from shoal.model.api.shoal_routes import HOST_PACKAGE_LIST, UPGRADE_STATUS
+from shoal.model.api.shoal_routes import HOST_PACKAGE_LIST, INGRESS_STATUS, UPGRADE_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from shoal.model.ingress.api import IngressStatus
 from shoal.model.releases import Release, UpgradeStatus
 
 _ANSWER_SECONDS = 60
@@ -321,6 +323,7 @@ async def _conclude(
     if others:
         print(f"Left unchanged: {', '.join(node.name for node in others)}.")
     print(f"All nodes run Shoal {version}.", flush=True)
+    print_upgrade_hint(await manager.get(INGRESS_STATUS.path(), IngressStatus))
     status = await manager.get(UPGRADE_STATUS.path(), UpgradeStatus)
     for obstacle in status.obstacles:
         print(f"The store's format cannot be raised yet: {printable(obstacle)}.")

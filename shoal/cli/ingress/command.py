@@ -1,4 +1,4 @@
-"""`shoal ingress on|off|status`."""
+"""`shoal ingress on|off|status|upgrade`."""
 
 import argparse
 
@@ -8,6 +8,7 @@ from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.ingress.certificates import add_commands, read_pem_files
+from shoal.cli.ingress.upgrade import print_upgrade_hint, upgrade_traefik
 from shoal.cli.tables import print_table
 from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.deploy_checks.ingress_switch import switch_on
@@ -50,7 +51,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     off = commands.add_parser("off", help="free the ports; settings and certificates are kept")
     status = commands.add_parser("status", help="show nodes, routes and their problems")
     status.add_argument("--json", action="store_true", help="print JSON")
-    for command, action in ((on, _on), (off, _off), (status, _status)):
+    upgrade = commands.add_parser(
+        "upgrade", help="replace Traefik with the version that Shoal comes with"
+    )
+    actions = {on: _on, off: _off, status: _status, upgrade: upgrade_traefik}
+    for command, action in actions.items():
         add_connection_arguments(command)
         command.set_defaults(action=action)
     add_commands(commands)
@@ -117,3 +122,4 @@ def _print(status: IngressStatus) -> None:
         print("No routes yet. Use `shoal deploy --domain app.example.com` or x-shoal-domain.")
     for problem in status.problems:
         print(f"service {problem.service}: {problem.message}")
+    print_upgrade_hint(status)

@@ -238,7 +238,7 @@ class Call:
         kind = LengthPrefixedConnection if is_prefixed else RawConnection
         connection = kind(transport, protocol)
         self.response_started = True
-        early_data: bytes = getattr(protocol, "_message_tail", b"")  # sent before our response
+        early_data = protocol._message_tail  # sent before our response
         transport.set_protocol(connection)
         transport.resume_reading()
         if early_data:

@@ -23,6 +23,12 @@ _OPTIONS: dict[str, Any] = {
 }
 _log = structlog.get_logger(__name__)
 
+if not hasattr(RequestHandler, "_message_tail"):  # `Call` reads it when it hijacks a connection
+    raise ImportError(
+        "this version of aiohttp would lose the first input of exec and attach: install the one"
+        " in shoal/cli/distribution/requirements.lock"
+    )
+
 
 class ClientConnections(web.Server):
     """The connection factory of one listener."""

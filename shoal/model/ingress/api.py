@@ -67,7 +67,11 @@ class RouteProblem(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name
 class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
     """The output of `shoal ingress status`.
 
-    `configured`: the ingress has been on before, so its settings are stored.
+    Attributes:
+        configured: the ingress has been on before, so its settings are stored.
+        image: the image of Traefik's service.
+        pinned_image: the image that this manager's version pins; empty if the settings name
+            another source.
     """
 
     on: bool
@@ -77,3 +81,5 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     routes: tuple[RouteStatus, ...] = ()
     problems: tuple[RouteProblem, ...] = ()
     has_mesh: bool = False
+    image: str = ""
+    pinned_image: str = ""

@@ -5,7 +5,10 @@ from shoal.model.formats.image_reference import parse_reference
 from shoal.model.spec.task import ContainerSpec
 
 AUTO, IMAGE, HOST, PYPI = "auto", "image", "host", "pypi"
-OFFICIAL_IMAGE = "traefik:v3.7"
+OFFICIAL_IMAGE = (
+    "traefik:v3.7.20@sha256:8301d6f60957a422f98918aacf2b01482abde3e74ead3719aabdb7c64045fe28"
+)
+"""The digest is that of the index of all architectures. `scripts/pins` rewrites the value."""
 OLDEST_VERSION = (3, 7)
 """Earlier versions lack some of `traefik_options`, and would reject a file that uses one."""
 

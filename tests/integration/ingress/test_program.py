@@ -35,6 +35,29 @@ def test_auto_prefers_package_then_path_then_image(
     assert find_program("image") is None
 
 
+@pytest.mark.parametrize(
+    ("version", "is_used"),
+    [("2.11.2", False), ("v3.6.12", False), ("3.7.0", True), ("3.10.1", True), ("dev", True)],
+)
+def test_auto_skips_an_old_traefik(tmp_path, monkeypatch, version, is_used):
+    program = Path(shutil.copy("/bin/cat", tmp_path / "traefik"))
+    (tmp_path / "version").write_text(f"Version:      {version}\nGo version:   go1.26.2\n")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert find_program("auto") == (program if is_used else None)
+    assert find_program("host") == program
+
+
+def test_auto_skips_a_traefik_that_cannot_run(tmp_path, monkeypatch):
+    program = Path(shutil.copy("/bin/false", tmp_path / "traefik"))
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert find_program("auto") is None
+    program.write_bytes(b"\x7fELF of another architecture")
+    assert find_program("auto") is None
+
+
 def test_package_uses_separate_directory_without_pip(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,7 +10,8 @@ from manager.ingress.traefik_service import proxy_spec
 from manager.orchestration.orchestrator import global_mode
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.traefik_source import CAPABLE_LABEL
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.ingress.traefik_source import CAPABLE_LABEL, OFFICIAL_IMAGE
 from shoal.model.states import TaskState
 from shoal.model.validate.ingress import check_ingress
 from tests import builders
@@ -75,3 +76,24 @@ def test_reactivated_node_does_not_wait_for_old_traefik() -> None:
     (new,) = builders.created(global_mode.decide(view, "s", builders.START, ids))
     assert new.desired_state is TaskState.RUNNING
     assert "still serves open connections" in ingress_status(view).hosts[0].message
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "image", "pinned"),
+    [
+        ("auto", "auto", "traefik:v3.7", OFFICIAL_IMAGE),
+        ("host", "host", "traefik:v3.7", ""),
+        ("auto", "image", OFFICIAL_IMAGE, OFFICIAL_IMAGE),
+        ("image:traefik:v3.8", "image:traefik:v3.8", "traefik:v3.8", ""),
+    ],
+)
+def test_earlier_releases_image_is_kept_until_the_source_changes(
+    monkeypatch, before, after, image, pinned
+):
+    with monkeypatch.context() as earlier:
+        earlier.setattr("shoal.model.ingress.traefik_source.OFFICIAL_IMAGE", "traefik:v3.7")
+        old = builders.make_service("s", proxy_spec(IngressSpec(traefik=before)))
+    spec = IngressSpec(traefik=after, email="a@b.test")
+    settings = IngressSettings(id=IngressSettings.id_for(SETTINGS), spec=spec)
+    status = ingress_status(builders.tables(replace(old, spec=proxy_spec(spec, old)), settings))
+    assert (status.image, status.pinned_image) == (image, pinned)

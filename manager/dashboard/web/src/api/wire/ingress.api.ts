@@ -8,6 +8,8 @@ export interface IngressStatus {
   Routes: RouteStatus[];
   Problems: RouteProblem[];
   HasMesh: boolean;
+  Image: string;
+  PinnedImage: string;
 }
 
 export interface IngressSpec {

@@ -1,0 +1,89 @@
+name: CI
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  schedule:
+    - cron: "23 3 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - &checkout
+        uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # tests run the code of earlier releases
+          persist-credentials: false
+      - run: make check
+
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - *checkout
+      - run: .github/in-debian ./scripts/test
+
+  release:
+    if: &is-release-run github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [static, unit, simulation, integration, e2e, upgrade, faults, machine]
+    steps:
+      - *checkout
+      - run: .github/in-debian ./scripts/test --release ${{ matrix.part }}
+
+  traefik:
+    if: *is-release-run
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - *checkout
+      - run: ./scripts/install --venv
+      - name: Take Traefik from the pinned image
+        run: |
+          image=$(.venv/bin/python -c 'from shoal.model.ingress import traefik_source; print(traefik_source.OFFICIAL_IMAGE)')
+          docker create --name traefik "$image"
+          mkdir -p .venv/tools/bin
+          docker cp traefik:/usr/local/bin/traefik .venv/tools/bin/
+      - run: sudo .venv/bin/pytest -q tests/integration/ingress
+
+  audit:
+    if: *is-release-run
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - *checkout
+      - run: ./scripts/pins audit
+
+  packages:
+    if: github.ref_type == 'tag'
+    needs: [check, test, release, traefik, audit]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - *checkout
+      - run: sudo apt-get update && sudo apt-get install -y debian-archive-keyring
+      - run: make dist
+      - name: Check that the tag names the version
+        run: ls "dist/shoal-${GITHUB_REF_NAME#v}-py3-none-any.whl"
+      - run: sha256sum shoal* >SHA256SUMS
+        working-directory: dist
+      - uses: actions/upload-artifact@v6
+        with:
+          name: packages
+          path: dist/
