@@ -30,11 +30,11 @@ from shoal.common.engine_http.log_lines import (
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes
 from shoal.model.changes import Event
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Service, Task
-from shoal.model.states import TaskState
+from shoal.model.states import NodeState, TaskState
 
 _log = structlog.get_logger(__name__)
 
@@ -230,6 +230,9 @@ class TaskLogReader:
 
     async def run(self, backend: Backend, lines: asyncio.Queue[bytes | None]) -> None:
         """Read until the agent ends the stream; call it again to continue after an error."""
+        known = backend.operations.memory.node(self._node)
+        if known is not None and known.state is NodeState.DOWN:
+            raise Unavailable("the node is down")
         self.resume()
         client = agent_client(backend.agents, self._node)
         async with client.send(Request("GET", self._target())) as response:

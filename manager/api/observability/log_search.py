@@ -13,7 +13,12 @@ from aiohttp import web
 from manager.access.app_views import service_names
 from manager.api.backend import Backend
 from manager.api.observability.host_query import HostQuery
-from manager.api.observability.selection import nodes_to_ask, selected_node, selected_services
+from manager.api.observability.selection import (
+    nodes_to_ask,
+    removed_app_prefixes,
+    selected_node,
+    selected_services,
+)
 from manager.control.lookup import find_task
 from manager.view import View
 from shoal.common.engine_http.call import Call
@@ -86,8 +91,11 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
         )
     if call.flag("follow") and (call.text("after") or call.text("before")):
         raise InvalidArgument("follow cannot be combined with after or before", field="follow")
+    view = backend.operations.memory
+    prefixes = removed_app_prefixes(view, call)
     return LogSearch(
-        services=selected_services(backend.operations.memory, call),
+        services=frozenset() if prefixes else selected_services(view, call),
+        prefixes=prefixes,
         task=task,
         pattern=pattern,
         ignore_case=call.flag("ignorecase"),
@@ -194,6 +202,10 @@ class _ClusterSearch:
 
     def _visible(self, page: LogPage) -> LogPage:
         """Nodes keep logs by name: drop those of another app's earlier service of that name."""
+        if self._search.prefixes:
+            return msgspec.structs.replace(
+                page, lines=tuple(filter(self._is_of_removed_app, page.lines))
+            )
         if not caller_apps():
             return page
         since = self._since
@@ -201,6 +213,11 @@ class _ClusterSearch:
             one for one in page.lines if one.time >= since.get(one.task.partition(".")[0], "~")
         )
         return msgspec.structs.replace(page, lines=tuple(lines))
+
+    def _is_of_removed_app(self, line: LogEntry) -> bool:
+        """A service that still exists belongs to another app, such as `shop_eu` for `shop`."""
+        service = self._memory.service_named(line.task.partition(".")[0])
+        return service is None and self._search.includes_task(line.task)
 
     def _add_first(self, node: NodeID, page: LogPage) -> None:
         self._first_page = merge_pages(self._search, self._first_page, page)

@@ -6,6 +6,7 @@ from manager.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.apps.lifecycle import origin_name
+from shoal.model.apps.names import service_prefixes
 from shoal.model.canary.records import Canary
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID, ServiceID
@@ -27,6 +28,18 @@ def selected_services(view: View, call: Call) -> frozenset[str]:
             raise NotFound(f"app {app} has no services")
         names.update(service.spec.name for service in services)
     return _with_candidates(view, names)
+
+
+def removed_app_prefixes(view: View, call: Call) -> tuple[str, ...]:
+    """Return the prefixes of service names, if the ended tasks of a removed app are selected.
+
+    Names do not prove ownership, so users who are limited to apps get none.
+    """
+    app = call.text("app")
+    is_selected = app and call.flag("ended") and not any(call.texts("service"))
+    if not is_selected or caller_apps() or view.services_of_app(app):
+        return ()
+    return service_prefixes(app)
 
 
 def _selected_in_apps(view: View, call: Call) -> frozenset[str]:

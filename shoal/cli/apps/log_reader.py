@@ -4,7 +4,7 @@ import re
 from collections.abc import AsyncIterator
 from typing import NamedTuple
 
-from shoal.cli.apps.targets import service_spec
+from shoal.cli.apps.targets import node_names, service_spec
 from shoal.cli.client.api import Client, Query
 from shoal.common.engine_http.frames import SYSTEM_ERROR
 from shoal.common.engine_http.log_lines import LineSplitter
@@ -14,6 +14,7 @@ from shoal.model.errors import NotFound, Unavailable
 from shoal.model.logs.search import MAX_LIMIT, LogPage
 
 _PREFIX = re.compile(rb"(\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* ")
+_NODE_FAILURE = re.compile(r"(?:^|, )node (\w+) is not available: ")
 _QUERY = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1"}
 
 
@@ -38,13 +39,27 @@ async def read_log(
             yield [_parse(line) for stream, line in lines if stream != SYSTEM_ERROR]
             if lines and lines[-1][0] == SYSTEM_ERROR:
                 reasons = lines[-1][1].decode(errors="replace").split("reasons: ", 1)[-1]
-                raise Unavailable(f"logs of {service.name} are missing: {reasons.strip()}")
+                raise Unavailable(await _missing_lines(client, service, reasons.strip()))
     yield [_parse(line) for _, line in splitter.last_line()]
 
 
-async def read_kept_logs(client: Client, service: str, since: str) -> AsyncIterator[LogPage]:
-    """Yield the logs of a service's exited or removed tasks, oldest first."""
-    query = {"service": service, "ended": "1", "limit": str(MAX_LIMIT)}
+async def _missing_lines(client: Client, service: ServiceStatus, reasons: str) -> str:
+    """Reword Swarm's error like the warnings of a log search: a line for each node, by name."""
+    _, *parts = _NODE_FAILURE.split(reasons)
+    if not parts:
+        return f"logs of {service.name} are missing: {reasons}"
+    names = await node_names(client)
+    return "\n".join(
+        f"Lines of {names.get(node) or node} are missing: {reason}"
+        for node, reason in zip(parts[::2], parts[1::2], strict=True)
+    )
+
+
+async def read_kept_logs(
+    client: Client, selection: Query, since: str
+) -> AsyncIterator[LogPage]:
+    """Yield the logs of the exited or removed tasks of a `service` or `app`, oldest first."""
+    query = {**selection, "ended": "1", "limit": str(MAX_LIMIT)}
     after = since or "1"
     while after:
         try:

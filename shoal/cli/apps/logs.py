@@ -6,7 +6,8 @@ import os
 import sys
 import zlib
 from collections import defaultdict, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -25,7 +26,7 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.timestamps import parse_datetime
 from shoal.model.api.apps import ServiceStatus
-from shoal.model.apps.names import service_name
+from shoal.model.apps.names import service_name, service_prefixes
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.logs.search import LogPage
 
@@ -98,12 +99,20 @@ def _with_candidates(target: Target) -> Target:
 
 
 async def _show_removed(client: Client, arguments: argparse.Namespace) -> bool:
-    """Print the logs of a removed service or replica. Return whether any exist."""
+    """Print the logs of a removed app, service or replica. Return whether any exist."""
     app, _, rest = arguments.target.partition("/")
     name = rest.partition(".")[0]
     printer = _LogPrinter(client, Target([], rest if "." in rest else ""), [], arguments)
-    await printer.print_kept(service_name(app, name) if name else app, name or app)
+    service = service_name(app, name) if name else app
+    await printer.print_kept({"service": service}, lambda _: name or app)
+    if not name and not printer.has_printed:
+        await printer.print_kept({"app": app}, partial(_key_in_app, app))
     return printer.has_printed
+
+
+def _key_in_app(app: str, service: str) -> str:
+    """Return `web` for `shop_web`."""
+    return service.removeprefix(next(filter(service.startswith, service_prefixes(app)), ""))
 
 
 def _replaced_tasks(replicas: Sequence[Replica]) -> set[str]:
@@ -134,6 +143,7 @@ class _LogPrinter:
         self._has_color = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
         self._hidden = set() if arguments.all or arguments.since else _replaced_tasks(replicas)
         self._listed = {replica.task_id for replica in replicas}
+        self._warned: set[str] = set()
         self.has_printed = False
         self._learn_names(replicas)
 
@@ -144,7 +154,7 @@ class _LogPrinter:
     async def print_service(self, service: ServiceStatus, query: Query) -> int:
         """Print a service's log and return the exit status; other logs continue if it fails."""
         try:
-            await self.print_kept(service.id, service.name)
+            await self.print_kept({"service": service.id}, lambda _: service.name)
             async for lines in read_log(self._client, service, query):
                 if unknown := {line.task_id for line in lines} - self._names.keys():
                     # in case the task is already removed
@@ -152,21 +162,24 @@ class _LogPrinter:
                     self._learn_names(await list_replicas(self._client, Target([service])))
                 self._print(lines)
         except ClusterError as error:
-            print(f"shoal: {error}", file=sys.stderr)
+            self._warn(str(error).splitlines())
             return 1
         return 0
 
-    async def print_kept(self, service: str, name: str) -> None:
-        """With --all or --since, print logs of tasks that managers no longer list."""
+    async def print_kept(self, selection: Query, name_of: Callable[[str], str]) -> None:
+        """With --all or --since, print logs of tasks that managers no longer list.
+
+        `name_of` turns the cluster name of a service into the name to print.
+        """
         arguments = self._arguments
         if not (arguments.all or arguments.since):
             return
         limit = None if arguments.tail == "all" else min(int(arguments.tail), sys.maxsize)
         tails = defaultdict[str, deque[LogLine]](lambda: deque(maxlen=limit))
         warnings: set[str] = set()
-        async for page in read_kept_logs(self._client, service, arguments.since):
+        async for page in read_kept_logs(self._client, selection, arguments.since):
             warnings.update(page.warnings)
-            lines = list(self._unlisted(page, name))
+            lines = list(self._unlisted(page, name_of))
             if limit is None:
                 self._print(lines)
             else:
@@ -174,13 +187,21 @@ class _LogPrinter:
                     tails[line.task_id].append(line)
         for lines_of_task in tails.values():
             self._print(lines_of_task)
-        for warning in sorted(warnings):
-            print(f"shoal: {warning}", file=sys.stderr)
+        self._warn(sorted(warnings))
 
-    def _unlisted(self, page: LogPage, name: str) -> Iterator[LogLine]:
+    def _warn(self, warnings: Iterable[str]) -> None:
+        """Print one warning for each node, however many requests miss its logs."""
+        for warning in warnings:
+            subject = warning.partition(" are missing: ")[0]
+            if subject not in self._warned:
+                self._warned.add(subject)
+                print(f"shoal: {warning}", file=sys.stderr)
+
+    def _unlisted(self, page: LogPage, name_of: Callable[[str], str]) -> Iterator[LogLine]:
         for line in page.lines:
-            _, slot, task_id = line.task.rsplit(".", 2)
+            service, slot, task_id = line.task.rsplit(".", 2)
             if task_id not in self._listed:
+                name = name_of(service)
                 self._names[task_id] = f"{name}.{slot if slot.isdigit() else line.host}"
                 yield LogLine(task_id, line.time.encode(), line.text.encode())
 

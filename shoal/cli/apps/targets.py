@@ -218,12 +218,17 @@ def volume_name(text: str, app: str = "", known: Container[str] = ()) -> str:
     return f"{app}_{text}" if app and f"{app}_{text}" in known else text
 
 
+async def node_names(client: Client) -> dict[str, str]:
+    """Return the hostname of each node, by ID."""
+    return {n.id: n.description.hostname for n in await client.get("/nodes", list[_Node])}
+
+
 async def list_replicas(client: Client, target: Target) -> list[Replica]:
     """Return the tasks by service and slot, the newest of a slot first."""
     names = {service.id: service.name for service in target.services}
     filters = json.dumps({"service": list(names)})
     tasks = await client.get("/tasks", list[_Task], query={"filters": filters})
-    hosts = {n.id: n.description.hostname for n in await client.get("/nodes", list[_Node])}
+    hosts = await node_names(client)
     tasks.sort(key=lambda t: (names[t.service_id], t.slot, -t.status.timestamp.timestamp()))
     replicas = [
         Replica(

@@ -13,6 +13,7 @@ from shoal.model.api.packages import ARCHITECTURES
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshTopology
+from shoal.model.plugins import short_name
 from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.task import Platform
 
@@ -20,13 +21,25 @@ _POLL_SECONDS = 0.25
 _SETTLE_SECONDS = 180
 
 
-class _Version(SwarmJSON, frozen=True, kw_only=True):
+class ObjectVersion(SwarmJSON, frozen=True, kw_only=True):
+    """The version that an update of an object has to name."""
+
     index: int = 0
+
+
+class _Plugin(SwarmJSON, frozen=True, kw_only=True):
+    type: str = ""
+    name: str = ""
+
+
+class _Engine(SwarmJSON, frozen=True, kw_only=True):
+    plugins: tuple[_Plugin, ...] = ()
 
 
 class _Description(SwarmJSON, frozen=True, kw_only=True):
     hostname: str = ""
     platform: Platform = Platform()
+    engine: _Engine = _Engine()
 
 
 class _Status(SwarmJSON, frozen=True, kw_only=True):
@@ -42,7 +55,7 @@ class Node(SwarmJSON, frozen=True, kw_only=True):
     """A node as `docker node inspect` shows it."""
 
     id: str
-    version: _Version = _Version()
+    version: ObjectVersion = ObjectVersion()
     spec: NodeSpec = NodeSpec()
     description: _Description = _Description()
     status: _Status = _Status()
@@ -72,6 +85,12 @@ class Node(SwarmJSON, frozen=True, kw_only=True):
         if self.manager_status is None:
             return not self.is_manager
         return self.is_manager and self.manager_status.reachability == "reachable"
+
+    def has_plugin(self, kind: str, name: str) -> bool:
+        return any(
+            (plugin.type, short_name(plugin.name)) == (kind, short_name(name))
+            for plugin in self.description.engine.plugins
+        )
 
 
 async def list_nodes(cluster: Client) -> list[Node]:

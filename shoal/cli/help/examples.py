@@ -61,6 +61,7 @@ shoal cluster create root@a root@b root@c
 shoal cluster connect root@a
 shoal cluster status
 shoal cluster upgrade
+shoal cluster log-driver journald
 shoal node add root@d
 shoal node ls
 shoal node drain d

@@ -32,6 +32,12 @@ def service_name(app: str, key: str) -> str:
     return _with_hash(service_key(f"{prefix}_{key}"), name, SERVICE_NAME_LENGTH)
 
 
+def service_prefixes(app: str) -> tuple[str, ...]:
+    """Return what the cluster names of an app's services can start with."""
+    stems = (app,) if len(app) <= _WHOLE_APP_LENGTH else (app, app[:_CUT_APP_LENGTH])
+    return tuple(service_key(f"{stem}_") for stem in stems)
+
+
 def object_name(name: str, limit: int) -> str:
     """Return a valid name of at most `limit` characters for a network, secret or config."""
     return name if _is_valid(name, limit) else _with_hash(name, name, limit)

@@ -25,6 +25,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         services: by name; none means all.
+        prefixes: only services whose names start with one; agents before 0.4 ignore it.
         task: an id; empty means all.
         also_as_text: lines also match if they contain `pattern` itself.
         level: the minimum severity.
@@ -34,6 +35,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     services: frozenset[str] = frozenset()
+    prefixes: tuple[str, ...] = ()
     task: str = ""
     pattern: Annotated[str, msgspec.Meta(max_length=MAX_PATTERN_LENGTH)] = ""
     ignore_case: bool = False
@@ -47,6 +49,8 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def includes_task(self, name: str) -> bool:
         service, task = name.partition(".")[0], name.rpartition(".")[2]
+        if self.prefixes and not service.startswith(self.prefixes):
+            return False
         return (not self.services or service in self.services) and self.task in ("", task)
 
     def includes_time(self, time: str) -> bool:

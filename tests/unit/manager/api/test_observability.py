@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from manager.api.observability import selection
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.errors import Unavailable
@@ -19,6 +20,16 @@ async def test_warnings_name_nodes_whose_data_is_missing(tmp_path: Path, route: 
         m1, _, w1 = sorted((await client.get(f"/shoal/v1/{route}"))["Warnings"])
     assert "of m1 are missing" in m1
     assert w1.endswith("of w1 are missing: it runs an earlier version of Shoal")
+
+
+async def test_logs_of_a_removed_app_are_hidden_from_users_limited_to_apps(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = "/shoal/v1/logs?app=gone&ended=1"
+    async with manager_api(tmp_path) as (_, client):
+        assert (await client.ask("GET", path))[0] == 200
+        monkeypatch.setattr(selection, "caller_apps", lambda: ("gone",))
+        assert (await client.ask("GET", path))[0] == 404
 
 
 async def test_invalid_query_is_rejected_with_reason(tmp_path: Path) -> None:

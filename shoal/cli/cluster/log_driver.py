@@ -1,0 +1,93 @@
+"""`shoal cluster log-driver`: the log driver of services that set none."""
+
+import argparse
+from typing import Any
+
+import msgspec
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.cluster.nodes import ObjectVersion, list_nodes
+from shoal.cli.subcommands import Subcommands
+from shoal.common.error_text import printable
+from shoal.model.api.docker_routes import SWARM_INSPECT, SWARM_UPDATE
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.logs.options import DRIVERS, is_log_plugin, logging_fault
+from shoal.model.plugins import LOG
+from shoal.model.spec.cluster import ClusterSpec, TaskDefaults
+from shoal.model.spec.task import LogDriver
+
+_EFFECT = "Running tasks keep their log driver. Replace them with `shoal app restart APP`."
+
+
+class _Swarm(SwarmJSON, frozen=True, kw_only=True):
+    version: ObjectVersion
+    spec: dict[str, Any]  # sent back as it is, with the fields of a newer version
+
+
+def add_commands(commands: Subcommands) -> None:
+    text = "show or set the log driver of services that have none of their own"
+    parser = commands.add_parser("log-driver", help=text, description=text)
+    change = parser.add_mutually_exclusive_group()
+    change.add_argument(
+        "driver",
+        nargs="?",
+        metavar="DRIVER",
+        help=f"{', '.join(DRIVERS)} or a log plugin (default: print the current one)",
+    )
+    change.add_argument("--reset", action="store_true", help="go back to json-file")
+    parser.add_argument(
+        "--log-opt",
+        action="append",
+        default=[],
+        type=_option,
+        metavar="KEY=VALUE",
+        help="an option of DRIVER; can be repeated, and replaces all earlier options",
+    )
+    add_connection_arguments(parser)
+    parser.set_defaults(action=lambda arguments: run_with_client(arguments, _log_driver))
+
+
+def _option(text: str) -> tuple[str, str]:
+    key, equals, value = text.partition("=")
+    if not (key and equals):
+        raise argparse.ArgumentTypeError("write KEY=VALUE, such as max-size=1g")
+    return key, value
+
+
+async def _log_driver(client: Client, arguments: argparse.Namespace) -> int:
+    wanted = None
+    if arguments.driver is not None or arguments.log_opt:
+        wanted = LogDriver(name=arguments.driver or "", options=dict(arguments.log_opt))
+        await _check(client, wanted)
+    swarm = await client.get(SWARM_INSPECT.path(), _Swarm)
+    if wanted is None and not arguments.reset:
+        _print(msgspec.convert(swarm.spec, ClusterSpec).task_defaults.log_driver)
+        return 0
+    spec = {**swarm.spec, "TaskDefaults": TaskDefaults(log_driver=wanted)}
+    query = {"version": str(swarm.version.index)}
+    await client.send("POST", SWARM_UPDATE.path(), body=spec, query=query)
+    print(f"New tasks use the log driver {wanted.name if wanted else 'json-file'}.\n{_EFFECT}")
+    return 0
+
+
+async def _check(client: Client, driver: LogDriver) -> None:
+    """Refuse a driver with which tasks could not start: a typo is a valid name of a plugin."""
+    if not driver.name:
+        raise InvalidArgument(f"name a log driver: {', '.join(DRIVERS)} or a log plugin")
+    if fault := logging_fault(driver.name, driver.options):
+        raise InvalidArgument(fault.sentence)
+    nodes = await list_nodes(client) if is_log_plugin(driver.name) else []
+    if lacking := sorted(node.name for node in nodes if not node.has_plugin(LOG, driver.name)):
+        raise FailedPrecondition(
+            f"there is no log plugin {driver.name!r} on {', '.join(lacking)}: install it on"
+            f" every node, or use one of {', '.join(DRIVERS)}"
+        )
+
+
+def _print(driver: LogDriver | None) -> None:
+    driver = driver or LogDriver()
+    print(printable(driver.name or "json-file"))
+    for key, value in sorted(driver.options.items()):
+        print(printable(f"{key}={value}"))
