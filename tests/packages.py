@@ -55,6 +55,12 @@ def as_version(package: Path, version: str, directory: Path) -> Path:
     return build_package(renamed, _architecture(), "zstd")
 
 
+def deletion_command(purge_output: str) -> str:
+    """Return the command that a purge prints for deleting a node's state."""
+    (command,) = (line for line in purge_output.splitlines() if line.startswith("  rm "))
+    return command
+
+
 def _architecture() -> str:
     return subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
 

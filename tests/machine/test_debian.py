@@ -17,6 +17,7 @@ from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
 from tests.machine.image import TEST_LIBRARIES, TEST_PACKAGES, image
 from tests.machine.preparation import UNPACK_PACKAGE
+from tests.packages import deletion_command
 from tests.system_calls import system_call_program
 
 pytestmark = [
@@ -312,9 +313,10 @@ def test_containers_run_without_apparmor_parser(machine: Machine) -> None:
     assert "install the package apparmor" in machine.run("docker info")
 
 
-def test_purge_leaves_only_the_volumes_it_lists(machine: Machine) -> None:
+def test_purge_keeps_the_store_and_its_command_leaves_only_volumes(machine: Machine) -> None:
     said = machine.run("dpkg --purge shoal </dev/null")
     assert "  /var/lib/shoal/volumes" in said
+    machine.run(f"test -d /var/lib/shoal/etcd/data/member\n{deletion_command(said)}")
     left = machine.run("""
         find /etc /run /usr /var /sys/fs/cgroup -iname '*shoal*' -o -lname '*shoal*'
         ls /var/lib/shoal; nft list tables

@@ -12,7 +12,7 @@ from shoal import __version__
 from shoal.cli.cluster.package_files import read_package
 from shoal.common.host.own_files import pack_wheel, source_digest
 from tests.e2e.cluster import ROOT, build_images
-from tests.packages import native_package
+from tests.packages import deletion_command, native_package
 from tests.scratch_system import ScratchSystem, connect, scratch_system
 
 pytestmark = [
@@ -33,6 +33,21 @@ find /usr/lib /usr/share/doc -maxdepth 1 -name shoal
 ls /var/lib/shoal; nft list tables
 { ip link; findmnt -lo target; ps -eo comm; } | grep -E 'shoal|conmon|etcd|sleep' || true
 """
+# A stand-in with the relations of containerd.io, and the files of all of Docker's packages.
+_INSTALL_DOCKER = """
+mkdir -p docker/{DEBIAN,usr/bin} /var/lib/docker/volumes; chmod 755 docker/DEBIAN
+cp "$(command -v runc)" docker/usr/bin
+for name in docker dockerd; do cp /bin/false docker/usr/bin/$name; done
+printf '%s\\n' 'Package: containerd.io' 'Version: 2' 'Architecture: all' 'Maintainer: tests' \\
+    'Description: stand-in' {Provides,Conflicts,Replaces}': runc' >docker/DEBIAN/control
+dpkg-deb -Znone -b docker; dpkg --force-overwrite -i docker.deb
+python3 -c 'from socket import *; socket(AF_UNIX).bind("/run/docker.sock")'
+"""
+
+
+def start_host(system: ScratchSystem, docker: str = "docker") -> None:
+    system.run("setsid shoal host >host.log 2>&1 &")
+    system.until(f"{docker} version || ! cat host.log", 60)
 
 
 def check_manuals(system: ScratchSystem) -> None:
@@ -87,8 +102,7 @@ def test_package_installs_runs_a_service_and_purges_cleanly(tmp_path: Path) -> N
         system.bring(package, ROOT / "build/images/busybox-latest.tar")
         system.run(f"{_MAKE_BARE}\ndpkg --no-triggers -i {package.name}")
         check_manuals(system)
-        system.run("setsid shoal host >host.log 2>&1 &")
-        system.until("docker version || ! cat host.log", 60)
+        start_host(system)
         system.run("docker swarm init; docker load -i busybox-latest.tar")
         volume = "--mount source=kept,target=/kept"
         system.run(f"docker service create -d --name a --init {volume} busybox sleep 1000")
@@ -98,4 +112,35 @@ def test_package_installs_runs_a_service_and_purges_cleanly(tmp_path: Path) -> N
         check_directories_of_plugins(system)
         said = system.run("dpkg --no-triggers --purge shoal")
         assert "  /var/lib/shoal/volumes" in said
+        system.run(f"test -d /var/lib/shoal/etcd/data/member\n{deletion_command(said)}")
+        assert system.run(_LEFTOVERS).splitlines() == ["/var/lib/shoal", "volumes"]
+
+
+@pytest.mark.release
+def test_node_survives_the_purge_of_docker_and_then_its_own(tmp_path: Path) -> None:
+    build_images()
+    package, own = (
+        native_package(),
+        "/usr/lib/shoal/bin/docker -H unix:///run/shoal/docker.sock",
+    )
+    with scratch_system(Path("/"), tmp_path / "host", systemd=False) as system:
+        connect([system])
+        system.bring(package, ROOT / "build/images/busybox-latest.tar")
+        system.run(f"{_MAKE_BARE}{_INSTALL_DOCKER}dpkg -i {package.name}")
+        start_host(system, own)
+        system.run(f"""{own} swarm init; {own} load -i busybox-latest.tar
+            {own} run -d --init --name old -v kept:/kept busybox sleep 1000
+            echo text | {own} config create stored -""")
+
+        system.run("cp /usr/bin/runc .; apt-get purge -y containerd.io; ! command -v runc")
+        system.run("docker exec old true; docker run --rm busybox true")
+        assert "gets no security updates" in system.run("shoal doctor || true")
+        system.run("rm -rf /var/lib/docker; shoal install; ls /var/lib/docker/volumes/kept")
+
+        assert "is a node of a cluster" in system.run("dpkg --purge shoal")
+        system.run(f"cp runc /usr/local/bin; dpkg -i {package.name}")
+        start_host(system)
+        system.until("docker config inspect stored", 60)
+        system.run("docker run --rm busybox true; docker swarm leave --force")
+        assert "Deleted Shoal's settings" in system.run("dpkg --purge shoal")
         assert system.run(_LEFTOVERS).splitlines() == ["/var/lib/shoal", "volumes"]

@@ -15,6 +15,7 @@ import msgspec
 
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.child_processes import child_process
+from shoal.common.host.oci_runtimes import find_runtime
 from shoal.common.linux.process_files import process_file
 from shoal.model.errors import Conflict, FailedPrecondition, Internal
 
@@ -44,7 +45,7 @@ class OciProgram(ABC):
     @property
     def path(self) -> str:
         """The path of the runc or crun binary; empty if it is not installed."""
-        return shutil.which(self.name) or ""
+        return find_runtime(self.name)
 
     def last_started(self, container: str) -> int:
         """Return when this program created or started the container; 0 if unknown."""

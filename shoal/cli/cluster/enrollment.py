@@ -68,7 +68,13 @@ class Recruit(Struct, kw_only=True):
 
     def refusal(self) -> Objection:
         """Explain why a node of another cluster is left alone."""
-        if not self.facts.is_running:
+        if not self.facts.is_running and not self.facts.shoal_version:
+            text = (
+                "it has the data of a cluster's node, but Shoal is not installed.\n  To resume"
+                f" that node, run `shoal cluster upgrade {self.name}`. To start anew, without"
+                " its volumes and its store, run `mv /var/lib/shoal /var/lib/shoal.old` there."
+            )
+        elif not self.facts.is_running:
             text = (
                 "it has the data of a cluster's node, but Shoal is not running.\n  Run"
                 " `systemctl start shoal` there to see which cluster that is."

@@ -30,7 +30,8 @@ _DEPENDS = (
     f"python3 (<< 3.{PYTHON_MINORS[-1] + 1})",
     f"libc6 (>= {GLIBC})",
     "libstdc++6",
-    *HOST_PACKAGES,
+    # apt installs runc, but keeps Shoal without Docker's containerd.io, which provides it.
+    *("runc | crun" if name == "runc" else name for name in HOST_PACKAGES),
 )
 _COMPLETIONS = {
     "bash": "/usr/share/bash-completion/completions/shoal",
@@ -40,7 +41,15 @@ _COMPLETIONS = {
 _TEMPLATES = {
     **{
         name: f"/DEBIAN/{name}"
-        for name in ("control", "conffiles", "preinst", "postinst", "prerm", "postrm")
+        for name in (
+            "control",
+            "conffiles",
+            "triggers",
+            "preinst",
+            "postinst",
+            "prerm",
+            "postrm",
+        )
     },
     "shoal": f"{_ENVIRONMENT}/bin/shoal",
     "prune-versions": f"{PACKAGE_HOME}/prune-versions",

@@ -41,7 +41,10 @@ def programs(host: CheckedHost) -> Iterable[Finding]:
     """Check that the required programs, except etcd, are installed and recent."""
     v2 = all(mount.filesystem != "cgroup" for mount in mounts())
     configured = host.config.default_runtime
-    runc, crun = (_find(host, program, program.name) for program in (RUNC, CRUN))
+    runc, crun = (
+        _find(host, program, oci_runtimes.find_runtime(program.name))
+        for program in (RUNC, CRUN)
+    )
     yield from judge_runtimes(runc, crun, v2=v2, configured=configured)
     for program in PROGRAMS:
         yield judge(program, *_find(host, program, program.name))
@@ -117,6 +120,11 @@ def judge_runtimes(
             crun_finding.helps,
         )
     yield judge(RUNC, *runc)
+    if runc[0].startswith(oci_runtimes.SPARE_DIRECTORY):
+        yield warning(
+            "runc was uninstalled, and Shoal's copy of it gets no security updates",
+            "`apt-get install runc`",
+        )
 
 
 def judge_etcd(number: Version) -> Iterable[Finding]:

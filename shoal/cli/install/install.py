@@ -25,13 +25,14 @@ from shoal.common.host.release_files import last_start_path, load_last_start
 from shoal.common.host.swarm_ports import ports_notice
 from shoal.common.host.systemd_unit import UNIT, has_systemd, main_pid, systemctl, unit_config
 from shoal.common.linux.programs import run_program
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_plan_arguments(parser)
     for flag, text in {
         "--docker-socket": "fail if /run/docker.sock cannot point to Shoal",
+        "--links-only": "only link the docker CLI and Docker's paths, where they are free",
         "--no-enable": "do not start Shoal at boot",
         "--no-start": "do not start or restart Shoal now",
         "--packages-only": "only install packages: enough for `shoal sandbox`",
@@ -47,6 +48,9 @@ def run(arguments: argparse.Namespace) -> int:
     # dpkg's PATH lacks /usr/local and Ubuntu's snaps, and that of `su` lacks sbin.
     usual = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin"
     os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:{usual}"
+    if arguments.links_only:
+        carry_out(_link_steps(arguments), arguments)
+        return 0
     steps = list(package_steps(arguments.extra))
     steps += replication.program_steps() if arguments.replication else ()
     if arguments.packages_only:
@@ -84,6 +88,19 @@ def firewall_warnings(config: HostConfig) -> Iterator[str]:
     findings = firewalls(CheckedHost(config=config), opened_by_agent=True)
     for helps, says in {f.helps: f.says for f in findings if f.level is Level.PROBLEM}.items():
         yield f"Warning: {says}.\nTo fix it: {helps}\n"
+
+
+def _link_steps(arguments: argparse.Namespace) -> list[Step]:
+    """Plan only changes, since the package runs this whenever Docker's packages change."""
+    if arguments.packages_only or arguments.replication or arguments.extra:
+        raise InvalidArgument(
+            "--links-only installs nothing: leave out --packages-only, --replication and --with"
+        )
+    if (program := unit_files.unit_program()) not in (None, own_program("shoal")):
+        return [Step(f"leave the links as they are: the host runs from {program}")]
+    paths = links.docker_path_steps(unit_config(), is_required=arguments.docker_socket)
+    commands = links.command_steps(program) if own_program("docker").exists() else ()
+    return [step for step in (*paths, *commands) if step.action]
 
 
 def _service_steps(config: HostConfig, arguments: argparse.Namespace) -> Iterator[Step]:

@@ -3,11 +3,14 @@
 Dashboards, reverse proxies and backup programs mount Docker's paths into their containers.
 """
 
+import errno
 import os
 import shutil
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
+from socket import AF_UNIX
+from socket import socket as new_socket
 
 from shoal.cli.install.layout import is_packaged, own_program
 from shoal.cli.install.steps import Step
@@ -80,9 +83,16 @@ def docker_path_removal_steps(config: HostConfig) -> Iterator[Step]:
 def _other_owner() -> str:
     if shutil.which("dockerd") or _DOCKER_SNAP.exists():
         return "a Docker Engine is installed here"
-    if _SOCKET.exists() and not _SOCKET.is_symlink():
+    if _SOCKET.exists() and not _SOCKET.is_symlink() and not _is_abandoned(_SOCKET):
         return "another program created it"
     return ""
+
+
+def _is_abandoned(path: Path) -> bool:
+    """Whether nothing listens on a socket. systemd leaves Docker's file when it stops."""
+    with new_socket(AF_UNIX) as probe:
+        probe.settimeout(1)
+        return path.is_socket() and probe.connect_ex(str(path)) == errno.ECONNREFUSED
 
 
 def _target(link: Path) -> Path | None:

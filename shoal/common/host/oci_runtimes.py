@@ -5,6 +5,7 @@ half of runc's time and with half of the CPU use. The agent checks at startup, `
 every run.
 """
 
+import shutil
 from collections.abc import Mapping
 
 from shoal.common.host.etcd_known_bugs import Version, find_version
@@ -14,13 +15,20 @@ RUNC = "runc"
 CRUN = "crun"
 MIN_VERSIONS: Mapping[str, Version] = {RUNC: (1, 1, 0), CRUN: (1, 8, 1)}
 """The oldest versions with all features that Shoal needs; Debian 12 has them."""
+SPARE_DIRECTORY = "/usr/lib/shoal/spare"
+"""Has the Debian package's copy of runc, for the time after Docker's has been uninstalled."""
+
+
+def find_runtime(name: str) -> str:
+    """Return the path of an installed runtime, else of its spare copy; empty without both."""
+    return shutil.which(name) or shutil.which(name, path=SPARE_DIRECTORY) or ""
 
 
 def installed_versions() -> dict[str, str]:
     """Return the versions of the runtimes that this host has, by name."""
     found: dict[str, str] = {}
     for name in MIN_VERSIONS:
-        answer = run_program((name, "--version"))
+        answer = run_program((find_runtime(name) or name, "--version"))
         if answer.status == 0:
             found[name] = answer.output.partition("\n")[0].rpartition(" ")[2]
     return found
