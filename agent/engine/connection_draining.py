@@ -5,18 +5,20 @@ Open connections get up to half the stop grace period to close. Then the `pre_st
 followed by the stop signal and the full grace period.
 
 If no other task of the service is serving, clients are refused during draining. In that case
-only requests in progress are awaited, not idle pooled connections.
+only requests in progress are awaited, not idle pooled connections. The kernel's counters cannot
+tell those from a response that pauses, so the doubtful cases get `_PAUSE_SECONDS`.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from pathlib import Path
+from contextlib import closing
 
 import structlog
 
 from agent.engine.container import Container
 from agent.engine.grace_periods import grace_period
 from agent.engine.lifecycle import Lifecycle
+from agent.engine.undelivered_data import TcpTables, delivering_after_exit
 from agent.network.inbound_connections import count_inbound
 from agent.network.tcp_activity import Connection, connections_of
 from shoal.common.clock import monotonic
@@ -26,7 +28,7 @@ from shoal.model.defaults import DRAIN_FRACTION
 _log = structlog.get_logger(__name__)
 
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.05, 5.0
-_IDLE_SECONDS = 1.0
+_IDLE_SECONDS, _PAUSE_SECONDS = 1.0, 5.0
 
 
 async def stop(
@@ -34,12 +36,21 @@ async def stop(
     container: Container,
     pre_stop: Callable[[], Awaitable[None]],
     others_serve: Callable[[], bool] = lambda: True,
+    *,
+    routed: bool = False,
 ) -> None:
-    """Stop the container once its connections close or time out. Idempotent."""
+    """Stop the container once its connections close or time out. Idempotent.
+
+    A `routed` task first waits for all of them: the ingress closes its idle connections, and
+    holds new requests meanwhile.
+    """
     deadline = monotonic() + grace_period(container) * DRAIN_FRACTION
+    if routed:
+        await wait_for_connections(container, min(deadline, monotonic() + _PAUSE_SECONDS))
     await wait_for_connections(container, deadline, others_serve)
     await pre_stop()
-    await lifecycle.stop(container)
+    with delivering_after_exit(container):
+        await lifecycle.stop(container)
 
 
 def has_serving_replica(assignments: Assignments, task: AssignedTask) -> bool:
@@ -76,11 +87,13 @@ class RequestsInProgress:
     """Tracks the requests that were in progress when a container began to stop.
 
     A request is complete once the container has responded, and the connection is idle or has
-    carried the client's next request.
+    carried the client's next request. A connection that may be on its first request is not
+    known to belong to a pool, and must be idle for longer.
     """
 
     def __init__(self) -> None:
         self._received: dict[object, int] = {}  # bytes of each connection's first request
+        self._new: set[object] = set()
         self._over: set[object] = set()
 
     def count(self, connections: Iterable[Connection]) -> int:
@@ -89,10 +102,14 @@ class RequestsInProgress:
         for client in connections:
             if not client.is_from_client or client.key in self._over:
                 continue
+            if not client.has_sent or client.packets_received <= 1:
+                self._new.add(client.key)
             first = self._received.get(client.key) or client.received
-            self._received[client.key] = first
+            if client.has_sent:  # until then, more data is the same request's body
+                self._received[client.key] = first
             has_more = client.received > first
-            is_idle = client.idle_seconds >= _IDLE_SECONDS
+            patience = _PAUSE_SECONDS if client.key in self._new else _IDLE_SECONDS
+            is_idle = client.idle_seconds >= patience
             if client.is_answered and not client.queued and (is_idle or has_more):
                 self._over.add(client.key)
             else:
@@ -110,9 +127,5 @@ def _has_answered_all(pid: int, requests: RequestsInProgress) -> bool:
 
 def _inbound(pid: int) -> int:
     """Count the connections into a process's network namespace; 0 if it has exited."""
-    try:
-        return count_inbound(
-            Path(f"/proc/{pid}/net/{kind}").read_text() for kind in ("tcp", "tcp6")
-        )
-    except OSError:
-        return 0
+    with closing(TcpTables(pid)) as tables:
+        return count_inbound(tables.read())

@@ -5,7 +5,7 @@ becomes visible. The lock serializes start, exit and removal; signals need no lo
 """
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
@@ -37,6 +37,7 @@ class Container:
         task_over: the container's task has ended or is stopping, so it must not restart.
         interrupted_by: the error with which the engine is ending this run.
         stops_sidecars: the container is waiting for its sidecar tasks to stop before it does.
+        before_clean_up: awaited once after the exit, while the network is still attached.
     """
 
     def __init__(
@@ -58,6 +59,7 @@ class Container:
         self.task_over = False
         self.interrupted_by = ""
         self.stops_sidecars = False
+        self.before_clean_up: list[Callable[[], Awaitable[None]]] = []
         self._user_restarts = 0
         self._changed = asyncio.Event()
         self._exit_waiters: set[Waiter] = set()

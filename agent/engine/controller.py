@@ -257,6 +257,7 @@ class EngineController:
                 lambda: connection_draining.has_serving_replica(
                     self._assignments(), self._task
                 ),
+                routed=self._assignments().tasks.get(self._task.id, self._task).routed,
             )
         await self._secrets_and_configs.remove(self._task.id)
 

@@ -252,6 +252,8 @@ class Lifecycle(TaskOwner):
             async with self._background_tasks.run_beside(container):
                 ended = await self._runtime.wait(container.id)
             async with container.lock:
+                while container.before_clean_up:
+                    await container.before_clean_up.pop()()
                 delay = await self._handle_end(container, ended)
             container.notify_exit(ended.code)
             if delay is None:

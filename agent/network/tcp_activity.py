@@ -11,19 +11,26 @@ import msgspec
 
 from agent.network.netlink.channel import Channel, Request, attributes
 from agent.network.netns import in_namespace
+from agent.network.tcp_states import (
+    CLOSE_WAIT,
+    CLOSED_BY_PROGRAM,
+    LISTEN,
+    OPEN,
+    SYN_SENT,
+    is_delivering,
+)
 
 _NETLINK_SOCK_DIAG = 4
 _DUMP_BY_FAMILY, _DESTROY = 20, 21
-_ESTABLISHED, _SYN_SENT, _LISTEN = 1, 2, 10
 _TCP_INFO = 2
 _REQUEST = struct.Struct("=BBBxI48s")
-_ANSWER = struct.Struct("=BB2x48s8xI8x")
+_ANSWER = struct.Struct("=BBxB48s8xI8x")
 _ADDRESSES = struct.Struct("!HH16x16s")
-_ACTIVITY = struct.Struct("=44xI4xI72xQ20xI")  # of `struct tcp_info`
+_ACTIVITY = struct.Struct("=44xI4xI72xQ16xII")  # of `struct tcp_info`
 
 
 class Connection(msgspec.Struct, frozen=True, kw_only=True):
-    """An established connection, as the container sees it.
+    """A connection that can still deliver data to its peer, as the container sees it.
 
     Attributes:
         key: the kernel's identifier of the socket; never reused.
@@ -32,6 +39,7 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
         received_ago: seconds since the container last received data, or since the connection
             opened.
         received: total bytes received.
+        packets_received: how many packets carried them.
         queued: bytes that the peer has not acknowledged yet.
     """
 
@@ -42,6 +50,7 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
     sent_ago: float
     received_ago: float
     received: int
+    packets_received: int = 0
     has_sent: bool = True
     queued: int = 0
 
@@ -61,8 +70,8 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def connections_of(pid: int) -> list[Connection]:
-    """Return the established connections in a process's network namespace."""
-    states = 1 << _ESTABLISHED | 1 << _LISTEN
+    """Return the unfinished connections in a process's network namespace."""
+    states = sum(1 << state for state in (*OPEN, *CLOSED_BY_PROGRAM, LISTEN))
     with closing(_channel(pid)) as channel:
         bodies = [
             message.body
@@ -70,15 +79,15 @@ def connections_of(pid: int) -> list[Connection]:
             for message in channel.dump(_DUMP_BY_FAMILY, _request(family, states, b""))
         ]
     sockets = [(body, *_ANSWER.unpack_from(body)) for body in bodies]
-    listening = {name[:2] for _, _, state, name, _ in sockets if state == _LISTEN}
+    listening = {name[:2] for _, _, state, _, name, _ in sockets if state == LISTEN}
     found = []
-    for body, family, state, name, queued in sockets:
-        if state == _LISTEN:
+    for body, family, state, retries, name, queued in sockets:
+        if state not in OPEN and not is_delivering(state, queued, retries):
             continue
         _, peer_port, packed = _ADDRESSES.unpack_from(name)
         peer = ip_address(packed[:4] if family == socket.AF_INET else packed)
         activity = attributes(body, _ANSWER.size)[_TCP_INFO]
-        sent, received, size, packets_sent = _ACTIVITY.unpack_from(activity)
+        sent, received, size, packets_received, packets_sent = _ACTIVITY.unpack_from(activity)
         found.append(
             Connection(
                 key=(family, name),
@@ -87,7 +96,8 @@ def connections_of(pid: int) -> list[Connection]:
                 peer_port=peer_port,
                 sent_ago=sent / 1000,
                 received_ago=received / 1000,
-                received=size,
+                received=size - (state == CLOSE_WAIT),  # a FIN counts as one byte
+                packets_received=packets_received,
                 has_sent=packets_sent > 0,
                 queued=queued,
             )
@@ -98,8 +108,8 @@ def connections_of(pid: int) -> list[Connection]:
 def unanswered_peers(pid: int) -> set[tuple[str, int]]:
     """Return the IPv4 addresses and ports that a process's namespace is connecting to."""
     with closing(_channel(pid)) as channel:
-        messages = channel.dump(_DUMP_BY_FAMILY, _request(socket.AF_INET, 1 << _SYN_SENT, b""))
-        names = [_ANSWER.unpack_from(message.body)[2] for message in messages]
+        messages = channel.dump(_DUMP_BY_FAMILY, _request(socket.AF_INET, 1 << SYN_SENT, b""))
+        names = [_ANSWER.unpack_from(message.body)[3] for message in messages]
     peers = map(_ADDRESSES.unpack_from, names)
     return {(str(IPv4Address(packed[:4])), port) for _, port, packed in peers}
 

@@ -18,7 +18,8 @@ from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.test_deploy import Folder
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+# A Traefik that gets no processor time misses its 2 s limit for connecting, and answers 504.
+pytestmark = [pytest.mark.root, pytest.mark.alone, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 EDGE, ROUTED = "w1", ("web", "slow", "proxy")
 
@@ -105,3 +106,25 @@ def test_deploy_and_failed_deploy_lose_no_request(folder: Folder) -> None:
     assert "which listens on 127.0.0.1:80; make it listen on 0.0.0.0:80" in output
     assert "slow was rolled back" in output
     assert "web was rolled back" in output
+
+
+@pytest.mark.release
+def test_deploy_cuts_no_response_that_pauses_after_its_headers(folder: Folder) -> None:
+    """The pause is what an overloaded host does to any server, now and then."""
+    respond = (
+        "grep -qx .; printf 'HTTP/1.0 200 OK\\r\\nContent-Length: 2\\r\\n\\r\\n';"
+        " sleep 3; echo $$VERSION"
+    )
+
+    def project(version: str) -> dict[str, Any]:
+        web = server(
+            command=["busybox", "nc", "-ll", "-p", "80", "-e", "sh", "-c", respond],
+            environment={"VERSION": version},
+            volumes=["uploads:/uploads"],
+            stop_grace_period="30s",
+        )
+        return {"web": web}
+
+    deploy(folder, project("1"))
+    answers, _ = answers_during(folder, project("2"), ("web",))
+    assert set(answers) == {"web 200 1", "web 200 2"}

@@ -51,12 +51,46 @@ def test_request_counts_until_answered_and_idle(pair: Pair) -> None:
     waiting = eventually(lambda: served(pair[0]), lambda seen: seen.idle_seconds > 1)
     assert (waiting.received, requests.count([waiting])) == (4, 1)
     send_after_a_pause(pair, 1)
-    eventually(lambda: requests.count([served(pair[0])]), lambda left: left == 0)
+    assert requests.count([after_silence(pair, 5)]) == 0
+
+
+def after_silence(pair: Pair, seconds: float) -> Connection:
+    """Return the connection as it will be some time after the server's last write."""
+    seen = eventually(lambda: served(pair[0]), lambda seen: not seen.queued, pause=0.01)
+    since_request = seconds + (seen.received_ago - seen.sent_ago)
+    return replace(seen, sent_ago=seconds, received_ago=since_request)
+
+
+@pytest.mark.parametrize(("exchanges", "left"), [(0, 1), (1, 1), (2, 0)])
+def test_short_silence_ends_only_a_reused_connection(pair, exchanges, left):
+    for sender in (0, 1) * exchanges:
+        send_after_a_pause(pair, sender)
+    assert RequestsInProgress().count([after_silence(pair, 2)]) == left
+
+
+def test_late_request_body_is_not_taken_for_the_next_request(pair):
+    requests = RequestsInProgress()
+    send_after_a_pause(pair, 0)
+    assert requests.count([served(pair[0])]) == 1
+    for sender in (0, 1):  # the body, and the response's headers
+        send_after_a_pause(pair, sender)
+    assert requests.count([after_silence(pair, 2)]) == 1
+    pair[0].shutdown(socket.SHUT_WR)
+    assert pair[1].recv(1) == b""
+    assert requests.count([after_silence(pair, 2)]) == 1
+
+
+def test_closed_connection_counts_while_its_response_is_undelivered(pair):
+    pair[1].send(bytes(20_000_000), socket.MSG_DONTWAIT)
+    pair[1].close()
+    silent = replace(served(pair[0]), sent_ago=60, received_ago=60)
+    assert RequestsInProgress().count([silent]) == 1
 
 
 def test_busy_pooled_connection_counts_only_for_first_request(pair: Pair) -> None:
     requests = RequestsInProgress()
-    send_after_a_pause(pair, 0)
+    for sender in (0, 1, 0):  # the login, and a request
+        send_after_a_pause(pair, sender)
     assert requests.count([served(pair[0])]) == 1
     for sender in (1, 0, 1):
         send_after_a_pause(pair, sender)

@@ -23,14 +23,20 @@ class Stops:
         return True
 
 
+@pytest.mark.parametrize("routed", [False, True])
 @pytest.mark.parametrize(("connections", "waits"), [(0, 0.0), (1, 0.5)])
 async def test_draining_does_not_shorten_stop_grace_period(
-    monkeypatch: pytest.MonkeyPatch, connections: int, waits: float
+    monkeypatch: pytest.MonkeyPatch, connections: int, waits: float, routed: bool
 ) -> None:
-    """A database with connected clients still gets its full time to shut down."""
+    """A database with connected clients still gets its full time to shut down.
+
+    The last task behind the ingress waits even for connections that look idle.
+    """
+    monkeypatch.setattr(connection_draining, "_has_answered_all", lambda *_: True)
     monkeypatch.setattr(connection_draining, "_inbound", lambda pid: connections)
     record = SimpleNamespace(config=SimpleNamespace(stop_timeout=1), endpoint=object())
     container = SimpleNamespace(record=record, state=SimpleNamespace(running=True, pid=1))
+    container.before_clean_up = []
     stops = Stops()
     begun = asyncio.get_running_loop().time()
     hooks_at = []
@@ -40,7 +46,11 @@ async def test_draining_does_not_shorten_stop_grace_period(
         hooks_at.append(asyncio.get_running_loop().time())
 
     await connection_draining.stop(
-        cast("Lifecycle", stops), cast("Container", container), hooks
+        cast("Lifecycle", stops),
+        cast("Container", container),
+        hooks,
+        lambda: not routed,
+        routed=routed,
     )
     ((at, seconds),) = stops.asked
     assert at - begun >= hooks_at[0] - begun >= waits
