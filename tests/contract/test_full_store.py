@@ -46,6 +46,7 @@ async def test_full_store_accepts_deletes_and_recovers_after_maintenance(
     assert (await small_store.status()).full == ()
 
 
+@pytest.mark.alone  # etcd counts the pages when the leases of `compact` expire
 async def test_compaction_frees_pages_without_further_writes(
     small_store: kv.KV,
 ) -> None:

@@ -88,6 +88,7 @@ def moved_unreported(cluster: Cluster) -> set[str]:
     return {task["id"] for task in tasks if moved.match(task.get("reason", ""))}
 
 
+@pytest.mark.alone
 def test_update_completes_while_each_daemon_is_killed(cluster: Cluster) -> None:
     """No other container restarts or stops, and each daemon is restarted once."""
     create(cluster, "still", 10)

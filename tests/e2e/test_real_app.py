@@ -140,6 +140,7 @@ def app(tmp_path: Path) -> Iterator[App]:
         cluster.sandbox("down")
 
 
+@pytest.mark.alone
 def test_an_app_keeps_every_row_and_fails_no_request(app: App) -> None:
     write_data_under_compose(app)
     left_by_compose = app.data()
