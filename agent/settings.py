@@ -125,6 +125,7 @@ def host_info(
         filesystem=filesystem_at(config.state.resolve(), mounts()),
         cgroup_v2=features.cgroup_v2,
         apparmor=features.machine.apparmor,
+        unsupported_limits=features.machine.unsupported_limits,
         runtimes=runtimes,
         conmon=_version("conmon"),
         init=_init(),

@@ -91,6 +91,7 @@ def _measure(engine: Engine, images: ImageStore, audit: HostLog, directory: str)
         free_inodes=disk.f_favail,
         is_disk_full=bool(full_disk_warning(directory)),
         used_memory_bytes=memory["MemTotal:"] - memory["MemAvailable:"],
+        ignores_memory_limits="memory" in engine.machine.unsupported_limits,
         release=__version__,
         audit_entries=audit.appended,
         inventory_changes=engine.events.inventory_changes,

@@ -36,6 +36,7 @@ from shoal.common.linux.disk_space import full_disk_warning
 from shoal.common.outbound.masked_urls import mask_credentials
 from shoal.common.outbound.proxies import proxy_variable
 from shoal.model.api import docker_routes
+from shoal.model.api.self_test import MEMORY_REMEDY
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN
 from shoal.model.logs.options import DRIVERS
@@ -68,6 +69,7 @@ class HostInfo(msgspec.Struct, frozen=True, kw_only=True):
     init: str
     started_at: datetime
     apparmor: AppArmor | None = None
+    unsupported_limits: frozenset[str] = frozenset()
 
     @property
     def runtime(self) -> tuple[str, str]:
@@ -81,9 +83,12 @@ class HostInfo(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def warnings(self) -> list[str]:
-        if self.apparmor is None or not self.apparmor.problem:
-            return []
-        return [f"WARNING: containers run without AppArmor: {self.apparmor.problem}"]
+        found = []
+        if self.apparmor is not None and self.apparmor.problem:
+            found.append(f"WARNING: containers run without AppArmor: {self.apparmor.problem}")
+        if "memory" in self.unsupported_limits:
+            found.append(f"WARNING: No memory limit support: {MEMORY_REMEDY}")
+        return found
 
 
 class SystemHandlers:
@@ -173,6 +178,9 @@ class SystemHandlers:
             "Plugins": _plugins(self._engine.plugins.registry),
             "Swarm": cluster.swarm,
             "SecurityOptions": self._host.security_options,
+            "MemoryLimit": "memory" not in self._host.unsupported_limits,
+            "SwapLimit": "memory_swap" not in self._host.unsupported_limits,
+            "PidsLimit": "pids_limit" not in self._host.unsupported_limits,
             "Warnings": [*warnings, *cluster.warnings, *plugin_warnings] or None,
             "NGoroutines": len(asyncio.all_tasks()),
             "NFd": len(os.listdir("/proc/self/fd")),
@@ -322,13 +330,10 @@ _DOCKER_FILESYSTEM_NAMES = {
 
 _CONSTANT_FIELDS: dict[str, Any] = {
     "Driver": "overlay2",
-    "MemoryLimit": True,
-    "SwapLimit": True,
     "CpuCfsPeriod": True,
     "CpuCfsQuota": True,
     "CPUShares": True,
     "CPUSet": True,
-    "PidsLimit": True,
     "IPv4Forwarding": True,
     "Debug": False,
     "LoggingDriver": "json-file",

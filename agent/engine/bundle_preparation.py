@@ -16,7 +16,7 @@ import msgspec
 
 from agent.engine import hosts_and_resolv_conf, shared_namespaces
 from agent.engine.container import Container
-from agent.engine.limits import Machine
+from agent.engine.limits import Machine, without_unsupported
 from agent.engine.log_settings import is_kept
 from agent.engine.mounts import project_volumes, propagation, requests
 from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
@@ -36,6 +36,7 @@ from agent.runtime.oci.security import security
 from agent.runtime.runtime import Bundle
 from agent.volumes import image_content
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 from shoal.model.apps.project_binds import bind_path
 from shoal.model.container import BindOptions, HostConfig
 from shoal.model.linux import CAPABILITIES
@@ -229,6 +230,8 @@ class BundlePreparer:
 
     def _request(self, container: Container, root: Path) -> ContainerRequest:
         record, host = container.record, _host_config_with_tmpfs(container.record)
+        # The container may have been created under another kernel.
+        host, _ = without_unsupported(host, self._host_features.machine)
         variables = (*(record.config.env or ()), *container.secret_env)
         return ContainerRequest(
             id=record.id,
@@ -245,6 +248,7 @@ class BundlePreparer:
             },
             host_capabilities=self._host_features.capabilities,
             cgroup_v2=self._host_features.cgroup_v2,
+            in_user_namespace=IN_USER_NAMESPACE,
             seccomp=self._seccomp(host),
             apparmor_profile=record.apparmor_profile,
             link_env=self._links.environment(container),

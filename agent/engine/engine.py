@@ -121,6 +121,7 @@ class Engine:
         self._clock = clock
         self._stack = AsyncExitStack()
         self.runtime = runtime
+        self.machine = settings.host_features.machine
         self.volumes = volumes
         self.seeder = Seeder(volumes)
         state, run = settings.directory.parent, settings.bundles.parent
@@ -382,8 +383,8 @@ class Engine:
             host = container_update.apply(container.record.host_config, requested)
         except Conflict as error:
             raise Conflict(f"Cannot update container {container.id}: {error}") from error
-        host, warnings = without_unsupported(host, self._settings.host_features.machine)
-        check_limits(host, self._settings.host_features.machine)
+        host, warnings = without_unsupported(host, self.machine)
+        check_limits(host, self.machine)
         if container.state.running:
             try:
                 await self.runtime.update(

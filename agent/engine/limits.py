@@ -25,6 +25,8 @@ _RANGE = re.compile(r"(\d{1,4})(?:-(\d{1,4}))?", re.ASCII)
 
 _NOT_SUPPORTED = "capabilities or the cgroup is not mounted"
 _DISCARDED: dict[str, tuple[Any, str]] = {
+    "memory": (0, f"memory limit {_NOT_SUPPORTED}. Limitation discarded."),
+    "pids_limit": (None, f"PIDs limit {_NOT_SUPPORTED}. PIDs limit discarded."),
     "memory_swap": (-1, f"swap limit {_NOT_SUPPORTED}. Memory limited without swap."),
     "memory_swappiness": (
         None,
@@ -65,6 +67,8 @@ def without_unsupported(host: HostConfig, machine: Machine) -> tuple[HostConfig,
     requested = [field for field in _DISCARDED if getattr(host, field) not in _UNSET]
     unsupported = [field for field in requested if field in machine.unsupported_limits]
     replacements = {field: _DISCARDED[field][0] for field in unsupported}
+    if "memory" in unsupported and "memory_swap" in unsupported:
+        unsupported.remove("memory_swap")  # its warning says that the memory is limited
     warnings = [f"Your kernel does not support {_DISCARDED[field][1]}" for field in unsupported]
     return msgspec.structs.replace(host, **replacements), warnings
 

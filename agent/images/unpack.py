@@ -28,8 +28,10 @@ import zlib
 from collections.abc import Iterator
 from typing import IO, Any, Final, NoReturn, cast
 
+from agent.disk import overlay_attributes
 from agent.disk.confinement import confine
 from shoal.common.linux import libc
+from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 
 PROJECT_FILES_HEADER: Final = "SHOAL.project-files"
 """Marks an archive of a project's files: it has no whiteouts, and must have its end blocks."""
@@ -42,7 +44,6 @@ _WHITEOUT: Final = ".wh."
 _OPAQUE: Final = ".wh..wh..opq"
 _AUFS_PREFIX: Final = ".wh..wh."
 _XATTR: Final = "SCHILY.xattr."
-_OPAQUE_XATTR: Final = "trusted.overlay.opaque"
 _KEPT_XATTRS: Final = ("user.", "security.capability")
 # Rootless Buildah left these in its layers. Overlay must never get them from an archive.
 _DROPPED_XATTRS: Final = "user.overlay."
@@ -280,7 +281,7 @@ class Unpacker:
 
     def _whiteout(self, directory: str, name: str) -> None:
         if name == _OPAQUE:
-            os.setxattr(directory, _OPAQUE_XATTR, b"y")
+            os.setxattr(directory, overlay_attributes.OPAQUE, b"y")
             return
         if name.startswith(_AUFS_PREFIX):
             return  # metadata of aufs in old layers
@@ -292,7 +293,7 @@ class Unpacker:
         if mode is None:
             os.mknod(path, stat.S_IFCHR, os.makedev(0, 0))
         elif stat.S_ISDIR(mode):
-            os.setxattr(path, _OPAQUE_XATTR, b"y")
+            os.setxattr(path, overlay_attributes.OPAQUE, b"y")
 
     def _directory(self, path: str, member: tarfile.TarInfo) -> None:
         mode = _mode(path)
@@ -301,7 +302,7 @@ class Unpacker:
             self._remove_existing(path)
             os.mkdir(path, 0o700)
             if hides:  # after a whiteout, the directory hides that of lower layers
-                os.setxattr(path, _OPAQUE_XATTR, b"y")
+                os.setxattr(path, overlay_attributes.OPAQUE, b"y")
         self._set_attributes(path, member)
 
     def _non_directory(
@@ -317,6 +318,8 @@ class Unpacker:
         elif member.isfifo():
             os.mkfifo(path, 0o600)
         elif member.ischr() or member.isblk():
+            if IN_USER_NAMESPACE:
+                return  # the kernel forbids device nodes there; containers get their own /dev
             self._device(member, path)
         else:
             raise Refused(f"{member.name!r} is of an unknown kind ({member.type!r})")

@@ -12,9 +12,11 @@ from pathlib import Path
 
 import msgspec
 
+from agent.disk.overlay_attributes import IMPURE, OPAQUE, ORIGIN
+
 _USUAL_KINDS = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
 # In a lower directory, overlay only honors the first of these, which the archive also has.
-_USUAL_ATTRIBUTES = {f"trusted.overlay.{name}" for name in ("opaque", "origin", "impure")}
+_USUAL_ATTRIBUTES = {OPAQUE, ORIGIN, IMPURE}
 _USUAL_PATH_LENGTH = 400
 
 

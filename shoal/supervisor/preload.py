@@ -55,6 +55,7 @@ SHARED_MODULES = (
     "shoal.model.api.host_usage",
     "shoal.model.api.metrics",
     "shoal.model.api.repositories",
+    "shoal.model.api.self_test",
     "shoal.model.logs.search",
     "shoal.model.apps.lifecycle",
     "shoal.model.apps.names",

@@ -28,6 +28,7 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import Any, Final, NoReturn
 
+from agent.disk import overlay_attributes
 from agent.disk.confinement import confine
 from shoal.common.linux.libc import MS_NODEV, MS_RDONLY
 
@@ -41,13 +42,11 @@ _GO_TYPE_BITS: Final = {
     stat.S_IFIFO: 1 << 25,
     stat.S_IFSOCK: 1 << 24,
 }
-_OPAQUE: Final = "trusted.overlay.opaque"
-_REDIRECT: Final = "trusted.overlay.redirect"
 _CAPABILITY: Final = "security.capability"
 _LAYER_XATTRS: Final = ("user.", _CAPABILITY)
 _OVERLAY_XATTRS: Final = "user.overlay."
 _PAX_XATTR: Final = "SCHILY.xattr."
-_NOT_PACKED: Final = frozenset(("trusted.overlay.origin", "security.selinux"))
+_NOT_PACKED: Final = frozenset((overlay_attributes.ORIGIN, "security.selinux"))
 # A regular file's header has its name, these numbers, a checksum, and this constant end.
 _HEADER_NUMBERS: Final = b"%07o\0%07o\0%07o\0%011o\0%011o\0"
 _HEADER_END: Final = tarfile.TarInfo().tobuf(tarfile.PAX_FORMAT)[156:]
@@ -231,7 +230,7 @@ def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) ->
     if request["latest"] is not None:
         member.mtime = min(member.mtime, request["latest"])
     attributes = {a: os.getxattr(path, a, follow_symlinks=False) for a in _attributes(path)}
-    if _REDIRECT in attributes:
+    if overlay_attributes.REDIRECT in attributes:
         raise Failure(
             "Internal",
             f"{path} was renamed with an overlayfs redirect, which a layer cannot represent",
@@ -239,14 +238,14 @@ def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) ->
     member.pax_headers = {
         f"{_PAX_XATTR}{attribute}": os.fsdecode(value)
         for attribute, value in attributes.items()
-        if attribute.startswith(_LAYER_XATTRS)
+        if attribute.startswith(_LAYER_XATTRS) and not attribute.startswith(_OVERLAY_XATTRS)
     }
     if member.isreg():
         with open(path, "rb") as content:
             archive.addfile(_without_owner_names(member), content)
     else:
         archive.addfile(_without_owner_names(member))
-    if attributes.get(_OPAQUE) == b"y":
+    if attributes.get(overlay_attributes.OPAQUE) == b"y":
         archive.addfile(tarfile.TarInfo(posixpath.join(name, ".wh..wh..opq")))
 
 

@@ -7,10 +7,10 @@ import stat
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
+from agent.disk import overlay_attributes
 from shoal.model.errors import InvalidArgument
 
 MODIFIED, ADDED, DELETED = 0, 1, 2
-_OPAQUE = "trusted.overlay.opaque"
 
 
 def find_changes(
@@ -86,7 +86,9 @@ def _walk(upper: Path, image: Sequence[Path]) -> Iterator[tuple[int, str]]:
             known = _is_in_image(layers, path_in_layer)
             yield (MODIFIED if known else ADDED), f"/{path_in_layer}"
             if stat.S_ISDIR(found.st_mode):
-                opaque = _OPAQUE in os.listxattr(entry.path, follow_symlinks=False)
+                opaque = overlay_attributes.OPAQUE in os.listxattr(
+                    entry.path, follow_symlinks=False
+                )
                 waiting.append((path_in_layer, layers if known and not opaque else ()))
 
 
@@ -115,6 +117,6 @@ def _is_hidden(layer: Path, path_in_layer: str) -> bool:
             continue
         if not stat.S_ISDIR(found.st_mode):
             return True
-        if _OPAQUE in os.listxattr(path, follow_symlinks=False):
+        if overlay_attributes.OPAQUE in os.listxattr(path, follow_symlinks=False):
             return True
     return False

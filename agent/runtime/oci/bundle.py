@@ -67,7 +67,7 @@ def oci_config(request: ContainerRequest) -> dict[str, Any]:
     )
     if request.seccomp is not None:
         linux["seccomp"] = request.seccomp
-    if sysctls := _sysctls(host):
+    if sysctls := _sysctls(host, in_user_namespace=request.in_user_namespace):
         linux["sysctl"] = sysctls
     config: dict[str, Any] = {
         "ociVersion": OCI_VERSION,
@@ -125,11 +125,13 @@ def restricted_paths(
     return () if security(host.security_opt).unconfined_paths else default
 
 
-def _sysctls(host: HostConfig) -> dict[str, str]:
+def _sysctls(host: HostConfig, *, in_user_namespace: bool) -> dict[str, str]:
     """Return the user's sysctls plus Docker's defaults for low ports and ping."""
     sysctls: dict[str, str] = {}
     if host.network_mode != "host":
-        sysctls = dict([*_NETWORK_SYSCTLS.items(), _PING_GROUPS])
+        sysctls = dict(_NETWORK_SYSCTLS)
+        if not in_user_namespace:  # the kernel refuses a range with unmapped groups
+            sysctls.update([_PING_GROUPS])
     elif any(name.startswith("net.") for name in host.sysctls):
         raise InvalidArgument(
             "sysctls of net.* are not allowed in host network mode", field="HostConfig.Sysctls"

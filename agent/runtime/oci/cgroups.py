@@ -24,6 +24,11 @@ ROOT = Path("/sys/fs/cgroup")
 _UNLIMITED = 1 << 62
 _CHECKS, _CHECK_SECONDS = 100, 0.02  # polling: there is no event for the last process exiting
 _TICK = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
+_LIMITS = {
+    "memory": ("memory", "memory_swap", "memory_reservation"),
+    "pids": ("pids_limit",),
+}
+"""The fields of `HostConfig` that are dropped if a controller is missing."""
 
 
 class Mode(StrEnum):
@@ -76,8 +81,13 @@ def detect() -> Hierarchies:
 
 def unsupported_limits(cgroups: Hierarchies) -> frozenset[str]:
     """Return the limits that this kernel does not support, as field names of `HostConfig`."""
+    listed = cgroups.directory("unified", "/") / "cgroup.controllers"
+    controllers = _text(listed).split() if cgroups.v2 else cgroups.mounts
+    without_controller = frozenset(
+        field for name, fields in _LIMITS.items() if name not in controllers for field in fields
+    )
     if cgroups.v2:
-        return frozenset({"memory_swappiness", "oom_kill_disable"})
+        return without_controller | {"memory_swappiness", "oom_kill_disable"}
     files = {
         "memory_swap": ("memory", "memory.memsw.limit_in_bytes"),
         "memory_swappiness": ("memory", "memory.swappiness"),
@@ -86,7 +96,7 @@ def unsupported_limits(cgroups: Hierarchies) -> frozenset[str]:
         "blkio_weight": ("blkio", "blkio*.weight"),
         "blkio_weight_device": ("blkio", "blkio*.weight_device"),
     }
-    return frozenset(
+    return without_controller | frozenset(
         field
         for field, (controller, name) in files.items()
         if not any(cgroups.directory(controller, "/").glob(name))

@@ -69,6 +69,7 @@ class ContainerRequest(msgspec.Struct, frozen=True, kw_only=True):
         shm: path of a /dev/shm shared with other containers; empty: its own.
         cgroup: path of its cgroup, `<parent>/<id>`.
         cgroup_v2: whether the host uses cgroup v2 only.
+        in_user_namespace: whether the host itself is in one.
         seccomp: the compiled filter; None: no filter.
         apparmor_profile: a loaded profile, `unconfined`, or empty without AppArmor.
         link_env: environment variables about containers that it is linked to.
@@ -93,6 +94,7 @@ class ContainerRequest(msgspec.Struct, frozen=True, kw_only=True):
     hostname_file: str = ""
     shm: str = ""
     cgroup_v2: bool = False
+    in_user_namespace: bool = False
     seccomp: Mapping[str, Any] | None = None
     apparmor_profile: str = ""
     link_env: tuple[str, ...] = ()

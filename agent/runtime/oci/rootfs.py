@@ -13,6 +13,7 @@ import stat
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
+from agent.disk import overlay_attributes
 from agent.runtime.oci.request import ResolvedDevice, User
 from agent.runtime.oci.users import find_user
 from shoal.common.linux import libc
@@ -58,7 +59,7 @@ def mount(directory: Path, layers: Sequence[Path]) -> Path:
         raise InvalidArgument("an image without layers has no root file system to mount")
     with _shortened(directory / _LINKS, layers) as lower:
         writable = f"upperdir={directory / UPPER},workdir={directory / WORK}"
-        options = f"lowerdir={':'.join(lower)},{writable}"
+        options = f"lowerdir={':'.join(lower)},{writable}{overlay_attributes.MOUNT_OPTIONS}"
         if len(os.fsencode(options)) >= _PAGE:
             raise ResourceExhausted(
                 f"{len(layers)} layers in {directory} exceed the limit of {_PAGE} bytes for"

@@ -57,6 +57,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             for node, usage in filling.values()
         ),
         *unreachable_nodes(view, facts),
+        *hosts.ignored_memory_limits(view, facts),
         *hosts.taken_ports(view),
         *replication_problems(view),
         *volumes.left_behind(view, facts),

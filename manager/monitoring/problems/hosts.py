@@ -1,4 +1,4 @@
-"""Node problems: lost nodes, full disks, and ports used by other programs."""
+"""Node problems: lost nodes, full disks, ignored limits, and ports used by other programs."""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -7,6 +7,8 @@ from shlex import quote
 
 from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.advice import other_port
+from manager.monitoring.problems.causes import memory_limit
+from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import Quorum, is_lost
 from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.volume_backups import recovery_of
@@ -17,6 +19,7 @@ from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View, contact_address_of, has_mesh
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.api.self_test import MEMORY_REMEDY
 from shoal.model.api.shoal_routes import NODE_PRUNE, NODE_REMOVE
 from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.objects import Node
@@ -133,6 +136,32 @@ def filling_disk(
             ),
         ),
     )
+
+
+def ignored_memory_limits(view: View, facts: Facts) -> Iterator[Problem]:
+    """Yield a warning for each node that runs tasks without their memory limits."""
+    for node in view.nodes():
+        usage = facts.usages.get(node.id)
+        if usage is None or not usage.ignores_memory_limits or is_lost(node):
+            continue
+        tasks = view.tasks_of_node(node.id)
+        limited = {task.service_id for task in tasks if not task.ended and memory_limit(task)}
+        if names := sorted(s.spec.name for s in view.services() if s.id in limited):
+            yield Problem(
+                id=f"memory-limits/{node.id}",
+                kind=ProblemKind.OUT_OF_MEMORY,
+                severity=Severity.WARNING,
+                title=f"Memory limits have no effect on {name_of(node)}",
+                reason=sentences(
+                    f"Its kernel has no memory controller, so {listed(names)} can use all of"
+                    " its memory",
+                    f"To fix it, {MEMORY_REMEDY}",
+                ),
+                hosts=(name_of(node),),
+                actions=(
+                    Action(label="Check the host", command=on_host(view, node, "shoal doctor")),
+                ),
+            )
 
 
 def taken_ports(view: View) -> Iterator[Problem]:

@@ -48,6 +48,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     cpu_percent: int | None = None
     failing_routes: tuple[FailingRoute, ...] = ()
     unreachable_nodes: tuple[str, ...] = ()
+    ignores_memory_limits: bool = False
 
 
 class HealthCheck(SwarmJSON, frozen=True):

@@ -15,7 +15,13 @@ from shoal.model.container import Mount
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 from shoal.model.objects import ManagerInfo, Node, StoredObject, Task, UpdateStatus
-from shoal.model.spec.task import Placement, ReferenceFile, SecretReference
+from shoal.model.spec.task import (
+    Limit,
+    Placement,
+    ReferenceFile,
+    ResourceRequirements,
+    SecretReference,
+)
 from shoal.model.states import (
     ENDED_BY_SHUTDOWN,
     EXIT_CODE_LOST,
@@ -183,6 +189,19 @@ def test_full_disk_is_one_problem_covering_tasks_and_store() -> None:
     (problem,) = problems(WEB, task, usages=usages, stores=stores)
     assert (problem.id, problem.services) == ("disk/n1", ("web",))
     assert problems(stores=stores)[0].title == "The managers' store is 95% full"
+
+
+def test_memory_limit_on_a_node_without_the_controller_is_a_warning() -> None:
+    usages = {"n1": HostUsage(ignores_memory_limits=True)}
+    resources = ResourceRequirements(limits=Limit(memory_bytes=1 << 26))
+    template = replace(WEB.spec.task_template, resources=resources)
+    service = make_service(spec=replace(WEB.spec, task_template=template))
+    task = make_task("t1", service, state=TaskState.RUNNING)
+    assert not problems(WEB, make_task(state=TaskState.RUNNING), usages=usages)
+    assert not problems(service, task, usages={"n1": HostUsage()})
+    (problem,) = problems(service, task, usages=usages)
+    assert problem.severity == "warning"
+    assert "web can use all of its memory" in problem.reason
 
 
 def test_quorum_at_risk_and_quorum_loss_are_reported() -> None:

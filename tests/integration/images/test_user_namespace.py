@@ -1,0 +1,48 @@
+"""Layers on a host that is in a user namespace, such as an unprivileged LXC container."""
+
+import subprocess
+import sys
+
+import pytest
+
+pytestmark = pytest.mark.root
+
+_PROGRAM = """
+import asyncio, io, os, shutil, sys, tarfile
+from pathlib import Path
+from agent.images.new_image import Draft, ImageMaker
+from agent.images.store import ImageStore
+from agent.runtime.oci import rootfs
+from shoal.common.clock import SystemClock
+from shoal.model.container import ContainerConfig
+
+async def archive(names):
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        for name in names.split():
+            member = tarfile.TarInfo(name)
+            if name == "null":
+                member.type, member.devmajor, member.devminor = tarfile.CHRTYPE, 1, 3
+            tar.addfile(member)
+    yield packed.getvalue()
+
+async def main(root):
+    store = ImageStore(root / "images", SystemClock())
+    await store.open()
+    maker, image = ImageMaker(store, SystemClock()), ""
+    for names in ("a/old gone null", "a/.wh..wh..opq a/new .wh.gone"):
+        draft = Draft(config=ContainerConfig(), base=image, platform=maker.platform(""))
+        image = (await maker.make(draft, archive(names))).id
+    merged = rootfs.mount(root / "container", await store.layers(image))
+    print(os.listdir(merged), os.listdir(merged / "a"))
+    shutil.rmtree(merged / "a")
+    (merged / "a").mkdir()
+    print(os.listdir(merged / "a"))
+
+asyncio.run(main(Path(sys.argv[1])))
+"""
+
+
+def test_opaque_directories_and_whiteouts_hide_lower_files(tmp_path):
+    command = ["unshare", "-Urm", sys.executable, "-c", _PROGRAM, tmp_path]
+    assert subprocess.check_output(command, text=True).splitlines() == ["['a'] ['new']", "[]"]
