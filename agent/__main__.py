@@ -55,7 +55,9 @@ from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDes
 from agent.network.forwarding_filter import forwarding_filter_of
 from agent.network.host_network import HostNetwork
 from agent.runtime.oci import cgroups
+from agent.runtime.oci.apparmor import is_apparmor_enabled
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
+from agent.self_test.leftovers import remove_test_objects
 from agent.settings import (
     engine_settings,
     host_info,
@@ -236,6 +238,10 @@ async def _adopt_containers(
     await engine.adopt()
     await replication.restore()
     await remove_leftovers(engine)
+    try:
+        await remove_test_objects(engine, images)
+    except (ClusterError, OSError) as error:  # the next self-test tries again
+        _log.warning("cannot clean up after a self-test", reason=str(error))
     await dns.close_unclaimed()
     await images.delete_hidden()
 
@@ -384,8 +390,13 @@ def _group(name: str) -> int:
 def _runtime(
     config: AgentConfig, runtimes: Mapping[str, str], clock: SystemClock
 ) -> OciRuntime:
-    root, parent = config.run / "oci", config.cgroup_parent
-    settings = OciSettings(root=root, cgroup_parent=parent, program=next(iter(runtimes)))
+    settings = OciSettings(
+        root=config.run / "oci",
+        cgroup_parent=config.cgroup_parent,
+        program=next(iter(runtimes)),
+        # Not in /run, which is mounted with noexec.
+        copies=config.state.resolve() / "runtimes" if is_apparmor_enabled() else None,
+    )
     return OciRuntime(settings, clock)
 
 

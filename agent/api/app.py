@@ -87,6 +87,7 @@ def build(
     router.bind_lazily("builder", builds.load)
     router.bind_lazily("volume jobs", partial(_load_jobs, engine, images, gateway, tunnels))
     router.bind_lazily("traffic", partial(_load_traffic, engine, clock))
+    router.bind_lazily("self-test", partial(_load_self_test, engine, images, clock))
     VolumeArchiveHandlers(engine, gateway).add_routes(router)
     cluster.add_routes(router, gateway)
     return router
@@ -111,3 +112,12 @@ async def _load_traffic(engine: Engine, clock: Clock) -> tuple[object, ...]:
         lambda: engine.registry, engine.runtime.stats, clock, engine.execs.count_running
     )
     return (TrafficHandlers(meter),)
+
+
+async def _load_self_test(
+    engine: Engine, images: ImageStore, clock: Clock
+) -> tuple[object, ...]:
+    await import_in_thread("agent.api.self_test")
+    from agent.api.self_test import SelfTestHandlers
+
+    return (SelfTestHandlers(engine, images, clock),)

@@ -18,6 +18,7 @@ from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.connection_draining import wait_for_connections
 from agent.engine.controller import EngineController, EngineControllers
 from agent.images.new_image import Draft, ImageMaker
+from agent.ingress.host_mounts import library_mounts, read_only_bind
 from agent.ingress.program import find_program
 from agent.ingress.proxy import MOUNTED, STUCK_SECONDS, USER, Proxy
 from agent.ingress.traefik_config import DIRECTORY, flags_with
@@ -59,14 +60,18 @@ class ProxyController:
             spec,
             user=f"{USER}:{USER}",
             args=flags_with(spec.args),
-            mounts=(*spec.mounts, _bind(await self._make_directory(), DIRECTORY)),
+            mounts=(*spec.mounts, read_only_bind(await self._make_directory(), DIRECTORY)),
         )
         program = await asyncio.to_thread(find_program, spec.labels[SOURCE_LABEL])
         if program is None:
             self._engine = self._controllers.make(replace(self._task, container=spec))
             await self._engine.prepare()
             return
-        mounts = (*spec.mounts, _bind(program, _PROGRAM), *await asyncio.to_thread(_host_files))
+        mounts = (
+            *spec.mounts,
+            read_only_bind(program, _PROGRAM),
+            *await asyncio.to_thread(_host_files),
+        )
         spec = replace(
             spec, image=await self._empty_image(), command=(_PROGRAM,), mounts=mounts
         )
@@ -183,14 +188,10 @@ class ProxyController:
         return None if work.cancelled() else work.result()
 
 
-def _bind(source: Path, target: str) -> Mount:
-    return Mount(type="bind", source=str(source), target=target, read_only=True)
-
-
 def _host_files() -> list[Mount]:
     """Return the mounts that the host's binary needs: CAs, loader and libc."""
-    files = {path: path for path in ("/lib", "/lib64", "/usr/lib", "/usr/lib64")}
+    mounts = library_mounts()
     if authorities := ssl.get_default_verify_paths().cafile:
-        files["/etc/ssl/certs/ca-certificates.crt"] = authorities
-    found = {target: Path(source).resolve() for target, source in files.items()}
-    return [_bind(source, target) for target, source in found.items() if source.exists()]
+        source = Path(authorities).resolve()
+        mounts.append(read_only_bind(source, "/etc/ssl/certs/ca-certificates.crt"))
+    return mounts

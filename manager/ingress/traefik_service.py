@@ -1,11 +1,13 @@
 """The global service that runs Traefik. The ingress is on while it exists. Pure."""
 
+from msgspec.structs import replace
+
 from manager.serving import gets_requests
 from manager.view import View
 from shoal.model.constraints import matches, parse
-from shoal.model.container import Mount
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import INGRESS_PORTS
+from shoal.model.ingress.proxy_options import PROXY_OPTIONS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.ingress.traefik_source import (
     CAPABLE_LABEL,
@@ -24,7 +26,7 @@ from shoal.model.spec.service import (
     ServiceSpec,
     UpdateConfig,
 )
-from shoal.model.spec.task import ContainerSpec, Placement, Privileges, RestartPolicy, TaskSpec
+from shoal.model.spec.task import Placement, RestartPolicy, TaskSpec
 
 _SECOND = 1_000_000_000
 
@@ -38,16 +40,11 @@ def proxy_spec(spec: IngressSpec, current: Service | None = None) -> ServiceSpec
         name=PROXY_SERVICE,
         mode=ServiceMode(global_=Global()),
         task_template=TaskSpec(
-            container_spec=ContainerSpec(
+            container_spec=replace(
+                PROXY_OPTIONS,
                 image=_image(spec.traefik, current),
                 labels={SOURCE_LABEL: spec.traefik},
                 args=spec.traefik_arguments,
-                read_only=True,
-                # For the middleware `buffering`.
-                mounts=(Mount(type="tmpfs", target="/tmp"),),  # noqa: S108
-                capability_drop=("ALL",),
-                privileges=Privileges(no_new_privileges=True),
-                sysctls={"net.ipv4.ip_unprivileged_port_start": "0"},
             ),
             placement=Placement(constraints=tuple(constraints)),
             restart_policy=RestartPolicy(condition="any", delay=_SECOND),

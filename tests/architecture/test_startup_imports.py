@@ -8,6 +8,7 @@ from tests.architecture.test_shared_modules import imported_by
 _IMPORTED_AT_FIRST_USE = {
     Programs().agent: {
         "agent.api.build.handlers",
+        "agent.api.self_test",
         "agent.api.traffic",
         "agent.api.volume_jobs",
         "agent.replication.node_copies",

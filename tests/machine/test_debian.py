@@ -4,6 +4,7 @@ Each test continues with the machine as the previous one left it.
 """
 
 import base64
+import json
 import os
 import platform
 import re
@@ -12,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from agent.self_test import steps
 from shoal import __version__
 from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
@@ -82,6 +84,10 @@ END
 _PROFILE = "cat /proc/self/attr/current"
 _RUNTIME_AND_PROFILE = "{{.HostConfig.Runtime}} {{.AppArmorProfile}}"
 _DEFAULT_PROFILE = "shoal-default (enforce)"
+# As apparmor.service does, which is too slow to emulate. Debian 12 has no such profiles.
+_RUNTIME_PROFILES = (
+    "find /etc/apparmor.d -maxdepth 1 -name crun -o -name runc | xargs -r apparmor_parser -rK"
+)
 # The host's profile for a path that containers have too, and one for `--security-opt`.
 _HOST_PROFILES = """
 apparmor_parser -rK <<END
@@ -117,10 +123,14 @@ def test_cluster_create_installs_the_package_over_ssh(
 ) -> None:
     assert machine.run("stat -fc %T /sys/fs/cgroup") == "cgroup2fs"
     assert machine.run("command -v shoal docker || true") == ""
+    machine.run(_RUNTIME_PROFILES)
     laptop = Laptop(tmp_path / "laptop", slowdown=20)
     laptop.add_host("debian", machine.ssh_options)
     said = laptop.shoal("cluster", "create", "root@debian", "--package", package)
     assert f"Installed  Shoal {__version__}" in said
+    assert "Testing" in said
+    assert "this host cannot" not in said
+    assert "no container was tried" not in said
     assert "Server: Shoal" in machine.run("docker version")
     mesh = machine.run("ip -o -d link show type wireguard; pgrep -x wireguard-go || true")
     assert len(mesh.splitlines()) == 1
@@ -238,19 +248,52 @@ def test_apparmor_profile_follows_security_opt_and_privileged(machine: Machine) 
     assert "AppArmor profile 'nope' is not loaded" in refused
 
 
-def test_signals_work_under_the_systems_apparmor_profile_for_crun(
+def self_test_findings(machine: Machine) -> dict[str, str]:
+    """Return the level of each line that `shoal doctor` has about the self-test."""
+    findings = json.loads(machine.run("shoal doctor --json || true"))["findings"]
+    return {row["says"]: row["level"] for row in findings if row["subject"] == "self-test"}
+
+
+def test_self_test_passes_and_disturbs_nothing(machine: Machine) -> None:
+    state = f"{_LIVES}; docker ps -aq; docker images -aq | sort; ls /sys/class/net"
+    before = machine.run(state)
+    assert self_test_findings(machine) == {f"this host can {s.action}": "ok" for s in steps.ALL}
+    assert machine.run(state) == before
+
+
+@pytest.mark.parametrize("runtime", ["crun", "runc"])
+def test_no_label_is_stacked_on_a_profile_of_the_host(machine: Machine, runtime: str) -> None:
+    flags = f"--runtime {runtime} --security-opt no-new-privileges"
+    seen = machine.run(f"""
+        docker run -d --name plain {flags} busybox sleep 100000 >/dev/null
+        docker exec plain {_PROFILE} /proc/1/attr/current
+        docker rm -f plain >/dev/null
+    """)
+    assert seen.splitlines() == [_DEFAULT_PROFILE] * 2
+
+
+def test_stacked_container_is_reported_and_stays_manageable(
     machine: Machine, release: str
 ) -> None:
-    """With no-new-privileges, crun stacks the container's profile on its own."""
-    if release == "bookworm":
-        pytest.skip("Debian 12 has no AppArmor profile for crun")
-    machine.run("apparmor_parser -rK /etc/apparmor.d/crun")
+    """Without its copy the agent runs /usr/bin/crun, as version 0.3 did."""
+    machine.run("mount --bind -o noexec /var/lib/shoal/runtimes /var/lib/shoal/runtimes")
     script = f"{_PROFILE}; sleep 100 & readlink /proc/$!/cwd; kill $!; echo kill $?"
-    flags = "--security-opt no-new-privileges"
-    seen = machine.run(f"docker run --rm {flags} busybox sh -c '{script}'").splitlines()
-    machine.run("echo -n crun >/sys/kernel/security/apparmor/.remove")
-    assert "shoal-default" in seen[0]
-    assert seen[1:] == ["/", "kill 0"]
+    flags = "--name stacked --security-opt no-new-privileges"
+    machine.run(f"docker run -d {flags} busybox sh -c '{script}; sleep 100000'")
+    failed = [says for says, level in self_test_findings(machine).items() if level != "ok"]
+    machine.run("umount /var/lib/shoal/runtimes")
+    label, *seen = machine.run("docker logs stacked").splitlines()
+    assert seen == ["/", "kill 0"]
+    if release != "bookworm":  # its crun does not stack profiles
+        assert label.startswith("crun//&shoal-default")
+        assert [says.split()[-1] for says in failed] == ["crun//&shoal-default"]
+    seen = machine.run(
+        f"docker exec stacked sh -c '{_PROFILE}; readlink /proc/1/cwd; kill -0 1'"
+    )
+    assert seen.splitlines() == [_DEFAULT_PROFILE, "/"]
+    machine.run("docker pause stacked; docker unpause stacked; docker restart -t 0 stacked")
+    assert machine.run("docker exec stacked cat /proc/1/attr/current") == _DEFAULT_PROFILE
+    machine.run("docker rm -f stacked")
 
 
 def test_macvlan_container_restarts_with_its_address(machine: Machine) -> None:

@@ -20,7 +20,7 @@ UNCONFINED = "unconfined"
 _DOCKER_PROFILE = "docker-default"
 _LOAD_SECONDS = 60
 
-# On Ubuntu and Debian 13 crun has a profile, on which this one may be stacked (`//&`).
+# In containers that Shoal 0.3 started, this profile may be stacked on crun's (`//&`).
 _PROFILE = """
 profile NAME flags=(attach_disconnected,mediate_deleted) {
   capability,
@@ -97,10 +97,14 @@ class AppArmor(msgspec.Struct, frozen=True, kw_only=True):
         return any(line.rpartition(" (")[0] == name for line in lines)
 
 
+def is_apparmor_enabled() -> bool:
+    enabled = Path("/sys/module/apparmor/parameters/enabled")
+    return enabled.exists() and enabled.read_text().strip() == "Y"
+
+
 def set_up_apparmor() -> AppArmor | None:
     """Load the default profile; return None if the kernel does not use AppArmor. Blocking."""
-    enabled = Path("/sys/module/apparmor/parameters/enabled")
-    if not (enabled.exists() and enabled.read_text().strip() == "Y"):
+    if not is_apparmor_enabled():
         return None
     if not AppArmor().profiles.exists():
         return AppArmor(problem="securityfs is not mounted at /sys/kernel/security")

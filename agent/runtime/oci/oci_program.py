@@ -13,6 +13,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
+from agent.runtime.oci.program_copy import ProgramCopy
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.child_processes import child_process
 from shoal.common.host.oci_runtimes import find_runtime
@@ -39,13 +40,15 @@ class OciProgram(ABC):
     name: ClassVar[str]
     init: ClassVar[str]
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, copies: Path | None = None) -> None:
         self.root = root
+        self._copy = ProgramCopy(copies / self.name) if copies else None
 
     @property
     def path(self) -> str:
-        """The path of the runc or crun binary; empty if it is not installed."""
-        return find_runtime(self.name)
+        """The path of the runc or crun binary to run; empty if it is not installed."""
+        installed = find_runtime(self.name)
+        return self._copy.path_for(installed) if installed and self._copy else installed
 
     def last_started(self, container: str) -> int:
         """Return when this program created or started the container; 0 if unknown."""

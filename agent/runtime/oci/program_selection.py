@@ -15,8 +15,8 @@ from agent.runtime.oci.runc import Runc
 class Programs:
     """The OCI runtimes runc and crun; `default` names the one used unless specified."""
 
-    def __init__(self, root: Path, default: str) -> None:
-        known = (Runc(root / Runc.name), Crun(root / Crun.name))
+    def __init__(self, root: Path, default: str, copies: Path | None = None) -> None:
+        known = (Runc(root / Runc.name, copies), Crun(root / Crun.name, copies))
         self._all = {program.name: program for program in known}
         self._default = self._all[default]
 

@@ -51,6 +51,7 @@ class OciSettings(msgspec.Struct, frozen=True, kw_only=True):
         cgroup_parent: `/shoal/<instance>`; the parent of conmon's cgroup, and usually of the
             containers' cgroups.
         program: the default OCI runtime binary (runc or crun).
+        copies: if set, runc and crun run from copies in this directory (`program_copy`).
         concurrency: how many containers or execs are created at once; more would only wait for
             the CPU.
     """
@@ -58,6 +59,7 @@ class OciSettings(msgspec.Struct, frozen=True, kw_only=True):
     root: Path
     cgroup_parent: str
     program: str = oci_runtimes.RUNC
+    copies: Path | None = None
     conmon: str = "conmon"
     concurrency: int = 4
 
@@ -107,7 +109,7 @@ class OciRuntime(TaskOwner):
         super().__init__()
         self._settings = settings
         self._clock = clock
-        self._programs = Programs(settings.root, settings.program)
+        self._programs = Programs(settings.root, settings.program, settings.copies)
         self._conmon = shutil.which(settings.conmon) or settings.conmon
         self._hierarchies = cgroups.detect()
         self._spawner = Spawner(self._hierarchies, f"{settings.cgroup_parent}/conmon")

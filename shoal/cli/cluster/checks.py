@@ -1,24 +1,25 @@
 """Decides from their facts whether hosts can become nodes. Nothing here does I/O."""
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import median
 from typing import NamedTuple
 
 from shoal.cli.cluster.firewall_check import firewall_findings
 from shoal.cli.cluster.host_facts import HostFacts
 from shoal.cli.doctor.clock import MAX_SKEW, TOLERATED_SKEW
-from shoal.cli.doctor.finding import Level
+from shoal.cli.doctor.finding import Finding, Level
 from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS
 from shoal.common.host.swarm_ports import beside_swarm
 from shoal.model.api.packages import ARCHITECTURES
+from shoal.model.api.self_test import MEMORY_REMEDY
 
-CHECKS = ("system", "disk", "clock", "ports", "firewall", "udp")
+CHECKS = ("system", "disk", "clock", "ports", "firewall", "udp", "self-test")
 """The checks that `--skip-check` can turn into warnings."""
 
 _OLDEST = {"debian": (12,), "ubuntu": (24, 4)}
-_SYSTEMS = "Debian 12 or 13, or Ubuntu 24.04"
+_SYSTEMS = "Debian 12 or newer, or Ubuntu 24.04 or newer"
 _NEEDED_BYTES = 1 << 30
 _WEB_PORTS = (80, 443)
 _OWNER = re.compile(r'users:\(\("([^"]*)",pid=(\d+)')
@@ -54,16 +55,17 @@ def check_hosts(
     for applicant in applicants:
         found += _system(applicant)
         found += _ports(applicant)
-        found += (
-            Objection(
-                applicant.name,
-                "firewall",
-                f"{finding.says}.\n  To fix it: {finding.helps}.",
-                finding.level is not Level.PROBLEM,
-            )
-            for finding in firewall_findings(applicant.facts.listings, applicant.mesh_port)
-        )
+        findings = firewall_findings(applicant.facts.listings, applicant.mesh_port)
+        found += objections_of(applicant.name, "firewall", findings)
     return found
+
+
+def objections_of(host: str, check: str, findings: Iterable[Finding]) -> Iterator[Objection]:
+    """Convert the warnings and problems of one of `shoal doctor`'s checks."""
+    for finding in findings:
+        if finding.level is not Level.OK:
+            text = f"{finding.says}.\n  To fix it: {finding.helps}."
+            yield Objection(host, check, text, finding.level is Level.WARNING)
 
 
 def same_machines(facts: Mapping[str, HostFacts]) -> Iterator[Objection]:
@@ -117,8 +119,8 @@ def _system(applicant: Applicant) -> Iterator[Objection]:
         return
     if facts.lacks_memory_controller:
         text = (
-            "its kernel has no memory controller, so tasks with a memory limit fail there.\n "
-            " Boot it with `cgroup_enable=memory` (on a Raspberry Pi, in cmdline.txt)."
+            "its kernel has no memory controller, so memory limits do not work there.\n "
+            f" To fix it: {MEMORY_REMEDY}."
         )
         yield Objection(name, "system", text, is_warning=True)
     if not facts.is_running:

@@ -5,6 +5,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
+from itertools import chain
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -15,12 +16,13 @@ from shoal.cli.client.host_info import SwarmState, host_info, swarm_state
 from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.client.saved_clusters import SavedClusters, SavedNode, update_cluster
 from shoal.cli.cluster import forming
-from shoal.cli.cluster.checks import Applicant, Objection
+from shoal.cli.cluster.checks import Applicant, Objection, objections_of
 from shoal.cli.cluster.host_facts import HostFacts, read_facts
 from shoal.cli.cluster.host_options import with_ssh_address
 from shoal.cli.cluster.installation import install_hosts
 from shoal.cli.cluster.nodes import inspect_node, wait_for_role, wait_while
 from shoal.cli.cluster.progress import HostProgress, open_progress
+from shoal.cli.doctor.self_test import run_self_test
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions
@@ -123,7 +125,9 @@ class Enrollment:
                 recruit.mesh = await client.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
         return recruit
 
-    def enforce(self, objections: Iterable[Objection]) -> None:
+    def enforce(
+        self, objections: Iterable[Objection], outcome: str = "No host was changed."
+    ) -> None:
         """Show the warnings, and raise with all other objections."""
         errors = []
         for host, check, text, is_warning in objections:
@@ -134,10 +138,10 @@ class Enrollment:
             skip = f" (To continue anyway: --skip-check {check})" if check else ""
             errors.append(f"{host}: {text}{skip}")
         if errors:
-            raise FailedPrecondition("\n".join([*errors, "No host was changed."]))
+            raise FailedPrecondition("\n".join([*errors, outcome]))
 
     async def install(self, recruits: Sequence[Recruit], cluster: Client | None) -> None:
-        """Make the hosts run the cluster's Shoal, or this one in a new cluster."""
+        """Make the hosts run the cluster's Shoal, or this one in a new cluster; test them."""
         if not recruits:
             return
         for recruit in recruits:
@@ -145,6 +149,11 @@ class Enrollment:
         hosts, facts = [r.host for r in recruits], [r.facts for r in recruits]
         await install_hosts(hosts, facts, self._arguments, self.progress, cluster)
         await self.progress.on_each(recruits, self._make_ready)
+        found = await self.progress.on_each(recruits, self._test)
+        self.enforce(
+            chain.from_iterable(found),
+            "Shoal is installed, but no host has joined. Run the command again to continue.",
+        )
 
     async def prepare(self, recruit: Recruit) -> MeshCandidate:
         return await forming.prepare_host(recruit.client, recruit.options)
@@ -187,6 +196,10 @@ class Enrollment:
         if recruit.was_removed:
             path = docker_routes.SWARM_LEAVE.path()
             await recruit.client.send("POST", path, query={"force": "1"})
+
+    async def _test(self, recruit: Recruit) -> Iterable[Objection]:
+        self.progress.step(recruit.name, "Testing", "a container")
+        return objections_of(recruit.name, "self-test", await run_self_test(recruit.client))
 
     async def _grant_access(self, host: RemoteHost) -> None:
         """Let a sudo user open the socket. Later commands, and `docker`, do not use sudo."""

@@ -2,6 +2,6 @@
 
 Each check inspects one thing and returns findings. To add one, write a function and list it in
 `checks.CHECKS`. A check's module separates I/O from evaluating the result, which is pure and
-tested. Nothing on the host is changed: probes run in temporary namespaces. `command` runs the
-checks.
+tested. Nothing on the host is changed: probes run in temporary namespaces, and the self-test
+removes its container. `command` runs the checks.
 """

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
+from shoal.model.api.self_test import MEMORY_REMEDY
 
 _REQUIRED = {"cpu": "--cpus", "memory": "--memory", "pids": "--pids-limit"}
 _OPTIONAL = {"cpuset": "--cpuset-cpus", "io": "--blkio-weight"}
@@ -64,5 +65,5 @@ def judge(mounts: str, offered: str) -> Iterable[Finding]:
 
 def _enable(name: str) -> str:
     if name == "memory":
-        return "boot with `cgroup_enable=memory`, or mount the memory controller"
+        return f"{MEMORY_REMEDY}, or mount the memory controller"
     return f"boot a kernel with the {name} controller, or mount it"

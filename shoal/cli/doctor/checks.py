@@ -18,6 +18,7 @@ from shoal.cli.doctor import (
     programs,
     remote_access,
     replication,
+    self_test,
     storage,
     underlay,
 )
@@ -64,4 +65,5 @@ CHECKS = (
     Check("certificate", clock.certificate),
     Check("certificate", remote_access.certificates),
     Check("clock", clock.skew),
+    Check("self-test", self_test.self_test),
 )

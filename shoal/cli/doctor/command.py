@@ -41,7 +41,7 @@ def run(arguments: argparse.Namespace) -> int:
     if url := flags.pop("docker_host", None):
         endpoint = find_endpoint(url, "", os.environ)
         if isinstance(endpoint, SshEndpoint):
-            from shoal.cli.doctor.other_host import run_over_ssh  # local checks need no client
+            from shoal.cli.doctor.other_host import run_over_ssh  # local checks need no SSH
 
             return run_over_ssh(endpoint, flags)
         if not isinstance(endpoint, UnixEndpoint):

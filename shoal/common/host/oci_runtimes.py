@@ -44,5 +44,7 @@ def choose_default(found: Mapping[str, str], *, v2: bool, configured: str = "") 
     """
     if configured in found:
         return configured
+    if CRUN in found and RUNC not in found:
+        return CRUN
     good = v2 and find_version(found.get(CRUN, "")) >= MIN_VERSIONS[CRUN]
     return CRUN if good else RUNC

@@ -21,6 +21,7 @@ Feature = Literal[
     "mesh",
     "observability",
     "replication",
+    "self-test",
     "traffic",
     "volume jobs",
 ]

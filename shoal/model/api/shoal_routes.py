@@ -232,6 +232,9 @@ HOST_TRAFFIC = Route(
     "POST", "/shoal/traffic", ADMIN, stream=True, audit=None, feature="traffic"
 )
 HOST_LOG_SEARCH = Route("GET", "/shoal/v1/host/logs", ADMIN, stream=True)
+HOST_SELF_TEST = Route(
+    "POST", "/shoal/v1/host/self-test", ADMIN, audit="host self-test", feature="self-test"
+)
 HOST_CHARTS = Route("GET", "/shoal/v1/host/charts", ADMIN)
 HOST_AUDIT_LOG = Route("GET", "/shoal/v1/host/audit", ADMIN, stream=True)
 

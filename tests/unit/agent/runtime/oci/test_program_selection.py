@@ -20,6 +20,7 @@ from shoal.common.host.oci_runtimes import choose_default
         ({"runc": "1.1.5", "crun": "1.8.1"}, False, "", "runc"),
         ({"runc": "1.1.5", "crun": "1.8.1"}, False, "crun", "crun"),
         ({"runc": "1.1.5", "crun": "0.17"}, True, "", "runc"),
+        ({"crun": "1.8.1"}, False, "", "crun"),
         ({"runc": "1.1.5"}, True, "crun", "runc"),
         ({}, True, "", "runc"),
     ],

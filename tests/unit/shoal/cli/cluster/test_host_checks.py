@@ -43,6 +43,8 @@ def texts(applicant):
         {},
         {"os_version": ""},
         {"os_id": "ubuntu", "os_version": "24.04", "architecture": "arm64"},
+        {"os_version": "14"},
+        {"os_id": "ubuntu", "os_version": "26.04"},
         {"os_id": "linuxmint", "os_version": "6"},
         {"has_systemd": False, "is_running": True},
     ],

@@ -1,0 +1,1 @@
+"""The self-test: proves that this host runs containers. See docs/design/self-test.md."""

@@ -1,0 +1,66 @@
+"""Has a host's agent run its self-test, also for `cluster create` and `node add`."""
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import aclosing
+from pathlib import Path
+
+from shoal.cli.client.api import Client
+from shoal.cli.doctor.agent_api import ask_agent
+from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
+from shoal.common.error_text import printable
+from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.self_test import SelfTestStep
+from shoal.model.errors import ClusterError
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.releases import series
+
+_FIRST_SERIES = (0, 4)
+_SECONDS = 600  # the agent limits each step
+
+
+class _Platform(SwarmJSON, frozen=True):
+    name: str
+
+
+class _Version(SwarmJSON, frozen=True):
+    platform: _Platform
+
+
+def self_test(host: CheckedHost) -> Iterable[Finding]:
+    """Test the host that this command runs on."""
+    socket = str(Path(host.config.run) / "docker.sock")
+    if ask_agent(host, docker_routes.VERSION.path()) is None:
+        says = f"no container was tried: Shoal does not respond at {socket}"
+        return [warning(says, "run `systemctl start shoal`, then `shoal doctor` as root")]
+
+    async def run() -> list[Finding]:
+        async with aclosing(Client(f"unix://{socket}", socket)) as client:
+            return await run_self_test(client)
+
+    return asyncio.run(run())
+
+
+async def run_self_test(client: Client) -> list[Finding]:
+    """Return a finding for each step. A problem means that no container has run."""
+    try:
+        async with asyncio.timeout(_SECONDS):
+            # An older agent would pass the unknown route to a manager, and test that host.
+            name = (await client.get(docker_routes.VERSION.path(), _Version)).platform.name
+            if series(name.rpartition(" ")[2]) < _FIRST_SERIES:
+                says = f"no container was tried: {printable(name)} has no self-test"
+                return [warning(says, "run `shoal cluster upgrade`, then `shoal doctor`")]
+            path = shoal_routes.HOST_SELF_TEST.path()
+            steps = await client.call("POST", path, list[SelfTestStep])
+    except (ClusterError, TimeoutError) as error:
+        reason = printable(str(error)) or f"no response within {_SECONDS} s"
+        helps = "see `journalctl -u shoal` on the host, and try again"
+        return [problem(f"the self-test did not finish: {reason}", helps)]
+    return [_finding(step) for step in steps]
+
+
+def _finding(step: SelfTestStep) -> Finding:
+    if not step.error:
+        return ok(printable(f"this host can {step.action}"))
+    says = printable(f"this host cannot {step.action}: {step.error}")
+    return (problem if step.is_fatal else warning)(says, printable(step.remedy))
