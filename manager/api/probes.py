@@ -7,7 +7,7 @@ import asyncio
 import os
 import re
 import ssl
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from aiohttp import web
@@ -23,9 +23,9 @@ from shoal.common.engine_http.router import handles
 from shoal.common.outbound.http_client import failure_reason
 from shoal.model.api import shoal_routes
 from shoal.model.api.probes import Probe, ProbeOutcome
-from shoal.model.defaults import ingress_ports
+from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.ingress.routes import routes_of, urls_of
-from shoal.model.objects import Service
+from shoal.model.objects import Node, Service
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.states import NodeState, TaskState
 
@@ -77,7 +77,38 @@ async def probe_service(view: View, service: Service, clock: Clock) -> list[Prob
     targets = list(_targets(view, service))
     async with asyncio.TaskGroup() as group:
         probes = [group.create_task(probe(target), name="probe") for target in targets]
-    return [task.result() for task in probes]
+    ports = ingress_ports(service.endpoint.ports)
+    addresses = [f"{port.published_port}/{protocol_of(port)}" for port in ports]
+    return with_taken_ports([task.result() for task in probes], addresses, _ready_nodes(view))
+
+
+def with_taken_ports(
+    probes: Sequence[Probe], addresses: Sequence[str], nodes: Sequence[Node]
+) -> list[Probe]:
+    """Mark published ports, such as `53/udp`, that another program has on a node.
+
+    Nodes report those, so this also covers UDP, which cannot be probed.
+    """
+    taken = {
+        (address, node.hostname): port.reason
+        for node in nodes
+        for port in node.taken_ports
+        if (address := f"{port.port}/{port.protocol}") in addresses
+    }
+    if taken and not probes:  # so that one node's conflict is a warning, as with TCP
+        probes = [
+            Probe(address=address, host=node.hostname, outcome=ProbeOutcome.ANSWERED, detail="")
+            for node in nodes[:_MAX_HOSTS]
+            for address in addresses[:_MAX_ADDRESSES]
+        ]
+    return [found for found in probes if (found.address, found.host) not in taken] + [
+        Probe(address=address, host=host, outcome=ProbeOutcome.UNREACHABLE, detail=reason)
+        for (address, host), reason in taken.items()
+    ]
+
+
+def _ready_nodes(view: View) -> list[Node]:
+    return [node for node in view.nodes() if node.state is NodeState.READY and node.addr]
 
 
 def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:
@@ -87,7 +118,7 @@ def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:
         if task.wanted and task.status.state is TaskState.RUNNING
     }
     urls = urls_of(service.spec) if active_settings(view) else ()
-    nodes = [node for node in view.nodes() if node.state is NodeState.READY and node.addr]
+    nodes = _ready_nodes(view)
     nodes.sort(key=lambda node: (node.id not in host_ports, node.hostname))
     for node in nodes[:_MAX_HOSTS]:
         for url in urls[:_MAX_ADDRESSES]:
