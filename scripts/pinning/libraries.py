@@ -9,6 +9,8 @@ from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from packaging.requirements import Requirement
+
 from shoal.cli.distribution.install_locked import WITHOUT_WHEEL
 from shoal.cli.distribution.libraries import PYTHON_MINORS, target_flags
 from shoal.cli.distribution.lock import LOCK, parse_lock
@@ -51,11 +53,15 @@ def check_wheels(lock: Path) -> None:
 
 def audit(*flags: str) -> None:
     """Fail if a library that Linux hosts or the tests get has a known vulnerability."""
+    on_linux = [
+        f"{library.name}{library.specifier}"
+        for library in map(Requirement, _requirements(ROOT / LOCK))
+        if library.marker is None or library.marker.evaluate({"sys_platform": "linux"})
+    ]
     settings = (
         "/// script",
         f'requires-python = ">=3.{PYTHON_MINORS[0]}"',
-        f"dependencies = {json.dumps(_requirements(ROOT / LOCK))}",
-        """tool.uv.environments = ["sys_platform == 'linux'"]""",
+        f"dependencies = {json.dumps(on_linux)}",
         "///",
     )
     with TemporaryDirectory() as scratch:
