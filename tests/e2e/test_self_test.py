@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 _RUNC = """#!/bin/sh
 for word; do
-  if [ -f "$word/config.json" ] && grep -q '{refused}' "$word/config.json"; then
+  if [ -f "$word/config.json" ] && ! ({command} "$word/config.json"); then
     echo 'refused by this kernel' >&2; exit 1
   fi
 done
@@ -91,10 +91,10 @@ def defective(tmp_path):
     return start
 
 
-def refusing_runtime(directory, refused):
-    """Return a script after which bundles with this text cannot start."""
+def faulty_runtime(directory, command):
+    """Return a script after which a container starts only if `command CONFIG` succeeds."""
     for name in ("runc", "crun"):
-        (directory / name).write_text(_RUNC.format(refused=refused, runc=shutil.which(name)))
+        (directory / name).write_text(_RUNC.format(command=command, runc=shutil.which(name)))
         (directory / name).chmod(0o755)
     return f"PATH={directory}:$PATH"
 
@@ -138,11 +138,21 @@ def test_interrupted_test_leaves_nothing(host, victim):
     ids=["all", "ingress", "memory"],
 )
 def test_failed_start_names_its_cause(defective, tmp_path, refused, step, level):
-    with defective(refusing_runtime(tmp_path, refused)) as host:
+    with defective(faulty_runtime(tmp_path, f"! grep -q '{refused}'")) as host:
         (found,) = failures(host)
     assert found.says.startswith(f"this host cannot {step.action}: ")
     assert "refused by this kernel" in found.says
     assert (found.level, found.helps) == (level, step.remedy)
+
+
+@pytest.mark.release
+def test_failures_inside_the_container_are_warnings(defective, tmp_path):
+    edits = 's|"/etc/resolv.conf"|"/etc/unused"|; s|port_start":"0"|port_start":"1024"|'
+    with defective(faulty_runtime(tmp_path, f"sed -i '{edits}'")) as host:
+        listen, resolve = failures(host)
+    assert f"cannot {steps.LISTEN.action}: [Errno 13] Permission denied" in listen.says
+    assert f"cannot {steps.RESOLVE.action}" in resolve.says
+    assert listen.level is resolve.level is Level.WARNING
 
 
 @pytest.mark.release
