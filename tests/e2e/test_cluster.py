@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+from collections.abc import Iterator
 
 import pytest
 
@@ -14,10 +15,46 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 HOSTS = ("m1", "m2", "m3", "w1", "w2")
 
 
-def test_service_answers_on_every_node_and_scales(cluster: Cluster) -> None:
-    cluster.docker("m1", "service", "create", "-d", "--name", "web", "--replicas", "5",
+def remove_services(cluster: Cluster, *names: str) -> None:
+    present = cluster.docker("m1", "service", "ls", "--format", "{{.Name}}").split()
+    if found := [name for name in names if name in present]:
+        cluster.docker("m2", "service", "rm", *found)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _remove_shared_services(cluster: Cluster) -> Iterator[None]:
+    yield
+    remove_services(cluster, "web", "after")
+    eventually(lambda: cluster.containers_of("web"), lambda left: not left)
+
+
+def create_web(cluster: Cluster, replicas: int) -> None:
+    cluster.docker("m1", "service", "create", "-d", "--name", "web", f"--replicas={replicas}",
                    "-p", "8080:80", "demo/web:1")  # fmt: skip
-    cluster.await_running("m2", "web", 5)
+    cluster.await_running("m2", "web", replicas)
+
+
+@pytest.fixture
+def web(cluster: Cluster) -> None:
+    """The service `web` with 20 replicas. It stays, because starting them takes long."""
+    if cluster.call("m1", "/services/web") is None:
+        create_web(cluster, 20)
+
+
+@pytest.fixture
+def roll(cluster: Cluster) -> Iterator[None]:
+    """The service `roll`, whose 4 replicas update start-first."""
+    cluster.docker("m1", "service", "create", "-d", "--name", "roll", "--replicas", "4",
+                   "--update-order", "start-first", "--update-monitor", "1s",
+                   "demo/web:1")  # fmt: skip
+    cluster.await_running("m1", "roll", 4)
+    yield
+    cluster.docker("m1", "service", "rm", "roll")
+
+
+def test_service_answers_on_every_node_and_scales(cluster: Cluster) -> None:
+    remove_services(cluster, "web")
+    create_web(cluster, 5)
     assert {node for node, _ in cluster.tasks("m1", "web")} == set(HOSTS)
     for host in HOSTS:
         eventually(
@@ -28,6 +65,7 @@ def test_service_answers_on_every_node_and_scales(cluster: Cluster) -> None:
     cluster.await_running("m1", "web", 20)
 
 
+@pytest.mark.usefixtures("web")
 def test_cluster_without_mesh_has_no_mesh_device_port_rule_or_file(cluster: Cluster) -> None:
     for host in HOSTS:
         netns = cluster.hosts[host]["netns"]
@@ -43,11 +81,13 @@ def test_cluster_without_mesh_has_no_mesh_device_port_rule_or_file(cluster: Clus
         assert not (cluster.run_directory(host).with_name("state") / "mesh").exists()
 
 
+@pytest.mark.usefixtures("web")
 def test_service_logs_include_tasks_of_all_nodes(cluster: Cluster) -> None:
     said = cluster.docker("m2", "service", "logs", "web")
     assert {line.split("@")[1].split()[0] for line in said.splitlines()} == set(HOSTS)
 
 
+@pytest.mark.usefixtures("web")
 def test_invalid_requests_get_clear_errors(cluster: Cluster) -> None:
     again = cluster.docker("m1", "service", "create", "-d", "--name", "web", "demo/web:1",
                            check=False)  # fmt: skip
@@ -74,11 +114,8 @@ def test_pending_task_shows_reason_and_starts_when_node_fits(cluster: Cluster) -
     cluster.docker("m1", "service", "rm", "picky")
 
 
+@pytest.mark.usefixtures("roll")
 def test_rolling_update_start_first_keeps_every_replica(cluster: Cluster) -> None:
-    cluster.docker("m1", "service", "create", "-d", "--name", "roll", "--replicas", "4",
-                   "--update-order", "start-first", "--update-monitor", "1s",
-                   "demo/web:1")  # fmt: skip
-    cluster.await_running("m1", "roll", 4)
     fewest = 4
 
     def state() -> str:
@@ -97,21 +134,20 @@ def test_rolling_update_start_first_keeps_every_replica(cluster: Cluster) -> Non
     assert fewest == 4
 
 
+@pytest.mark.usefixtures("roll")
 def test_failing_update_rolls_itself_back(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "update", "-d", "--image", "demo/fail:1",
                    "--update-failure-action", "rollback", "--rollback-monitor", "1s",
                    "roll")  # fmt: skip
-    form = "{{.UpdateStatus.State}}"
     eventually(
-        lambda: cluster.docker("m1", "service", "inspect", "-f", form, "roll"),
+        lambda: cluster.update_state("m1", "roll"),
         lambda state: state == "rollback_completed",
         60,
     )
     spec = "{{.Spec.TaskTemplate.ContainerSpec.Image}}"
     image = cluster.docker("m1", "service", "inspect", "-f", spec, "roll")
-    assert image.startswith("demo/web:2@sha256:")
+    assert image.startswith("demo/web:1@sha256:")
     cluster.await_running("m1", "roll", 4)
-    cluster.docker("m1", "service", "rm", "roll")
 
 
 def test_global_service_runs_once_on_each_node(cluster: Cluster) -> None:
@@ -124,6 +160,7 @@ def test_global_service_runs_once_on_each_node(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "rm", "each")
 
 
+@pytest.mark.usefixtures("web")
 def test_drain_moves_tasks_to_other_nodes(cluster: Cluster) -> None:
     cluster.docker("m1", "node", "update", "--availability", "drain", "w1")
     eventually(
@@ -133,6 +170,7 @@ def test_drain_moves_tasks_to_other_nodes(cluster: Cluster) -> None:
     cluster.docker("m1", "node", "update", "--availability", "active", "w1")
 
 
+@pytest.mark.usefixtures("web")
 def test_every_daemon_killed_in_turn_disturbs_no_container(cluster: Cluster) -> None:
     # Containers on the drained node may still be stopping.
     before = eventually(lambda: cluster.containers_of("web"), lambda found: len(found) == 20)
@@ -157,6 +195,7 @@ def test_every_daemon_killed_in_turn_disturbs_no_container(cluster: Cluster) -> 
     assert cluster.running("m1", "web") == 20
 
 
+@pytest.mark.usefixtures("web")
 def test_tasks_of_lost_worker_are_replaced(cluster: Cluster) -> None:
     cluster.sandbox("kill", "w2")
     eventually(
@@ -178,8 +217,9 @@ def test_a_service_starts_right_after_the_leader_is_lost(cluster: Cluster) -> No
     eventually(lambda: cluster.node_state(other, leader), lambda state: state == "Ready")
 
 
+@pytest.mark.usefixtures("web")
 def test_removed_services_leave_no_container(cluster: Cluster) -> None:
-    cluster.docker("m2", "service", "rm", "web", "after")
+    remove_services(cluster, "web", "after")
     listed = lambda: [cluster.docker(host, "ps", "-aq") for host in HOSTS]  # noqa: E731
     eventually(listed, lambda found: not any(found))
     eventually(lambda: cluster.get("w1", 8080), lambda text: text == "")

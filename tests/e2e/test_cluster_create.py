@@ -1,6 +1,6 @@
 """`shoal cluster create` and `shoal node`, from a laptop through a real sshd on each host.
 
-The tests run in order on one sandbox: m1 to m3 are reachable, and w1 is behind NAT.
+The hosts m1 to m3 are reachable, and w1 is behind NAT.
 """
 
 import json
@@ -20,22 +20,70 @@ from tests.e2e.ssh_hosts import PASSWORD, needs_ssh_hosts, ssh_hosts
 pytestmark = [needs_ssh_hosts, pytest.mark.timeout(900)]
 CREATE = "cluster", "create", "ubuntu@m1", "m2", "inner", "--mesh-port", "m2=51900"
 DOCKER_CONFIG = '{"currentContext": "elsewhere"}'
+MANAGERS = dict.fromkeys(("m1", "m2", "m3"), "manager")
+STAGES = {
+    "bare": ({}, ()),
+    "created": (MANAGERS, (CREATE,)),
+    "with_worker": (MANAGERS | {"w1": "worker"}, (("node", "add", "w1"),)),
+    "roles_swapped": (
+        MANAGERS | {"m1": "worker", "w1": "manager"},
+        (("node", "demote", "m1"), ("node", "promote", "w1")),
+    ),
+}
+"""The nodes' roles at each stage, and the commands that lead there from the one before."""
+
+
+class SharedHosts(ExitStack):
+    """A sandbox and a laptop, which are replaced only if a test needs an earlier stage."""
+
+    hosts = laptop = None
+
+    def start(self):
+        self.close()
+        self.hosts = self.enter_context(running_mesh(3, 1, ["w1"], bare=True))
+        self.callback(setattr, self, "hosts", None)
+        self.laptop = self.enter_context(ssh_hosts(self.hosts.plan))
+        address = self.hosts.plan.host("m3").address
+        self.laptop.configure_ssh(f"Host inner\n HostName {address}\n ProxyJump m2")
+        (self.laptop.home / ".docker").mkdir()
+        (self.laptop.home / ".docker/config.json").write_text(DOCKER_CONFIG)
+
+    def reach(self, stage):
+        stages = list(STAGES.values())[: list(STAGES).index(stage) + 1]
+        expected = [nodes for nodes, _ in stages]
+        is_formed = self.hosts and self.hosts.call("m2", "/info")["Swarm"]["NodeID"]
+        present = roles(self.hosts, "m2") if is_formed else {}
+        if not self.hosts or present not in expected:
+            self.start()
+            present = {}
+        for _, commands in stages[expected.index(present) + 1 :]:
+            for command in commands:
+                self.laptop.shoal(*command)
 
 
 @pytest.fixture(scope="module")
-def hosts():
-    with running_mesh(3, 1, ["w1"], bare=True) as sandbox:
-        yield sandbox
+def shared():
+    with SharedHosts() as found:
+        yield found
 
 
-@pytest.fixture(scope="module")
-def laptop(hosts):
-    with ssh_hosts(hosts.plan) as laptop:
-        address = hosts.plan.host("m3").address
-        laptop.configure_ssh(f"Host inner\n HostName {address}\n ProxyJump m2")
-        (laptop.home / ".docker").mkdir()
-        (laptop.home / ".docker/config.json").write_text(DOCKER_CONFIG)
-        yield laptop
+def at_stage(stage):
+    return pytest.mark.parametrize("hosts", [stage], indirect=True)
+
+
+@pytest.fixture
+def hosts(shared, request):
+    """Return the hosts at the stage that `at_stage` names, or else as they are."""
+    if hasattr(request, "param"):
+        shared.reach(request.param)
+    elif not shared.hosts:
+        shared.reach("created")
+    return shared.hosts
+
+
+@pytest.fixture
+def laptop(shared, hosts):
+    return shared.laptop
 
 
 def roles(hosts, manager="m1"):
@@ -51,6 +99,7 @@ def peers(hosts):
     return {peer["Name"]: peer for peer in topology["Peers"]}
 
 
+@at_stage("bare")
 def test_create_names_each_host_that_cannot_be_used(hosts, laptop):
     said = laptop.refused("cluster", "create", "guest@m1", "m2:23", "pi@w1", stdin="wrong\n")
     assert "guest@m1: sudo refused" in said
@@ -61,6 +110,7 @@ def test_create_names_each_host_that_cannot_be_used(hosts, laptop):
     assert "ubuntu@m1: it is the same host as m1" in said
 
 
+@at_stage("bare")
 def test_create_names_blocked_udp_before_it_changes_a_host(hosts, laptop):
     blocked = hosts.plan.host("m2")
     chain = "type filter hook output priority 0; meta l4proto udp drop"
@@ -73,6 +123,7 @@ def test_create_names_blocked_udp_before_it_changes_a_host(hosts, laptop):
     assert not any((host.state / "mesh").exists() for host in hosts.plan.hosts)
 
 
+@at_stage("bare")
 def test_create_continues_after_an_interruption(hosts, laptop):
     with subprocess.Popen(
         ["env", "--default-signal=INT", "shoal", *CREATE],
@@ -101,12 +152,14 @@ def test_create_continues_after_an_interruption(hosts, laptop):
     assert peers(hosts)["m3"]["GivenEndpoints"] == [f"{hosts.plan.host('m3').address}:51822"]
 
 
+@at_stage("created")
 def test_repeated_create_changes_nothing(hosts, laptop):
     before = hosts.docker("m1", "node", "ls", "--quiet")
     assert "Cluster m1 is ready" in laptop.shoal(*CREATE)
     assert hosts.docker("m1", "node", "ls", "--quiet") == before
 
 
+@at_stage("created")
 def test_new_cluster_is_the_default_of_shoal_alone(hosts, laptop):
     assert "Managers: 3 of 3 ready" in laptop.shoal("cluster", "status")
     assert [path.name for path in (laptop.home / ".docker").iterdir()] == ["config.json"]
@@ -115,6 +168,7 @@ def test_new_cluster_is_the_default_of_shoal_alone(hosts, laptop):
     assert "not a swarm manager" in outsider.stderr
 
 
+@at_stage("created")
 def test_node_of_a_cluster_is_refused_by_another_create(hosts, laptop):
     said = laptop.refused("cluster", "create", "w1", "m2")
     assert "m2: it is already a node of a cluster" in said
@@ -122,6 +176,7 @@ def test_node_of_a_cluster_is_refused_by_another_create(hosts, laptop):
     assert not (hosts.plan.host("w1").state / "mesh").exists()
 
 
+@at_stage("created")
 def test_node_add_joins_a_host_behind_nat(hosts, laptop):
     said = laptop.shoal("node", "add", "pi@w1", "--no-relay", stdin=f"{PASSWORD}\r\n")
     assert "Added w1 as a worker" in said
@@ -130,12 +185,14 @@ def test_node_add_joins_a_host_behind_nat(hosts, laptop):
     assert "w1 is already a worker" in laptop.shoal("node", "add", "w1")
 
 
+@at_stage("with_worker")
 def test_upgrade_finds_the_saved_hosts_and_leaves_current_ones_alone(laptop):
     said = laptop.shoal("cluster", "upgrade")
     assert said.count("  Current  ") == 4
     assert "All nodes run Shoal" in said
 
 
+@at_stage("with_worker")
 def test_sudo_user_deploys_a_build_to_the_new_node(hosts, laptop):
     project = laptop.home / "shop"
     project.mkdir()
@@ -152,6 +209,7 @@ def test_sudo_user_deploys_a_build_to_the_new_node(hosts, laptop):
     assert hosts.docker("w1", "exec", container, "cat", "/page") == "built on the laptop"
 
 
+@at_stage("with_worker")
 def test_repair_reconnects_a_host_that_knows_no_current_peer(hosts, laptop):
     membership = hosts.call("w1", shoal_routes.MESH_HOST_STATUS.path())["Membership"]
     membership["Topology"]["Peers"] = [peers(hosts)["w1"]]
@@ -170,6 +228,7 @@ def test_repair_reconnects_a_host_that_knows_no_current_peer(hosts, laptop):
     hosts.await_ready()
 
 
+@at_stage("with_worker")
 def test_default_cluster_follows_demotion_and_a_lost_manager(hosts, laptop):
     assert "no manager left" in laptop.refused("node", "demote", "m1", "m2", "m3")
     assert "use an odd number" in laptop.shoal("node", "demote", "m1")
@@ -184,6 +243,7 @@ def test_default_cluster_follows_demotion_and_a_lost_manager(hosts, laptop):
     laptop.configure_ssh("Host m2\n Port 22")
 
 
+@at_stage("roles_swapped")
 def test_node_rm_warns_of_volumes_and_the_host_can_return(hosts, laptop):
     hosts.docker("w1", "volume", "create", "orders")
     key = hosts.public_key("w1")
@@ -201,9 +261,11 @@ def test_node_rm_warns_of_volumes_and_the_host_can_return(hosts, laptop):
     assert hosts.docker("w1", "volume", "ls", "--quiet").split() == ["orders"]
 
 
-def test_node_add_joins_a_cluster_that_has_no_mesh(hosts, laptop):
+def test_node_add_joins_a_cluster_that_has_no_mesh(shared, hosts, laptop, request):
+    request.addfinalizer(shared.close)  # it breaks the cluster up
     for name in ("m1", "m3"):
-        hosts.docker(name, "swarm", "leave", "--force")
+        if hosts.call(name, "/info")["Swarm"]["NodeID"]:
+            hosts.docker(name, "swarm", "leave", "--force")
     hosts.docker("m1", "swarm", "init", "--advertise-addr", hosts.plan.host("m1").address)
     add = "-H", "ssh://m1", "node", "add", "m3"
     assert "this cluster has no mesh" in laptop.refused(*add, "--no-relay")

@@ -1,6 +1,6 @@
 """A mesh's members change: by a join token, by roles, by a forced cluster and by a restore.
 
-The steps build on each other. w1 is behind NAT, and its container must keep running.
+One test takes these steps in turn. w1 is behind NAT, and its container must keep running.
 """
 
 import asyncio

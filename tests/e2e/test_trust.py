@@ -141,7 +141,34 @@ def two() -> Iterator[Cluster]:
         made.sandbox("down")
 
 
+def set_roles(cluster: Cluster, **wanted: str | None) -> None:
+    """Give hosts these roles in m1's cluster, unless they have them; None is no member."""
+    nodes = cluster.call("m1", "/nodes")
+    roles = {node["Description"]["Hostname"]: node["Spec"]["Role"] for node in nodes}
+    for host, role in wanted.items():
+        if role and roles.get(host) == role:
+            continue
+        if host in roles:
+            remove_node(cluster, host)
+        if cluster.call(host, "/info")["Swarm"]["LocalNodeState"] != "inactive":
+            cluster.docker(host, "swarm", "leave", "--force")
+        if role:
+            join(cluster, host, token(cluster, role))
+            eventually(partial(cluster.node_state, "m1", host), lambda state: state == "Ready")
+
+
+def remove_node(cluster: Cluster, host: str) -> None:
+    cluster.docker("m1", "node", "demote", host)
+    cluster.docker("m1", "node", "rm", "--force", host)
+
+
+@pytest.fixture
+def joined(two: Cluster) -> None:
+    set_roles(two, w1="worker", m2="manager", m3="manager")
+
+
 def test_invalid_rotated_and_foreign_join_tokens_are_rejected(two: Cluster) -> None:
+    set_roles(two, w1=None)
     old = token(two, "worker")
     new = token(two, "worker", "--rotate")
     assert new != old
@@ -157,6 +184,7 @@ def test_invalid_rotated_and_foreign_join_tokens_are_rejected(two: Cluster) -> N
 
 
 def test_two_managers_join_at_once(two: Cluster) -> None:
+    set_roles(two, m2=None, m3=None)
     manager = token(two, "manager")
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(lambda host: join(two, host, manager), ("m2", "m3")))
@@ -170,6 +198,7 @@ def test_two_managers_join_at_once(two: Cluster) -> None:
     )
 
 
+@pytest.mark.usefixtures("joined")
 def test_a_locked_manager_serves_once_it_is_unlocked(two: Cluster) -> None:
     """A shutdown or power cut locks a manager; a process crash does not."""
     two.docker("m1", "swarm", "update", "--autolock")
@@ -197,6 +226,7 @@ def test_a_locked_manager_serves_once_it_is_unlocked(two: Cluster) -> None:
     assert "not locked" in two.docker("m3", "swarm", "unlock", check=False, stdin=key)
 
 
+@pytest.mark.usefixtures("joined")
 def test_ca_rotation_keeps_nodes_ready_and_containers_running(two: Cluster) -> None:
     """The Docker CLI waits until all nodes have rotated; no node is lost."""
     two.load("demo-sleep-1")
@@ -222,6 +252,7 @@ def test_ca_rotation_keeps_nodes_ready_and_containers_running(two: Cluster) -> N
     two.docker("m1", "service", "rm", "s")
 
 
+@pytest.mark.usefixtures("joined")
 def test_certificate_of_another_cluster_is_rejected(two: Cluster) -> None:
     stranger = identity(two, "m4")
     for host in ("m1", "m2"):
@@ -232,6 +263,7 @@ def test_certificate_of_another_cluster_is_rejected(two: Cluster) -> None:
             run(doors.engine(stranger))
 
 
+@pytest.mark.usefixtures("joined")
 def test_worker_cannot_call_manager_apis(two: Cluster) -> None:
     worker = identity(two, "w1")
     doors = Doors(two, "m1")
@@ -245,6 +277,7 @@ def test_worker_cannot_call_manager_apis(two: Cluster) -> None:
     assert run(Doors(two, "w1").engine(identity(two, "m2"))) == 200
 
 
+@pytest.mark.usefixtures("joined")
 def test_demoted_manager_loses_access_immediately(two: Cluster) -> None:
     before = identity(two, "m3")
     others = [Doors(two, host) for host in ("m1", "m2", "w1")]
@@ -269,13 +302,13 @@ def test_demoted_manager_loses_access_immediately(two: Cluster) -> None:
 
 
 def test_removed_nodes_are_rejected_by_every_api(two: Cluster) -> None:
+    set_roles(two, w1="worker", m2="manager", m3="worker")
     worker, was_manager = identity(two, "w1"), identity(two, "m2")
     doors = Doors(two, "m1")
     refused = two.docker("m1", "node", "rm", "w1", check=False)
     assert "not down" in refused
     two.docker("m1", "node", "rm", "--force", "w1")
-    two.docker("m1", "node", "demote", "m2")
-    two.docker("m1", "node", "rm", "--force", "m2")
+    remove_node(two, "m2")
     assert len(members(two, "m1")) == 1
     for who in (worker, was_manager):
         assert isinstance(refusal(doors.session(who)), PermissionDenied)
@@ -295,6 +328,9 @@ def test_removed_nodes_are_rejected_by_every_api(two: Cluster) -> None:
 
 def test_host_that_left_can_join_another_cluster_as_a_manager(two: Cluster) -> None:
     state = "{{.Swarm.LocalNodeState}}"
+    if two.docker("m2", "info", "-f", state) != "error":
+        set_roles(two, m2="manager")
+        remove_node(two, "m2")
     eventually(lambda: two.docker("m2", "info", "-f", state), lambda s: s == "error")
     assert not two.pids("m2")["manager"]
     two.docker("m2", "swarm", "leave")
@@ -307,6 +343,8 @@ def test_host_that_left_can_join_another_cluster_as_a_manager(two: Cluster) -> N
         lambda: sorted(two.docker("m2", "node", "ls", "--format", form).splitlines()),
         lambda rows: rows == ["m2 Reachable", "m4 Leader"],
     )
+    two.docker("m4", "node", "demote", "m2")  # so that m4 keeps its quorum if m2 leaves
+    eventually(lambda: members(two, "m4"), lambda names: len(names) == 1)
 
 
 def managers_secrets(cluster: Cluster, host: str) -> list[str]:
