@@ -328,6 +328,7 @@ def test_forbidden_image_name_is_refused_before_the_build(world: World, tmp_path
     succeeds(deploy({"build": ".", "image": f"{OWN}-new:1"}, "--dry-run"))
 
 
+@pytest.mark.release
 def test_apps_of_two_tokens_share_no_cache_mount_or_step(world: World, tmp_path: Path) -> None:
     step = "RUN --mount=type=secret,id=key cp /run/secrets/key /text"
     service = {"build": {"context": ".", "secrets": ["key"]}, "deploy": {"replicas": 0}}
@@ -404,6 +405,7 @@ def test_each_readable_route_shows_an_app_to_its_own_token(world: World) -> None
     assert not silent, "\n".join(map(str, silent))
 
 
+@pytest.mark.release
 def test_no_route_shows_or_changes_another_app(world: World) -> None:
     before, failures, tried = with_execs(world).state(), [], set()
     for request, status in table(world):

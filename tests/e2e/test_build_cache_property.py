@@ -18,7 +18,7 @@ from tests.e2e.build_changes import BUILDKIT_CHANGES, CHANGES, Project
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

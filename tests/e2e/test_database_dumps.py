@@ -11,7 +11,7 @@ from tests.e2e import database_images as images
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.volume_jobs import HOST, Bench
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 PGDATA = "/var/lib/postgresql/data"
 BUSYBOX = (

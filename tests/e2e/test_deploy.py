@@ -145,6 +145,7 @@ def change_and_roll_back(folder: Folder) -> None:
     assert re.search(r"rollback to 1.*current", last)
 
 
+@pytest.mark.release
 def test_deploy_reports_interrupt_and_timeout_for_unresponsive_port(
     fresh_cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -14,7 +14,7 @@ import pytest
 
 from tests.e2e.cluster import NO_QUORUM, Cluster, create_during_election, eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.alone, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 MANAGERS = ("m1", "m2", "m3")
 HOSTS = (*MANAGERS, "w1", "w2")
@@ -88,7 +88,7 @@ def moved_unreported(cluster: Cluster) -> set[str]:
     return {task["id"] for task in tasks if moved.match(task.get("reason", ""))}
 
 
-@pytest.mark.alone
+@pytest.mark.release
 def test_update_completes_while_each_daemon_is_killed(cluster: Cluster) -> None:
     """No other container restarts or stops, and each daemon is restarted once."""
     create(cluster, "still", 10)
@@ -129,6 +129,7 @@ def test_update_completes_while_each_daemon_is_killed(cluster: Cluster) -> None:
     eventually(lambda: len(cluster.containers_of("roll")), lambda count: count == 12)
 
 
+@pytest.mark.release
 def test_tasks_stay_on_a_live_host_whose_daemons_are_down(cluster: Cluster) -> None:
     """The outage exceeds the grace period, but the host's kernel still responds."""
     create(cluster, "still", 10)
@@ -176,6 +177,7 @@ def test_no_acknowledged_service_is_lost_while_leaders_die(cluster: Cluster) -> 
     )
 
 
+@pytest.mark.release
 def test_partitioned_worker_loses_its_tasks_and_is_reconciled(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     before = cluster.containers_of("web")
@@ -195,6 +197,7 @@ def test_partitioned_worker_loses_its_tasks_and_is_reconciled(cluster: Cluster) 
     assert not originals & set(cluster.containers_of("web"))
 
 
+@pytest.mark.release
 def test_pinned_task_survives_an_outage_and_power_cuts_use_no_attempts(
     cluster: Cluster,
 ) -> None:
@@ -212,6 +215,7 @@ def test_pinned_task_survives_an_outage_and_power_cuts_use_no_attempts(
     eventually(lambda: cluster.containers_of("db"), lambda found: found not in ({}, before))
 
 
+@pytest.mark.release
 def test_worker_has_no_old_containers_after_a_power_cut(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     old = set(cluster.containers_on("w2", "web"))
@@ -225,6 +229,7 @@ def test_worker_has_no_old_containers_after_a_power_cut(cluster: Cluster) -> Non
     assert not old & set(cluster.docker("w2", "ps", "-q", "--no-trunc").split())
 
 
+@pytest.mark.release
 def test_partition_between_two_managers_does_not_affect_tasks(cluster: Cluster) -> None:
     create(cluster, "web", 5)
     before = cluster.containers_of("web")
@@ -238,6 +243,7 @@ def test_partition_between_two_managers_does_not_affect_tasks(cluster: Cluster) 
     assert cluster.containers_of("web") == before
 
 
+@pytest.mark.release
 def test_lost_quorum_is_reported_and_containers_keep_running(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     before = cluster.containers_of("web")
@@ -270,6 +276,7 @@ def test_lost_quorum_is_reported_and_containers_keep_running(cluster: Cluster) -
     assert kept.items() <= now.items()
 
 
+@pytest.mark.release
 def test_cluster_recovers_from_a_power_cut_of_all_hosts(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     for host in HOSTS:

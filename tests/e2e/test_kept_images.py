@@ -8,7 +8,7 @@ import pytest
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.test_shared_images import build
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 
 @pytest.fixture(autouse=True)

@@ -18,7 +18,7 @@ import pytest
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.leftovers import Things, descriptors, difference, memory, store, things
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 NETWORKS = 5
 """Networks per round, each with one service."""

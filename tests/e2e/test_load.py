@@ -18,7 +18,13 @@ from shoal.common.clock import SystemClock
 from tests.e2e.cluster import Cluster, eventually, pid_of, vip_of
 from tests.e2e.load import LONG, SHORT, UNKNOWN, Load
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.alone,
+    pytest.mark.release,
+    pytest.mark.root,
+    pytest.mark.e2e,
+    pytest.mark.timeout(300),
+]
 
 MANAGERS = ("m1", "m2", "m3")
 HOSTS = (*MANAGERS, "w1", "w2")

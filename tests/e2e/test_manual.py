@@ -91,6 +91,7 @@ def test_getting_started(
     [pages for pages in SEQUENCES if pages[0] not in (INSTALL, TUTORIAL)],
     ids=lambda pages: "+".join(page.stem for page in pages),
 )
+@pytest.mark.release
 def test_page(
     pages: list[Path],
     manual_cluster: Cluster,

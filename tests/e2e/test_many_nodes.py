@@ -9,7 +9,13 @@ from manager.dispatcher.deferred_changes import SMALL_CLUSTER
 from tests.e2e.cluster import Cluster, container_of, eventually, pid_of, vip_of
 from tests.e2e.load import Load
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.alone,
+    pytest.mark.release,
+    pytest.mark.root,
+    pytest.mark.e2e,
+    pytest.mark.timeout(600),
+]
 
 PORT, REPLICAS = 8092, 6
 

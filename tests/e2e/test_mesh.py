@@ -82,6 +82,7 @@ def test_images_are_copied_between_every_pair(sealed: Traffic) -> None:
         sealed.image(client, server)
 
 
+@pytest.mark.release
 def test_volume_moves_between_every_pair(sealed: Traffic) -> None:
     sealed.volume_move("m1", "w1", "w2", "m1")
 
@@ -100,6 +101,7 @@ def test_relay_sees_only_ciphertext_of_the_traffic_it_relays(traffic: Traffic) -
     assert own.holds(traffic.text("w2").encode())
 
 
+@pytest.mark.release
 def test_traffic_continues_after_public_address_changes(traffic: Traffic) -> None:
     mesh = traffic.cluster
     home, address = mesh.plan.host("w1"), f"10.77.{mesh.plan.subnet}.201"
@@ -117,6 +119,7 @@ def test_traffic_continues_after_public_address_changes(traffic: Traffic) -> Non
         traffic.by_name("w2", "w1")
 
 
+@pytest.mark.release
 def test_containers_reach_each_other_after_relay_loses_its_device(sealed: Traffic) -> None:
     mesh = sealed.cluster
     ip(mesh.hosts["m1"]["netns"], f"link delete {mesh.device('m1')}")
@@ -125,6 +128,7 @@ def test_containers_reach_each_other_after_relay_loses_its_device(sealed: Traffi
     mesh.await_ready()
 
 
+@pytest.mark.release
 def test_relayed_traffic_continues_while_all_daemons_are_stopped(sealed: Traffic) -> None:
     mesh = sealed.cluster
     target = mesh.mesh_address("w2")
@@ -137,6 +141,7 @@ def test_relayed_traffic_continues_while_all_daemons_are_stopped(sealed: Traffic
     mesh.await_paths()
 
 
+@pytest.mark.release
 def test_cluster_boots_after_power_cut_without_a_clear_packet(traffic: Traffic) -> None:
     mesh = traffic.cluster
     addresses = {host: mesh.mesh_address(host) for host in mesh.hosts}

@@ -22,7 +22,7 @@ from tests.e2e.cluster import container_of, eventually, pid_of
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 DOMAIN, PORT = "shop.example.com", 18200
 IPV6_MTU_DISCOVER, IGNORE_ROUTE_MTU = 23, 3

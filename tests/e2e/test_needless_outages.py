@@ -8,7 +8,13 @@ import pytest
 
 from tests.e2e.cluster import Cluster, container_of, eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.alone,
+    pytest.mark.release,
+    pytest.mark.root,
+    pytest.mark.e2e,
+    pytest.mark.timeout(300),
+]
 
 Create = Callable[..., None]
 

@@ -130,6 +130,7 @@ def known_words(cluster: Cluster, host: str, *words: str) -> set[str]:
     return {word for word in words if any(word.encode() in text for text in texts)}
 
 
+@pytest.mark.release
 def test_worker_without_a_task_receives_no_network_state(net: Cluster) -> None:
     """No response, file, device or rule mentions the network or its endpoints."""
     identity = net.docker("m1", "network", "create", "-d", "overlay", "apart")
@@ -221,6 +222,7 @@ def test_connections_and_dns_survive_killed_agents(net: Cluster) -> None:
     everywhere(net, "peer")
 
 
+@pytest.mark.release
 def test_node_rejoins_its_networks_after_a_power_cut(net: Cluster) -> None:
     before = set(net.tasks("m1", "peer"))
     net.sandbox("kill", "w2")

@@ -21,7 +21,7 @@ from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.debian_image import import_debian_image
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 HOST = "notes.test"
 REQUESTS_A_SECOND = 20

@@ -138,6 +138,7 @@ def back_up(attic: Attic, note: str) -> str:
     return storage
 
 
+@pytest.mark.release
 def test_backup_of_a_snapshot_is_restored_into_both_copies(attic: Attic) -> None:
     storage = back_up(attic, "saved")
     attic.shoal("app", "restore", "--app", "attic", "--from", storage, "--no-backup", "--yes")

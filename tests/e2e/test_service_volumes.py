@@ -12,7 +12,7 @@ import pytest
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 SLEEPER = {"image": "busybox", "command": ["sleep", "9999"], "stop_signal": "SIGKILL"}
 

@@ -37,6 +37,7 @@ def test_a_planted_bug_is_found(tmp_path: Path, plant: str, violation: str) -> N
                 trial.attack(["late-message"], 4, print)
 
 
+@pytest.mark.release
 def test_first_manager_that_missed_its_demotion_can_be_promoted(tmp_path: Path) -> None:
     with running_hosts(tmp_path, None) as hosts:
 

@@ -46,7 +46,7 @@ _MACHINE = _pytest("machine", "--full")
 STEPS = (
     Step("static", "format", ("ruff", "format", "--check", ".")),
     Step("static", "lint", ("ruff", "check", ".")),
-    Step("static", "types", ("mypy",)),
+    Step("static", "types", ("mypy", "--num-workers=auto")),
     Step("static", "imports", ("lint-imports",)),
     _pytest(
         "unit",

@@ -152,6 +152,7 @@ def test_variables_and_secrets_reach_a_one_off_command(
     expect(dashboard.main.locator(".facts")).to_contain_text("Exit code7")
 
 
+@pytest.mark.release
 def test_backup_is_restored_by_time_into_another_app_and_volumes_are_deleted(
     cluster: Cluster, deploy: Callable[[str], None], dashboard: Dashboard, tmp_path: Path
 ) -> None:
@@ -222,6 +223,7 @@ def test_backup_is_restored_by_time_into_another_app_and_volumes_are_deleted(
     )
 
 
+@pytest.mark.release
 def test_limited_user_sees_one_app_and_no_view_fails(
     cluster: Cluster,
     workloads: Workloads,

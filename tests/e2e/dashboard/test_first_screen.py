@@ -49,6 +49,7 @@ def test_crash_is_explained_and_suggested_rollback_fixes_it(
     cluster.await_running("m1", "brittle", 1)
 
 
+@pytest.mark.release
 def test_every_view_fits_a_phone_labels_its_controls_and_escapes_html(
     cluster: Cluster, workloads: Workloads, open_dashboard: Callable[..., Dashboard]
 ) -> None:
@@ -123,6 +124,7 @@ def restarted(cluster: Cluster) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("restarted")
+@pytest.mark.release
 def test_open_pages_survive_loss_of_leader_and_quorum(
     cluster: Cluster, open_dashboard: Callable[..., Dashboard]
 ) -> None:

@@ -24,7 +24,7 @@ from tests.http_receiver import http_receiver
 from tests.integration.s3_server import KEYS, s3_server
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 TUTORIAL = ROOT / "docs" / "getting-started" / "production.md"
 DOMAIN, PASSPHRASE = "notes.example.com", "a long passphrase of your own"

@@ -15,6 +15,7 @@ from shoal.cli.sandbox.mounts import detach_below
 from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = [
+    pytest.mark.release,
     pytest.mark.root,
     pytest.mark.e2e,
     pytest.mark.timeout(300),

@@ -36,6 +36,7 @@ def test_no_invariant_is_violated(seed: int) -> None:
         (planted_faults.confirm_without_reports, ("copy unplugged", "moves", RESTORE), LOST, 3),
     ],
 )
+@pytest.mark.release
 def test_planted_fault_in_a_rule_is_detected(
     monkeypatch: pytest.MonkeyPatch,
     plant: planted_faults.Plant,
