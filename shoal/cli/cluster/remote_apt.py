@@ -4,14 +4,14 @@ import asyncio
 import re
 from collections.abc import Sequence
 
-from shoal.cli.client.remote_host import RemoteHost
-from shoal.cli.cluster.progress import HostProgress
-from shoal.cli.install.apt_locks import (
+from shoal.cli.apt_locks import (
     LOCK_SECONDS,
     RETRY_SECONDS,
     WAIT_VARIABLE,
     lock_obstacle,
 )
+from shoal.cli.client.remote_host import RemoteHost
+from shoal.cli.cluster.progress import HostProgress
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition

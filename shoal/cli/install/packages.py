@@ -12,7 +12,7 @@ from functools import cache, partial
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
 
-from shoal.cli.install.apt_locks import RETRY_SECONDS, WAIT_VARIABLE, lock_obstacle
+from shoal.cli.apt_locks import RETRY_SECONDS, WAIT_VARIABLE, lock_obstacle
 from shoal.cli.install.layout import is_packaged, own_program
 from shoal.cli.install.steps import Step
 from shoal.common.clock import monotonic
