@@ -24,7 +24,7 @@ from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.mesh_network import ip
 from tests.integration.network.lab import inside
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.release, pytest.mark.root]
 
 STATUS = shoal_routes.MESH_HOST_STATUS.path()
 
