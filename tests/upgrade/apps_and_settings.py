@@ -1,7 +1,6 @@
 """The data that 0.2.0 added: apps, certificates, users, alerts and backups."""
 
 import json
-import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -13,10 +12,11 @@ from manager.ca.authority import IngressAuthority
 from shoal.common.clock import SystemClock
 from shoal.common.pki.certificates import new_key_pem
 from tests.acme_server import ORDERS, Pebble
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, eventually
 from tests.http_receiver import HttpReceiver, http_receiver
 from tests.tools import tool
 from tests.upgrade.inventory import Inventory
+from tests.upgrade.user import User
 
 ACME_DOMAIN, LOCAL_DOMAIN, OWN_DOMAIN = "shop.example.com", "shop.localhost", "a.example.org"
 PASSWORD = "correct horse"
@@ -58,6 +58,8 @@ class AppsAndSettings:
     ) -> None:
         self._cluster, self._folder = cluster, folder
         self._pebble, self._webhook = pebble, webhook
+        user = User(cluster, folder)
+        self._shoal, self._exec = user.shoal, user.exec
         self._roots: dict[str, str] = {}
 
     def create(self) -> None:
@@ -79,7 +81,7 @@ class AppsAndSettings:
             (self._folder / ".env").write_text(f"TAG={tag}\n")
             (self._folder / "key.txt").write_text(f"key {tag}")
             self._shoal("deploy", "--name=shop")
-        self._exec("db", "sh", "-c", "echo kept >/data/row")
+        self._exec("shop_db", "sh", "-c", "echo kept >/data/row")
 
     def _create_certificates(self) -> None:
         now, key = SystemClock().now(), new_key_pem()
@@ -118,12 +120,15 @@ class AppsAndSettings:
         self._check_users()
         self._shoal("alerts", "test")
         assert self._webhook.requests[-1].headers["Authorization"] == "Bearer t0k"
-        (scheduled,) = (self._folder / "backups").iterdir()
-        self._shoal("backup", "verify", str(scheduled))
+        scheduled = self._cluster_backups()
+        self._shoal("backup", "verify", str(min(scheduled)))
         self._shoal("backup", "now")
-        assert len(list(scheduled.parent.iterdir())) == 2
+        assert len(self._cluster_backups()) == len(scheduled) + 1
         self._shoal("volume", "restore", "restored", "volume.backup", "--node=w1")
         assert "ci" in self._shoal("audit", "ci")
+
+    def _cluster_backups(self) -> list[Path]:
+        return [path for path in (self._folder / "backups").iterdir() if path.is_file()]
 
     def _check_app(self) -> None:
         containers = partial(self._cluster.containers_of, "shop_db")
@@ -132,8 +137,8 @@ class AppsAndSettings:
         assert (containers(), self._cluster.containers_of("shop_web")) == before
         self._shoal("rollback", "shop", "1")
         self._await_served("demo/web:1")
-        assert self._exec("web", "cat", "/run/secrets/key") == "key 1"
-        assert self._exec("db", "cat", "/data/row") == "kept"
+        assert self._exec("shop_web", "cat", "/run/secrets/key") == "key 1"
+        assert self._exec("shop_db", "cat", "/data/row") == "kept"
 
     def _check_users(self) -> None:
         keys = self._folder / "ci"
@@ -155,29 +160,6 @@ class AppsAndSettings:
             command += ["--connect-to", f"::{address}:", f"https://{domain}"]
             ask = partial(subprocess.run, command, input=root, capture_output=True, text=True)
             eventually(ask, lambda done: text in done.stdout, seconds=120, pause=0.3)
-
-    def _exec(self, service: str, *command: str) -> str:
-        host = self._cluster.tasks("m1", f"shop_{service}")[0][0]
-        container = container_of(self._cluster, host, f"shop_{service}")
-        return self._cluster.docker(host, "exec", container, *command)
-
-    def _shoal(self, *words: str, stdin: str = "", host: str = "m1") -> str:
-        variables = {
-            "DOCKER_HOST": self._cluster.hosts[host]["docker_host"],
-            "SHOAL_BACKUP_PASSPHRASE": PASSWORD,
-        }
-        done = subprocess.run(
-            [*self._cluster.shoal, *words],
-            cwd=self._folder,
-            env=os.environ | variables,
-            input=stdin,
-            capture_output=True,
-            text=True,
-            timeout=120,
-            check=False,
-        )
-        assert done.returncode == 0, f"shoal {' '.join(words)}: {done.stdout}{done.stderr}"
-        return done.stdout
 
 
 @contextmanager

@@ -2,38 +2,45 @@
 
 import os
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from shoal.cli.sandbox.registry import DEFAULT_BASE
 from tests.e2e.cluster import Cluster, build_images, container_of, eventually, pid_of, vip_of
 from tests.e2e.load import Load
+from tests.e2e.mesh_cluster import MeshCluster
 from tests.upgrade.apps_and_settings import AppsAndSettings, apps_and_settings
 from tests.upgrade.belongings import OWNERS, PORT, bring
+from tests.upgrade.canary_and_volumes import CanaryAndVolumes
 from tests.upgrade.difference import lost
 from tests.upgrade.inventory import Inventory, inventory
-from tests.upgrade.versions import FIRST, TODAY, Version
+from tests.upgrade.user import User
+from tests.upgrade.versions import FIRST, SECOND, THIRD, TODAY, Version
+from tests.volume_watchdog import watchdog
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 PAUSE = 0.05
 """Each load thread's pause, which leaves most of the CPU time to the daemons."""
 
 
 @pytest.fixture
-def cluster(release: Version) -> Iterator[Cluster]:
+def cluster(release: Version, network: str) -> Iterator[MeshCluster]:
     """Three managers and two workers of a release, with services, containers and volumes."""
     build_images()
-    found = Cluster(f"u{os.getpid() % 100000}")
+    found = MeshCluster(f"u{os.getpid() % 100000}")
     found.shoal = (str(release.shoal),)
-    try:
-        found.up(3, 2)
-        bring(found)
-        yield found
-    finally:
-        found.sandbox("down")
+    down = (*found.shoal, "sandbox", "down", "--name", found.name)
+    with watchdog(DEFAULT_BASE / found.name, 850, down):
+        try:
+            found.up(3, 2, *(["--mesh"] if network == "mesh" else []))
+            bring(found)
+            yield found
+        finally:
+            found.sandbox("down")
 
 
 @pytest.fixture
@@ -48,6 +55,16 @@ def added_data(
         yield data
 
 
+@pytest.fixture
+def blog(cluster, release, added_data, tmp_path) -> CanaryAndVolumes | None:
+    """The data that 0.3.0 added; None for the releases before it."""
+    if release.commit != THIRD:
+        return None
+    data = CanaryAndVolumes(User(cluster, tmp_path / "blog"))
+    data.create()
+    return data
+
+
 def take(cluster: Cluster, host: str, version: Version) -> None:
     """Restart a host's daemons with this version."""
     cluster.sandbox("stop", host)
@@ -56,6 +73,7 @@ def take(cluster: Cluster, host: str, version: Version) -> None:
     running = Path(f"/proc/{cluster.pids(host)['host']}/cmdline").read_text()
     assert str(version.shoal) in running.split("\0")
     eventually(lambda: cluster.node_state("m2", host), lambda state: state == "Ready")
+    assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {version.number}"
 
 
 def use(cluster: Cluster, one: str, other: str) -> None:
@@ -117,13 +135,14 @@ def end_slow_update(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "rm", "slow")
 
 
-def step_back(cluster: Cluster, host: str, version: Version) -> None:
+def step_back(cluster: Cluster, host: str, *versions: Version) -> None:
     """Downgrade a host; a container started by this version must keep working."""
     cluster.docker(host, "run", "-d", "--name", "young", "--network", "own", "-p", "8099:80",
                    "-v", "young:/young", "--log-opt", "max-size=1m", "demo/web:1")  # fmt: skip
     state = ("inspect", "-f", "{{json .State}}", "young")
     before = cluster.docker(host, *state)
-    take(cluster, host, version)
+    for version in versions:
+        take(cluster, host, version)
     assert cluster.docker(host, *state) == before
     cluster.docker(host, "restart", "-t", "1", "young")
     eventually(partial(cluster.get, host, 8099), lambda said: "demo/web:1" in said)
@@ -152,11 +171,26 @@ def logged(cluster: Cluster, text: str) -> list[str]:
     return [line for log in logs for line in log.read_text().splitlines() if text in line]
 
 
-def test_rolling_upgrade_loses_no_data_and_no_request(
-    cluster: Cluster, release: Version, added_data: AppsAndSettings | None
-) -> None:
+def mesh_inventory(cluster: MeshCluster) -> Inventory:
+    """Return each host's IP address and keys on the mesh, once all hosts reach each other."""
+    if not cluster.plan.mesh:
+        return {}
+    cluster.await_paths()
+    reads = (cluster.mesh_address, cluster.public_key, cluster.peer_keys)
+    return {f"{host}/mesh": [read(host) for read in reads] for host in cluster.hosts}
+
+
+@contextmanager
+def nothing_lost(
+    cluster: MeshCluster, *data: AppsAndSettings | CanaryAndVolumes | None
+) -> Iterator[None]:
+    """Send requests during the block. Then check them, all data, and the daemons' logs."""
+
     def everything() -> Inventory:
-        return {**inventory(cluster), **(added_data.inventory() if added_data else {})}
+        found = {**inventory(cluster), **mesh_inventory(cluster)}
+        for part in filter(None, data):
+            found |= part.inventory()
+        return found
 
     before = everything()
     asked = vip_of(cluster, "front", "sealed")
@@ -167,22 +201,7 @@ def test_rolling_upgrade_loses_no_data_and_no_request(
     with ExitStack() as stack:
         for load in loads:
             stack.enter_context(load)
-        take(cluster, "w1", TODAY)
-        change_role(cluster, "w1")  # it joins managers of the release
-        take(cluster, "m2", TODAY)
-        use(cluster, "m2", "m1")
-        if added_data:
-            added_data.check_deploy_through("m2")  # the leader is still of the release
-        begin_slow_update(cluster)
-        take(cluster, "m1", TODAY)
-        take(cluster, "m3", TODAY)
-        end_slow_update(cluster)
-        step_back(cluster, "m3", release)
-        assert cluster.leader("m2") != "m3"
-        use(cluster, "m3", "m1")
-        change_role(cluster, "w2")  # a host of the release joins managers of this version
-        take(cluster, "m3", TODAY)
-        take(cluster, "w2", TODAY)
+        yield
     gone = list(lost(before, everything()))
     # if a host's daemons are stopped for over 15 s, its node is down and its tasks move
     assert not gone, "\n".join([*gone, *logged(cluster, '"reason": "node down"')])
@@ -190,9 +209,54 @@ def test_rolling_upgrade_loses_no_data_and_no_request(
         assert load.failures == {}
         assert load.answered > 100
     check_that_it_starts_anew(cluster)
-    if added_data:
-        added_data.check_usable()
+    for part in filter(None, data):
+        part.check_usable()
     failures = logged(cluster, '"exception"') + logged(cluster, '"cause": "exit status 1"')
     # gRPC may also log a session that is cancelled when its manager stops
     unexpected = [line for line in failures if "CancelledError" not in line]
     assert not unexpected, "\n".join(unexpected)
+
+
+@pytest.mark.parametrize(("release", "network"), [("third", "mesh")], indirect=["release"])
+def test_upgrade_from_the_last_release_loses_nothing(cluster, added_data, blog) -> None:
+    with nothing_lost(cluster, blog, added_data):
+        for host in ("m2", "m3", "m1", "w1", "w2"):  # as `shoal cluster upgrade` does
+            take(cluster, host, TODAY)
+            blog.add_row(host)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("release", "network"),
+    [("first", "plain"), ("second", "plain"), ("third", "plain"), ("third", "mesh")],
+    indirect=["release"],
+)
+def test_rolling_upgrade_loses_no_data_and_no_request(
+    cluster, release, third, added_data, blog
+) -> None:
+    is_second = release.commit == SECOND
+    with nothing_lost(cluster, blog, added_data):
+        take(cluster, "w1", TODAY)
+        if is_second:  # it admits no manager of this version, so the promotion waits for m2
+            cluster.docker("m2", "node", "promote", "w1")
+            eventually(partial(logged, cluster, "is too far from the managers' 0.2.0"), bool)
+            take(cluster, "m2", TODAY)
+            change_role(cluster, "w1")
+        else:
+            change_role(cluster, "w1")  # it joins managers of the release
+            take(cluster, "m2", TODAY)
+        use(cluster, "m2", "m1")
+        if added_data:
+            added_data.check_deploy_through("m2")  # the leader is still of the release
+        if blog:
+            blog.add_row("mixed")
+        begin_slow_update(cluster)
+        take(cluster, "m1", TODAY)
+        take(cluster, "m3", TODAY)
+        end_slow_update(cluster)
+        step_back(cluster, "m3", *([third] if is_second else []), release)
+        assert cluster.leader("m2") != "m3"
+        use(cluster, "m3", "m1")
+        change_role(cluster, "w2")  # a host of the release joins managers of this version
+        take(cluster, "m3", TODAY)
+        take(cluster, "w2", TODAY)

@@ -1,0 +1,85 @@
+"""This version restores the backups of each release directly."""
+
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.upgrade.user import User
+from tests.upgrade.versions import TODAY, Version
+
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+
+
+@pytest.fixture
+def user(release: Version, tmp_path: Path) -> Iterator[User]:
+    """A release's manager `m1`, with a service, a secret and a volume, and a spare host."""
+    build_images()
+    cluster = Cluster(f"b{os.getpid() % 100000}")
+    cluster.shoal = (str(release.shoal),)
+    try:
+        cluster.up(1, 1, "--bare")
+        cluster.load("demo-web-1")
+        cluster.docker(
+            "m1", "swarm", "init", "--advertise-addr", cluster.hosts["m1"]["address"]
+        )
+        cluster.docker("m1", "secret", "create", "key", "-", stdin="sealed")
+        cluster.docker("m1", "service", "create", "-d", "--name=web", "--secret=key",
+                       "--no-resolve-image", "--stop-signal=KILL", "demo/web:1")  # fmt: skip
+        cluster.await_running("m1", "web", 1)
+        in_volume(cluster, "m1", "echo kept >/data/row")
+        yield User(cluster, tmp_path)
+    finally:
+        cluster.sandbox("down")
+
+
+def in_volume(cluster: Cluster, host: str, script: str) -> str:
+    run = ("run", "--rm", "-v", "data:/data", "--entrypoint=sh", "demo/web:1")
+    return cluster.docker(host, *run, "-c", script)
+
+
+def check_restored(cluster: Cluster, host: str) -> None:
+    assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {TODAY.number}"
+    (task,) = eventually(lambda: cluster.containers_on(host, "web"), bool)
+    assert cluster.docker(host, "exec", task, "cat", "/run/secrets/key") == "sealed"
+    assert in_volume(cluster, host, "cat /data/row") == "kept"
+
+
+@pytest.mark.parametrize("release", ["second", "third"], indirect=True)
+def test_backup_files_of_a_release_are_restored_on_a_new_host(user, release) -> None:
+    cluster = user.cluster
+    user.shoal("backup", "cluster.backup")
+    user.shoal("volume", "backup", "data", "volume.backup")
+    cluster.sandbox("kill", "m1")
+    cluster.sandbox("stop", "w1")
+    cluster.shoal = (str(TODAY.shoal),)
+    cluster.sandbox("start", "w1")
+    user.shoal("restore", "cluster.backup", host="w1")
+    said = user.shoal("backup", "verify", "cluster.backup", host="w1")
+    assert f"Shoal {release.number}" in said
+    user.shoal("volume", "restore", "data", "volume.backup", host="w1")
+    check_restored(cluster, "w1")
+
+
+@pytest.mark.parametrize("release", ["first"], indirect=True)
+def test_copy_of_the_first_release_s_state_is_restored(user) -> None:
+    """0.1 has no `shoal backup`, so its backup is a copy of a stopped manager's files."""
+    cluster = user.cluster
+    state = cluster.etcd_directory("m1").parent
+    names = ("etcd", "manager", "identity", "volumes")
+    cluster.sandbox("stop", "m1")
+    backup = subprocess.check_output(["tar", "-c", "-C", state, *names])
+    cluster.sandbox("start", "m1")
+    eventually(lambda: cluster.run("m1", "service", "rm", "web"), lambda r: not r.returncode)
+    eventually(lambda: cluster.containers_on("m1", "web"), lambda found: not found)
+    cluster.sandbox("stop", "m1")
+    for name in names:
+        shutil.rmtree(state / name)
+    subprocess.run(["tar", "-x", "-C", state], input=backup, check=True)
+    cluster.shoal = (str(TODAY.shoal),)
+    cluster.sandbox("start", "m1")
+    check_restored(cluster, "m1")
