@@ -8,10 +8,12 @@ import hashlib
 import shutil
 import subprocess
 from pathlib import Path
+from unittest.mock import patch
 from zipfile import ZipFile
 
 from shoal import __version__
 from shoal.cli.distribution.debian_package import build_package
+from shoal.model.releases import OLDEST_VERSION
 from tests.e2e.cluster import ROOT, build_images
 
 GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT))
@@ -36,14 +38,22 @@ def native_package() -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not built.is_dir():
             shutil.rmtree(_KEPT, ignore_errors=True)
-            flags = [f"--arch={_architecture()}", f"--output={_KEPT}/new", "--compression=none"]
-            subprocess.run([ROOT / "scripts" / "dist", *flags], check=True)
-            (_KEPT / "new").rename(built)
+            build_native(ROOT, built)
     return next(built.glob("*.deb"))
 
 
-def as_version(package: Path, version: str, directory: Path) -> Path:
-    """Rebuild the package with another version number."""
+def build_native(checkout: Path, directory: Path) -> None:
+    """Run a checkout's `scripts/dist`. The directory appears when it is complete."""
+    new = directory.with_suffix(".new")
+    flags = [f"--arch={_architecture()}", f"--output={new}", "--compression=none"]
+    subprocess.run([checkout / "scripts" / "dist", *flags], check=True)
+    new.rename(directory)
+
+
+def as_version(
+    package: Path, version: str, directory: Path, oldest: str = OLDEST_VERSION
+) -> Path:
+    """Rebuild the package as another version, which works with those since `oldest`."""
     wheel = next(package.parent.glob(f"shoal-{__version__}-*.whl"))
     renamed = directory / wheel.name.replace(__version__, version)
     with ZipFile(wheel) as source, ZipFile(renamed, "w") as target:
@@ -51,8 +61,14 @@ def as_version(package: Path, version: str, directory: Path) -> Path:
             content = source.read(name)
             if name == "shoal/__init__.py":
                 content = content.replace(__version__.encode(), version.encode())
+            if name == "shoal/model/releases.py":
+                line = b'OLDEST_VERSION = "%b"'
+                content = content.replace(
+                    line % OLDEST_VERSION.encode(), line % oldest.encode()
+                )
             target.writestr(name, content)
-    return build_package(renamed, _architecture(), "zstd")
+    with patch(f"{build_package.__module__}.OLDEST_VERSION", oldest):
+        return build_package(renamed, _architecture(), "zstd")
 
 
 def deletion_command(purge_output: str) -> str:

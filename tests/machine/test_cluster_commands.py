@@ -30,7 +30,7 @@ pytestmark = [
 Hosts = dict[str, ScratchSystem]
 SYSTEMS = {"m1": "bookworm", "m2": "trixie", "m3": "trixie", "w1": "bookworm"}
 # The package installs crun, which cannot run in these namespaces.
-_WITHOUT_CRUN = "echo path-exclude=/usr/bin/crun >/etc/dpkg/dpkg.cfg.d/tests"
+WITHOUT_CRUN = "echo path-exclude=/usr/bin/crun >/etc/dpkg/dpkg.cfg.d/tests"
 _FORBID_RESTARTS = "echo 'exit 101' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d"
 _BREAK = """
 mkdir /etc/systemd/system/shoal.service.d; cd /etc/systemd/system/shoal.service.d
@@ -50,7 +50,7 @@ def hosts(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[H
         }
         connect(list(found.values()))
         for host in found.values():
-            host.run(_WITHOUT_CRUN)
+            host.run(WITHOUT_CRUN)
         found["m3"].bring(package)  # a failed attempt with dpkg, which lacks the dependencies
         found["m3"].run(f"! dpkg -i {package.name}")
         yield found
@@ -91,8 +91,10 @@ def test_node_add_installs_the_package_that_a_manager_keeps(hosts, laptop, packa
         host.until(f"{LIVES} >lives")
 
 
-def test_upgrade_that_skips_a_version_changes_nothing(hosts, laptop, package, tmp_path) -> None:
-    too_far = as_version(package, TOO_FAR, tmp_path)
+def test_upgrade_that_skips_a_required_version_changes_nothing(
+    hosts, laptop, package, tmp_path
+) -> None:
+    too_far = as_version(package, TOO_FAR, tmp_path, oldest=NEXT)
     said = laptop.shoal("cluster", "upgrade", "--package", too_far, status=1)
     assert f"w1: Shoal {TOO_FAR} is too far" in said
     assert "Uploading" not in said

@@ -29,7 +29,8 @@ pytestmark = [
 
 Hosts = list[ScratchSystem]
 MAJOR, MINOR = series(__version__)
-NEXT, TOO_FAR = f"{MAJOR}.{MINOR + 1}.0", f"{MAJOR}.{MINOR + 2}.0"
+NEXT, TOO_FAR = f"{MAJOR}.{MINOR + 2}.0", f"{MAJOR}.{MINOR + 3}.0"
+"""NEXT skips a version and still works with this one. TOO_FAR needs NEXT."""
 UNIT = "/etc/systemd/system/shoal.service"
 NEEDRESTART = "/etc/needrestart/restart.d/shoal.service"
 LIVES = "docker inspect -f '{{.State.Pid}} {{.State.StartedAt}}' $(docker ps -q)"
@@ -40,7 +41,8 @@ ETCD = "readlink /proc/$(pgrep -x etcd)/exe"
 @pytest.fixture(scope="module")
 def hosts(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     root, place = first_version_root(), tmp_path_factory.mktemp("hosts")
-    packages = [package, *(as_version(package, version, place) for version in (NEXT, TOO_FAR))]
+    packages = [package, as_version(package, NEXT, place)]
+    packages.append(as_version(package, TOO_FAR, place, oldest=NEXT))
     with ExitStack() as stack:
         found = [
             stack.enter_context(scratch_system(root, place / name, systemd=True))
@@ -114,7 +116,7 @@ def test_cluster_upgrade_raises_etcd_once_every_manager_has_the_package(
     assert "etcd 3.5" in hosts[0].run(f"! shoal upgrade check {__version__} --etcd 3.4")
 
 
-def test_install_that_skips_a_version_is_refused(hosts: Hosts) -> None:
+def test_install_that_skips_a_required_version_is_refused(hosts: Hosts) -> None:
     look = "systemctl show -p MainPID shoal; shoal --version; dpkg -s shoal"
     before = hosts[0].run(look)
     assert "is too far" in hosts[0].run(f"! {install(TOO_FAR)}")
