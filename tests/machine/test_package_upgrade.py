@@ -72,7 +72,9 @@ def containers_run_on(hosts: Hosts) -> Iterator[None]:
 
 
 def install(version: str) -> str:
-    return f"apt-get install -y --allow-downgrades ./shoal_{version}_*.deb"
+    return (
+        f"apt-get install -y --no-install-recommends --allow-downgrades ./shoal_{version}_*.deb"
+    )
 
 
 def downtime(host: ScratchSystem) -> list[int]:

@@ -21,10 +21,12 @@ from tests.upgrade.user import User
 from tests.upgrade.versions import FIRST, SECOND, THIRD, TODAY, Version
 from tests.volume_watchdog import watchdog
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.alone, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 PAUSE = 0.05
 """Each load thread's pause, which leaves most of the CPU time to the daemons."""
+MESH_PAUSE = 0.25
+"""The same on a mesh, where WireGuard in user space makes each request expensive."""
 
 
 @pytest.fixture
@@ -194,9 +196,10 @@ def nothing_lost(
 
     before = everything()
     asked = vip_of(cluster, "front", "sealed")
+    pause = MESH_PAUSE if cluster.plan.mesh else PAUSE
     loads = (
-        Load(cluster.hosts["w1"]["address"], PORT, pause=PAUSE),
-        Load(asked, 80, pid_of(cluster, "w2", "everywhere"), pause=PAUSE),
+        Load(cluster.hosts["w1"]["address"], PORT, pause=pause),
+        Load(asked, 80, pid_of(cluster, "w2", "everywhere"), pause=pause),
     )
     with ExitStack() as stack:
         for load in loads:
