@@ -23,6 +23,7 @@ from proto import members_pb2, members_pb2_grpc
 from shoal.common.clock import Clock
 from shoal.common.cluster.rpc import MANAGERS, Access
 from shoal.common.host.etcd_known_bugs import find_version
+from shoal.common.host.release_files import THIS_RELEASE
 from shoal.common.pki.tls import peer_of_call
 from shoal.model.changes import Group, Update
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
@@ -212,7 +213,7 @@ class MembersService(members_pb2_grpc.MembersServicer):
         stored = Format(risen.state, find_version((await self._kv.status()).version)[:2])
         newest = Format(request.state_format, tuple(request.etcd_version))
         joining = Release(request.version or FIRST_VERSION, request.oldest_version)
-        return admission_refusal(stored, joining, newest)
+        return admission_refusal(THIS_RELEASE, stored, joining, newest)
 
     async def _caller(self, context: Any) -> NodeID:
         """Return the calling node, rejecting it unless the store lists it as a manager.

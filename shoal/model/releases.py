@@ -5,7 +5,6 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from shoal import __version__
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.objects import KeyedObject
 
@@ -27,9 +26,6 @@ class Release(Struct, frozen=True):
 
     version: str
     oldest: str = ""
-
-
-THIS_RELEASE = Release(__version__, OLDEST_VERSION)
 
 
 class Format(Struct, frozen=True):
@@ -111,8 +107,8 @@ def _oldest_series(release: Release) -> tuple[int, int]:
     if release.oldest:
         return series(release.oldest)
     major, minor = series(release.version)
-    if (major, minor) <= series(THIS_RELEASE.version):
-        return series(THIS_RELEASE.oldest)
+    if (major, minor) <= (0, 3):  # these declare nothing
+        return series(FIRST_VERSION)
     return major, max(minor - 1, 0)
 
 
@@ -187,10 +183,12 @@ def check_format(version: str, newest: Format, stored: Format) -> None:
         )
 
 
-def admission_refusal(stored: Format, joining: Release, newest: Format) -> str:
-    """Return why a manager of that release may not join managers of this one, or ""."""
-    own, version = THIS_RELEASE.version, joining.version
-    if not work_together(THIS_RELEASE, joining):
+def admission_refusal(
+    managers: Release, stored: Format, joining: Release, newest: Format
+) -> str:
+    """Return why a manager of one release may not join managers of another, or ""."""
+    own, version = managers.version, joining.version
+    if not work_together(managers, joining):
         return f"Shoal {version} is too far from the managers' {own}: install that version"
     if not newest.reads(stored):
         return (

@@ -8,9 +8,9 @@ import pytest
 
 from shoal.cli.cluster.upgrade_plan import check_command, check_refusal, downgrade_notes
 from shoal.common.host.config import HostConfig, check_keys_known_to
-from shoal.common.host.release_files import REFUSED_STATUS, record_start
+from shoal.common.host.release_files import REFUSED_STATUS, THIS_RELEASE, record_start
 from shoal.model.errors import FailedPrecondition
-from shoal.model.releases import OLDEST_VERSION, THIS_RELEASE, Release
+from shoal.model.releases import OLDEST_VERSION, Release
 from tests.e2e.cluster import ROOT
 from tests.integration.client.ssh_server import write_program
 from tests.upgrade.versions import RELEASES, TODAY, Version
@@ -69,6 +69,8 @@ def test_oldest_supported_version_is_the_oldest_tested_one() -> None:
 @with_own_check
 def test_host_of_a_release_upgrades_directly(release, tmp_path) -> None:
     assert Host(release, tmp_path).refusals(THIS_RELEASE) == ["", ""]
+    postinst = TODAY.run("host_check.py", str(tmp_path), "upgrade", "check", TODAY.number)
+    assert b"may install" in postinst
 
 
 def test_later_release_says_whether_it_can_skip_versions(third, tmp_path) -> None:

@@ -14,13 +14,17 @@ from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.tables import print_table
 from shoal.common.host.config import HostConfig, check_keys_known_to
 from shoal.common.host.mesh_file import check_mesh_known_to
-from shoal.common.host.release_files import REFUSED_STATUS, check_release, load_last_start
+from shoal.common.host.release_files import (
+    REFUSED_STATUS,
+    THIS_RELEASE,
+    check_release,
+    load_last_start,
+)
 from shoal.common.host.systemd_unit import require_root, unit_config, unit_config_file
 from shoal.model import releases
 from shoal.model.api.shoal_routes import HOST_RELEASE, UPGRADE_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.releases import (
-    THIS_RELEASE,
     Format,
     HostRelease,
     NodeRelease,
@@ -101,7 +105,9 @@ def _check(arguments: argparse.Namespace) -> int:
     if {"docker_host", "docker_context"} & vars(arguments).keys():
         raise FailedPrecondition("`shoal upgrade check` reads a host's files: run it there")
     require_root()
-    wanted = Release(arguments.version, arguments.oldest)
+    is_own = releases.series(arguments.version) == releases.series(__version__)
+    oldest = arguments.oldest or (THIS_RELEASE.oldest if is_own else "")
+    wanted = Release(arguments.version, oldest)
     if releases.series(wanted.version) < releases.series(wanted.oldest or wanted.version):
         raise InvalidArgument(f"--oldest {wanted.oldest} is newer than {wanted.version}")
     etcd = releases.series(arguments.etcd) if arguments.etcd else ()

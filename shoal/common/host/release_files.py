@@ -20,7 +20,6 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import (
     OLDEST_VERSION,
     STATE_FORMAT,
-    THIS_RELEASE,
     Format,
     MemberFormat,
     Release,
@@ -30,6 +29,8 @@ from shoal.model.releases import (
 )
 
 T = TypeVar("T")
+
+THIS_RELEASE = Release(__version__, OLDEST_VERSION)
 
 REFUSED_STATUS = os.EX_CONFIG
 """Exit status for an incompatible version, checked by the unit and the package's `preinst`."""

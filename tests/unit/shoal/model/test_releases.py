@@ -2,10 +2,10 @@
 
 import pytest
 
+from shoal.common.host.release_files import THIS_RELEASE
 from shoal.model import releases
 from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import (
-    THIS_RELEASE,
     Format,
     MemberFormat,
     NodeRelease,
@@ -23,10 +23,9 @@ def manager(name: str, version: str = "0.2.0", newest: Format | None = NEW) -> N
 
 @pytest.mark.parametrize("earlier", ["0.1.0", "0.2.0", "0.3.0"])
 def test_this_version_works_with_every_earlier_release(earlier: str) -> None:
-    assert releases.admission_refusal(OLD, Release(earlier), NEW) == ""
-    for this in (THIS_RELEASE, Release(THIS_RELEASE.version)):
-        releases.check_step(Release(earlier), this)
-        releases.check_peer(Release("0.3.0"), this, "m1", earlier)
+    assert releases.admission_refusal(THIS_RELEASE, OLD, Release(earlier), NEW) == ""
+    releases.check_step(Release(earlier), THIS_RELEASE)
+    releases.check_peer(Release("0.3.0"), THIS_RELEASE, "m1", earlier)
 
 
 @pytest.mark.parametrize("version", ["0.9.0", "1.0.0"])
@@ -36,7 +35,7 @@ def test_later_release_decides_whether_it_works_with_this_one(version: str) -> N
     releases.check_step(later, THIS_RELEASE)
     releases.check_peer(THIS_RELEASE, later, "m1", "0.2.0")
     releases.check_peer(later, THIS_RELEASE, "m1", version)
-    assert releases.admission_refusal(OLD, later, NEW) == ""
+    assert releases.admission_refusal(THIS_RELEASE, OLD, later, NEW) == ""
     with pytest.raises(FailedPrecondition, match="which m1 runs"):
         releases.check_peer(THIS_RELEASE, later, "m1", "0.1.0")
     with pytest.raises(FailedPrecondition, match=r"install 0\.8 on all nodes first$"):
@@ -93,6 +92,8 @@ def test_manager_lacking_the_current_format_is_named() -> None:
 
 
 def test_a_manager_joins_only_a_store_that_it_can_open() -> None:
-    assert releases.admission_refusal(OLD, THIS_RELEASE, NEW) == ""
-    assert "etcd 3.5" in releases.admission_refusal(NEW, THIS_RELEASE, OLD)
-    assert "too far" in releases.admission_refusal(NEW, Release("0.9.0", "0.8.0"), NEW)
+    assert releases.admission_refusal(THIS_RELEASE, OLD, THIS_RELEASE, NEW) == ""
+    assert "etcd 3.5" in releases.admission_refusal(THIS_RELEASE, NEW, THIS_RELEASE, OLD)
+    assert "too far" in releases.admission_refusal(
+        THIS_RELEASE, NEW, Release("0.9.0", "0.8.0"), NEW
+    )
