@@ -65,13 +65,13 @@ def test_all_hosts_boot_at_once_without_a_quorum(seed):
     network = Network(seed)
     two_relays_and_two_homes(network)
     network.has_quorum = False
-    network.boot(within=seed / 2)
+    network.boot(within=seed % 3 / 2)
     assert network.seconds_until(network.is_connected) < 5
 
 
 @pytest.mark.seeds(3)
 def test_new_host_reaches_a_manager_behind_nat_before_it_is_reported(seed):
-    network = Network(seed, skew=seed)
+    network = Network(seed, skew=seed % 3)
     network.add("symmetric", is_manager=True)
     network.add()
     network.add("cone")
@@ -94,7 +94,7 @@ def test_changed_public_address_causes_a_short_gap(seed):
 
 @pytest.mark.seeds(3)
 def test_other_relay_takes_over(seed):
-    network = Network(seed, skew=seed * 10.3)
+    network = Network(seed, skew=seed % 3 * 10.3)
     relays, homes = two_relays_and_two_homes(network)
     network.start_traffic(*homes)
     dying, other = sorted(relays, key=lambda r: r.address != homes[0].path_to(homes[1]).relay)
