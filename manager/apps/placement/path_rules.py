@@ -71,7 +71,9 @@ class PathOutcome:
         nodes = need.required & (need.holders | need.present | self._created_on)
         is_everywhere = nodes == need.states.keys() and len(nodes) > 1
         is_standard = bool(nodes) and nodes >= answered and not is_data_path(need.path)
-        if (is_everywhere or is_standard) and not need.on_network - need.present:
+        # A directory is created only on the nodes that its rule names.
+        is_missing = bool(self._created_on or need.on_network - need.present)
+        if (is_everywhere or is_standard) and not is_missing:
             return rule
         return self._with_nodes(rule, nodes, answered - nodes)
 
