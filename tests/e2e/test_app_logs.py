@@ -8,7 +8,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster, container_of, eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 
 @pytest.fixture(scope="module")
@@ -80,6 +80,7 @@ def test_cluster_log_driver_applies_to_new_tasks_that_set_none(two: Cluster) -> 
     assert settings() == before
 
 
+@pytest.mark.release
 def test_logs_warn_once_about_a_node_that_is_down(two: Cluster) -> None:
     for key, node in (("web", "m1"), ("db", "w1"), ("cache", "w1")):
         create(two, "blog", key, node)

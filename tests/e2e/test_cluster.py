@@ -171,6 +171,7 @@ def test_drain_moves_tasks_to_other_nodes(cluster: Cluster) -> None:
 
 
 @pytest.mark.usefixtures("web")
+@pytest.mark.alone
 def test_every_daemon_killed_in_turn_disturbs_no_container(cluster: Cluster) -> None:
     # Containers on the drained node may still be stopping.
     before = eventually(lambda: cluster.containers_of("web"), lambda found: len(found) == 20)
@@ -196,6 +197,7 @@ def test_every_daemon_killed_in_turn_disturbs_no_container(cluster: Cluster) -> 
 
 
 @pytest.mark.usefixtures("web")
+@pytest.mark.alone
 def test_tasks_of_lost_worker_are_replaced(cluster: Cluster) -> None:
     cluster.sandbox("kill", "w2")
     eventually(
@@ -208,6 +210,7 @@ def test_tasks_of_lost_worker_are_replaced(cluster: Cluster) -> None:
     assert state == "Down"
 
 
+@pytest.mark.alone
 def test_a_service_starts_right_after_the_leader_is_lost(cluster: Cluster) -> None:
     leader = cluster.leader("m1")
     other = next(host for host in ("m1", "m2", "m3") if host != leader)

@@ -7,7 +7,7 @@ import pytest
 from tests.e2e.cluster import Cluster, container_of, eventually
 from tests.e2e.test_deploy import Folder
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.alone, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 COMPOSE = """
 name: lasting

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tests.runner import plan
 from tests.runner.execution import run_step
-from tests.runner.results import Result, summarize
+from tests.runner.results import Result, summarize, write_junit
 
 _REPORTS = Path("build/test-results")
 
@@ -39,6 +39,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "-m", dest="markers", action="append", default=[], help="only tests with these markers"
     )
+    parser.add_argument(
+        "--junitxml", "--junit-xml", type=Path, metavar="FILE", help="one report of all steps"
+    )
     return parser
 
 
@@ -58,6 +61,8 @@ def main() -> int:
         steps = plan.default_tier(machines=options.machines, full="--full" in arguments)
     print(seeds, end="")
     results = _run([step.refined(arguments, options.markers) for step in steps])
+    if options.junitxml:
+        write_junit(results, options.junitxml)
     table, succeeded = summarize(results, must_be_complete=options.release is not None)
     print(f"\n=== summary\n{seeds}{table}")
     return 0 if succeeded else 1

@@ -17,13 +17,14 @@ def run_step(step: Step, reports: Path) -> Result:
     """Run the step. pytest's JUnit report, with the time of each test, stays in `reports`."""
     report = reports / f"{step.title.replace(' ', '-')}.xml"
     report.unlink(missing_ok=True)
+    command = step.refined([f"--junitxml={report}"]).words()
     began = time.monotonic()
-    code = _run(step.refined([f"--junitxml={report}"]).words())
+    code = _run(command)
     result = Result(step.title, code, time.monotonic() - began)
     if report.exists():
         result.read_report(report)
         if code == pytest.ExitCode.NO_TESTS_COLLECTED:
-            result.code = 0
+            result.code, result.is_empty = 0, True
     elif step.is_pytest:
         result.code = code or 1
     return result

@@ -16,12 +16,16 @@ class Result:
     seconds: float
     passed: int | None = None
     """None for a step that is not pytest."""
+    is_empty: bool = False
+    """pytest has selected no test."""
     failures: list[str] = field(default_factory=list)
     skips: Counter[str] = field(default_factory=Counter)
+    suites: list[ElementTree.Element] = field(default_factory=list)
 
     def read_report(self, junit_file: Path) -> None:
-        self.passed = 0
-        for case in ElementTree.parse(junit_file).iter("testcase"):
+        report = ElementTree.parse(junit_file)
+        self.passed, self.suites = 0, list(report.iter("testsuite"))
+        for case in report.iter("testcase"):
             if case.find("failure") is not None or case.find("error") is not None:
                 self.failures.append(f"{case.get('classname')}::{case.get('name')}")
             elif (skip := case.find("skipped")) is not None:
@@ -59,8 +63,18 @@ def summarize(results: Sequence[Result], *, must_be_complete: bool) -> tuple[str
     is_incomplete = total.verdict() == "INCOMPLETE"
     if is_incomplete:
         lines.append("Some tests did not run. Provide what they need, and run them again.")
-    failed = total.code or total.passed == 0 or (is_incomplete and must_be_complete)
+    is_empty = bool(counts) and sum(result.is_empty for result in results) == len(counts)
+    if is_empty:
+        lines.append("No test of this tier matches. `scripts/test --release` has all tests.")
+    failed = total.code or is_empty or (is_incomplete and must_be_complete)
     return "\n".join(lines), not failed
+
+
+def write_junit(results: Sequence[Result], file: Path) -> None:
+    root = ElementTree.Element("testsuites")
+    root.extend(suite for result in results for suite in result.suites)
+    file.parent.mkdir(parents=True, exist_ok=True)
+    ElementTree.ElementTree(root).write(file)
 
 
 def _row(result: Result) -> str:

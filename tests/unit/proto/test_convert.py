@@ -1,6 +1,7 @@
 """The protobuf converter is total: every field is mapped, and values round-trip."""
 
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from typing import Any, get_args, get_origin
 
 import msgspec
@@ -53,6 +54,7 @@ def values_of(annotation: Any) -> st.SearchStrategy[Any]:
     return st.one_of(st.none(), found) if optional else found
 
 
+@cache
 def _values(kind: Any) -> st.SearchStrategy[Any]:
     origin = get_origin(kind)
     if origin is tuple:
@@ -73,13 +75,11 @@ def _values(kind: Any) -> st.SearchStrategy[Any]:
 
 
 @pytest.mark.parametrize(("model", "message"), ROOTS)
+# slow value generation depends on the machine, not on the converter
+@settings(suppress_health_check=[HealthCheck.too_slow])
+@given(data=st.data())
 def test_values_round_trip_through_protobuf(
-    model: type[msgspec.Struct], message: type[Message]
+    model: type[msgspec.Struct], message: type[Message], data: st.DataObject
 ) -> None:
-    # slow value generation depends on the machine, not on the converter
-    @settings(suppress_health_check=[HealthCheck.too_slow])
-    @given(_values(model))
-    def check(value: msgspec.Struct) -> None:
-        assert from_message(to_message(value, message()), model) == value
-
-    check()
+    value = data.draw(_values(model))
+    assert from_message(to_message(value, message()), model) == value

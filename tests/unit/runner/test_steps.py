@@ -7,7 +7,7 @@ import pytest
 
 from tests.runner.execution import run_step
 from tests.runner.plan import Step
-from tests.runner.results import summarize
+from tests.runner.results import summarize, write_junit
 from tests.seeds import FAILED_SEEDS, failed_seeds
 
 ROOT = Path(__file__).parents[3]
@@ -51,6 +51,13 @@ def test_feature_that_the_kernel_lacks_is_named_and_allows_a_release(run):
 )
 def test_run_fails_unless_a_test_passes(run, source):
     assert not summarize([run(source)], must_be_complete=False)[1]
+
+
+def test_one_junit_report_has_the_tests_of_all_steps(run):
+    result = run("def test_a(): pass")
+    write_junit([result, result], Path("new/all.xml"))
+    result.read_report(Path("new/all.xml"))
+    assert result.passed == 2
 
 
 def test_fresh_seed_that_fails_is_kept_once_and_runs_from_then_on(run):
