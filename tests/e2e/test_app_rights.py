@@ -209,6 +209,7 @@ def crossing_services(other: Mapping[str, list[str]], name: str) -> Iterator[dic
         yield service_with(labels=labels)
 
 
+@pytest.mark.release
 def test_service_may_use_its_own_apps_objects_and_no_others(world: World) -> None:
     user, before = world.user, world.state()
     for spec in crossing_services(world.own, "own"):
@@ -287,6 +288,7 @@ def test_compose_file_cannot_name_another_apps_objects(world: World) -> None:
             assert not world.leaks(name, answer), answer
 
 
+@pytest.mark.release
 def test_build_reads_and_renames_no_image_or_cache_of_another_app(
     world: World, tmp_path: Path
 ) -> None:
@@ -313,6 +315,7 @@ def test_build_reads_and_renames_no_image_or_cache_of_another_app(
     world.cluster.docker("m1", "rmi", "kiosk-try")
 
 
+@pytest.mark.release
 def test_forbidden_image_name_is_refused_before_the_build(world: World, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN false\n")
 
@@ -378,6 +381,7 @@ def with_execs(world: World) -> World:
     return world
 
 
+@pytest.mark.release
 def test_each_readable_route_shows_an_app_to_its_own_token(world: World) -> None:
     """The control of the next test: its requests are right, and there is something to leak."""
     without_names = {

@@ -16,7 +16,7 @@ from tests import as_on_macos
 from tests.e2e.cluster import ROOT, Cluster, eventually
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 
 class Folder:
@@ -145,7 +145,6 @@ def change_and_roll_back(folder: Folder) -> None:
     assert re.search(r"rollback to 1.*current", last)
 
 
-@pytest.mark.release
 def test_deploy_reports_interrupt_and_timeout_for_unresponsive_port(
     fresh_cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -116,6 +116,7 @@ def test_forward_drop_with_docker_user_chain_is_no_problem(
                 " iptables -F DOCKER-USER; iptables -X DOCKER-USER")  # fmt: skip
 
 
+@pytest.mark.release
 def test_blocked_vxlan_traffic_is_reported(cluster: Cluster, doctor: Doctor) -> None:
     with rules(cluster, "type filter hook input priority -20; udp dport 4789 drop;"):
         found = problems(doctor())

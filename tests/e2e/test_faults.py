@@ -146,6 +146,7 @@ def test_tasks_stay_on_a_live_host_whose_daemons_are_down(cluster: Cluster) -> N
     assert cluster.tasks("m1", "still") == tasks
 
 
+@pytest.mark.release
 def test_no_acknowledged_service_is_lost_while_leaders_die(cluster: Cluster) -> None:
     """Services are created through another manager while two leaders are killed."""
     made: list[str] = []

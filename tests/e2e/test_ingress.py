@@ -148,6 +148,7 @@ def test_routes_keep_working_and_updating_across_agent_restart(site: Site) -> No
     assert pid_of(cluster, EDGE, "shoal-ingress") == traefik
 
 
+@pytest.mark.release
 def test_task_keeps_running_until_traefik_with_stale_route_is_replaced(site: Site) -> None:
     cluster = site.cluster
     task = container_of(cluster, "m1", "site")

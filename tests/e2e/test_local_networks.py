@@ -222,6 +222,7 @@ def test_network_can_be_created_after_its_container(host: Cluster) -> None:
     host.docker("m1", "network", "rm", "later")
 
 
+@pytest.mark.release
 def test_restart_retries_overlay_attachment_until_manager_responds(cluster: Cluster) -> None:
     cluster.docker("m1", "network", "create", "-d", "overlay", "--attachable", "wide")
     run(cluster, "lasting", "--network", "wide", "--restart", "always", on="w1")

@@ -77,6 +77,7 @@ def test_logs_and_exec_reach_workers_behind_nat(sealed: Traffic) -> None:
         sealed.logs_and_exec("m1", worker)
 
 
+@pytest.mark.release
 def test_images_are_copied_between_every_pair(sealed: Traffic) -> None:
     for client, server in itertools.pairwise(("m1", "w1", "w2", "m1")):
         sealed.image(client, server)

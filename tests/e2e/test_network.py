@@ -83,6 +83,7 @@ def test_virtual_ip_balances_across_all_tasks(net: Cluster) -> None:
     assert len({line.split()[2] for line in said.splitlines()}) == 5
 
 
+@pytest.mark.release
 def test_tasks_reach_each_other_over_ipv4_and_ipv6(net: Cluster) -> None:
     form = (
         '{{with index .NetworkSettings.Networks "back"}}'

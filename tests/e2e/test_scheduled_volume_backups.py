@@ -13,7 +13,7 @@ from tests.e2e.backup_client import PASSPHRASE, shoal
 from tests.e2e.cluster import Cluster, container_of, eventually
 from tests.e2e.database_images import POSTGRES, import_postgres
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 WORKERS = ("w1", "w2")
 PROJECT = f"""

@@ -77,6 +77,7 @@ def test_secrets_survive_agent_restart(cluster: Cluster) -> None:
     )
 
 
+@pytest.mark.release
 def test_changed_config_updates_the_stack_and_can_be_rolled_back(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -12,7 +12,7 @@ from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, eventually
 from tests.project_files import write_files
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 HOSTS = ("m1", "m2", "m3", "w1", "w2")
 SLEEPER = {

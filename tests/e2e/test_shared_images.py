@@ -70,6 +70,7 @@ def test_image_built_on_one_manager_runs_on_every_node(
     cluster.docker("m1", "service", "rm", "made")
 
 
+@pytest.mark.release
 def test_image_tag_on_a_worker_is_not_used_by_other_nodes(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -103,6 +104,7 @@ def test_one_node_pulls_from_the_registry_for_all(cluster: Cluster, tmp_path: Pa
     cluster.docker("m1", "service", "rm", "pulled")
 
 
+@pytest.mark.release
 def test_manager_relays_an_image_between_workers(cluster: Cluster, tmp_path: Path) -> None:
     with registry_on(cluster, "w1", tmp_path, port=5078) as address:
         name = f"{address}/relayed:1"
@@ -163,6 +165,7 @@ def test_update_downloads_no_layer_after_docker_pull(
     cluster.docker("m1", "service", "rm", "early")
 
 
+@pytest.mark.release
 def test_image_name_resolves_locally_then_on_other_managers(
     cluster: Cluster, tmp_path: Path
 ) -> None:

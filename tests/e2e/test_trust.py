@@ -326,6 +326,7 @@ def test_removed_nodes_are_rejected_by_every_api(two: Cluster) -> None:
     eventually(lambda: two.node_state("m1", "w1"), lambda state: state == "Ready")
 
 
+@pytest.mark.release
 def test_host_that_left_can_join_another_cluster_as_a_manager(two: Cluster) -> None:
     state = "{{.Swarm.LocalNodeState}}"
     if two.docker("m2", "info", "-f", state) != "error":

@@ -13,6 +13,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 ROUNDS = (("kill", "late-message"), ("partition", "clock-jump"), ("power-cut", "pause"))
 
 
+@pytest.mark.release
 def test_guarantees_hold_under_faults(tmp_path: Path) -> None:
     with running_hosts(tmp_path, None) as hosts:
         trial = Trial(hosts, seed=1)

@@ -13,7 +13,7 @@ from tests.simulation.world import simulate
 ROOT = Path(__file__).parents[2]
 
 
-@pytest.mark.seeds(12, full=200, fresh=100)
+@pytest.mark.seeds(4, full=200, fresh=100)
 def test_no_invariant_is_violated(seed: int) -> None:
     history = simulate(seed)
     assert not history.violations, history.report()

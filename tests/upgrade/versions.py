@@ -83,9 +83,12 @@ def third(tmp_path_factory: pytest.TempPathFactory) -> Version:
     return _cached(THIRD, tmp_path_factory)
 
 
-@pytest.fixture(params=["first", "second", "third"], ids=list(RELEASES))
+_OLDER = [pytest.param(name, marks=pytest.mark.release) for name in ("first", "second")]
+
+
+@pytest.fixture(params=[*_OLDER, "third"], ids=list(RELEASES))
 def release(request: pytest.FixtureRequest) -> Version:
-    """Each released version."""
+    """The last release; in the release tier, each one."""
     version: Version = request.getfixturevalue(request.param)
     return version
 

@@ -76,6 +76,7 @@ def test_node_labels_are_edited_and_escaped(cluster: Cluster, dashboard: Dashboa
     cluster.docker("m1", "node", "update", "--label-rm=note", "w1")
 
 
+@pytest.mark.release
 def test_resource_lists_show_users_and_remove_only_unused_resources(
     cluster: Cluster, dashboard: Dashboard
 ) -> None:

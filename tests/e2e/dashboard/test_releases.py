@@ -109,6 +109,7 @@ def test_edit_is_held_compared_after_a_reload_and_promoted(
     await_version(cluster, "two")
 
 
+@pytest.mark.release
 def test_settings_and_domains_change_without_a_canary_and_keep_the_focus(
     folder: Folder, dashboard: Dashboard
 ) -> None:

@@ -129,6 +129,7 @@ def stack(cluster: Cluster, workloads: Workloads) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("stack")
+@pytest.mark.release
 def test_apps_from_stack_deploy_and_shoal_deploy_can_be_edited(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard, tmp_path: Path
 ) -> None:
@@ -167,6 +168,7 @@ def test_apps_from_stack_deploy_and_shoal_deploy_can_be_edited(
     expect(dashboard.main.get_by_role("term")).to_have_text(["SHADE"])
 
 
+@pytest.mark.release
 def test_table_of_a_thousand_tasks_renders_only_visible_rows(
     workloads: Workloads, dashboard: Dashboard
 ) -> None:

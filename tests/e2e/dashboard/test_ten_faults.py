@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 ON_M1 = "--constraint=node.hostname==m1"
 
 
+@pytest.mark.release
 def test_missing_image_is_reported_and_fixed(
     cluster: Cluster, workloads: Workloads, screen: Screen, tmp_path: Path
 ) -> None:
@@ -39,6 +40,7 @@ def test_missing_image_is_reported_and_fixed(
     screen.await_healthy("alpha", "beta")
 
 
+@pytest.mark.release
 def test_failing_health_check_is_reported_and_fixed(
     cluster: Cluster, workloads: Workloads, screen: Screen
 ) -> None:
@@ -70,6 +72,7 @@ def test_insufficient_memory_is_reported_and_fixed(
 
 
 @pytest.mark.parametrize(("mode", "port"), [("ingress", 18150), ("host", 18160)])
+@pytest.mark.release
 def test_port_conflict_is_reported_and_fixed(
     cluster: Cluster, workloads: Workloads, screen: Screen, mode: str, port: int
 ) -> None:
@@ -127,6 +130,7 @@ def test_stuck_rollout_is_reported_and_rolled_back(
         screen.await_healthy("hanging")
 
 
+@pytest.mark.release
 def test_expired_registry_password_is_reported_and_fixed(
     cluster: Cluster,
     workloads: Workloads,
@@ -160,6 +164,7 @@ def test_expired_registry_password_is_reported_and_fixed(
         pytest.param("link w1 down", "link w1 up", marks=pytest.mark.release),
     ],
 )
+@pytest.mark.release
 def test_down_node_is_reported_until_it_returns(
     cluster: Cluster, workloads: Workloads, screen: Screen, fault: str, repair: str
 ) -> None:
@@ -177,6 +182,7 @@ def test_down_node_is_reported_until_it_returns(
     screen.await_healthy("bound")
 
 
+@pytest.mark.release
 def test_full_disk_is_cleaned_up_and_dead_node_is_removed(
     open_dashboard: Callable[..., Dashboard],
     images: None,

@@ -182,6 +182,7 @@ def test_plugin_start_failure_reports_exit_code_and_output(
     assert "it exited with 3: no licence" in refusal
 
 
+@pytest.mark.release
 def test_label_installs_plugin_on_new_node_and_it_survives_restarts(
     own: Cluster, tmp_path: Path
 ) -> None:

@@ -53,6 +53,7 @@ async def await_path(host: MeshHost, peer: str, wanted: Callable[[MeshPath], boo
     return path
 
 
+@pytest.mark.release
 async def test_path_moves_between_relay_and_direct_endpoint(tmp_path: Path) -> None:
     between = f"ip saddr {{ {ADDRESSES['b']}, {ADDRESSES['c']} }}"
     endpoint = f"{ADDRESSES['c']}:{PORTS['c']}"

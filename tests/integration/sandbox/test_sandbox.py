@@ -183,6 +183,7 @@ def test_link_command_cuts_and_restores_connectivity(sandbox: Sandbox) -> None:
     assert sandbox.call("link", "m1", "drop", "m1").returncode == 1
 
 
+@pytest.mark.release
 def test_link_loss_drops_the_given_share_of_packets(sandbox: Sandbox) -> None:
     sandbox.run("up", "--bare", "--managers", "2", "--workers", "1")
     m1, m2 = (sandbox.hosts()[name]["address"] for name in ("m1", "m2"))

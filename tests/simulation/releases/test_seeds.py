@@ -5,7 +5,7 @@ import pytest
 from tests.simulation.releases.world import simulate
 
 
-@pytest.mark.seeds(4, fresh=40)
+@pytest.mark.seeds(2, full=4, fresh=40)
 def test_no_invariant_of_releases_is_violated(seed: int) -> None:
     history = simulate(seed)
     assert not history.violations, history.report()
