@@ -49,6 +49,7 @@ def test_double_dash_is_rejected_if_subcommand_wraps_nothing(
     assert seen == []
 
 
+@pytest.mark.root
 def test_closed_pipe_exits_without_a_traceback() -> None:
     """As in `shoal sandbox ls | head -1`, whose pipe is closed before all is written."""
     read_end, write_end = os.pipe()
